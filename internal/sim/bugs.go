@@ -7,20 +7,18 @@ import "github.com/pgregent/pgregent/internal/sim/simcluster"
 type BugCase struct {
 	Options
 	ExpectedInvariants []string
-	// FirstSeed is the first seed of a short test run. It is set for bugs that a second rule usually masks.
-	FirstSeed uint64
 }
 
 // Bugs returns the table of injected bugs.
 func Bugs() []BugCase {
 	return []BugCase{
 		{Options: Options{Bug: simcluster.BugNoGuardDeadline}, ExpectedInvariants: []string{"I1", "I2", "I12", "I3"}},
-		{Options: Options{Bug: simcluster.BugIdentityByName, Duplicate: true},
+		{Options: Options{Bug: simcluster.BugIdentityByName, Focus: []string{"duplicate"}},
 			ExpectedInvariants: []string{"I1", "I3", "I2", "I4"}},
 		{Options: Options{Bug: simcluster.BugIgnoresOrphans, Focus: []string{"kill-postmaster"}},
 			ExpectedInvariants: []string{"I13", "I1", "I2"}},
 		{Options: Options{Bug: simcluster.BugIgnoresLeftovers, Focus: []string{"freeze-postmaster", "kill-guard"}},
-			ExpectedInvariants: []string{"I1", "I2", "I3"}, FirstSeed: 230},
+			ExpectedInvariants: []string{"I1", "I2", "I3"}},
 		{Options: Options{Bug: simcluster.BugNoKernelTimer, Focus: []string{"freeze-guard"}},
 			ExpectedInvariants: []string{"I1", "I2", "I3"}},
 		{Options: Options{Bug: simcluster.BugNoDeathSignal, Focus: []string{"kill-guard", "kill-agent"}},
@@ -28,8 +26,8 @@ func Bugs() []BugCase {
 		{Options: Options{Bug: simcluster.BugNoStandbySignal, Focus: []string{"start-manually"}},
 			ExpectedInvariants: []string{"I14", "I1"}},
 		{Options: Options{Bug: simcluster.BugKeepsStreaming, Synchronous: "synchronous_mode=quorum early=on",
-			NoFailsafe: true, Only: true, ReliableDCS: true, Focus: []string{"freeze", "cut-pair"}},
-			ExpectedInvariants: []string{"I3", "I1", "I5"}, FirstSeed: 700},
+			NoFailsafe: true, Only: true, Focus: []string{"freeze", "cut-pair"}},
+			ExpectedInvariants: []string{"I3", "I1", "I5"}},
 		{Options: Options{Bug: simcluster.BugEarlyRelease, Focus: []string{"kill-agent"}},
 			ExpectedInvariants: []string{"I13", "I1"}},
 	}

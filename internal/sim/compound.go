@@ -4,6 +4,36 @@ import "time"
 
 // Faults that consist of several commands.
 
+// sometimesInjectFault injects another fault, in half of the cases, while a compound fault is in progress.
+func (g *generator) sometimesInjectFault() {
+	if g.rng.IntN(2) == 0 && !g.hasFailed() {
+		g.injectRandomFault()
+		g.runCommand("run %v", randomDuration(g.rng, 0, 2*time.Duration(g.profile.ttl)*time.Second))
+	}
+}
+
+// witnessHost is the host name of the witness.
+const witnessHost = "w"
+
+// disturbWitness makes the witness fail, or cuts it off from a member or from everything.
+func (g *generator) disturbWitness(member string) {
+	switch how := pickRandom(g.rng, "kill", "stop", "cut", "cut-pair", "freeze-node"); how {
+	case "cut-pair":
+		g.runCommand("cut %s %s", witnessHost, member)
+	case "freeze-node":
+		g.runCommand("freeze-node %s %v", witnessHost, randomDuration(g.rng, 100*time.Millisecond, 16*time.Second))
+	default:
+		g.runCommand("%s %s", how, witnessHost)
+	}
+}
+
+// duplicateMember starts a second machine under a member's name, once per run.
+func (g *generator) duplicateMember(host string) {
+	if g.scenario.World().Node("z") == nil {
+		g.runCommand(pickRandom(g.rng, "duplicate z %s", "duplicate z %s copy"), host)
+	}
+}
+
 // freezeReceiver stalls a standby's WAL receiver, usually before or during a switchover to that standby.
 func (g *generator) freezeReceiver(to string) {
 	r := g.rng
@@ -42,6 +72,7 @@ func (g *generator) restoreLease(to string) {
 		g.runCommand("switchover %s %s", p, to)
 	}
 	g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
+	g.sometimesInjectFault()
 	g.runCommand("restore-lease")
 }
 
@@ -58,17 +89,8 @@ func (g *generator) restoreDCS(down, to string) {
 		g.runCommand("switchover %s %s", p, to)
 	}
 	g.runCommand("run %v", randomDuration(r, time.Second, 20*time.Second))
-	if w := g.scenario.World(); w.RestoreIsUndetectable() {
-		// Only an outage of one ttl makes such a restore safe; see "Known limitations" in docs/safety.md.
-		for _, n := range w.Nodes() {
-			g.runCommand("cut %s dcs", n.Host())
-		}
-		g.runCommand("run %ds", g.profile.ttl)
-		g.runCommand("restore-dcs")
-		g.runCommand("heal")
-	} else {
-		g.runCommand("restore-dcs")
-	}
+	g.sometimesInjectFault()
+	g.runCommand("restore-dcs")
 	if action != "" {
 		g.runCommand("restart %s", down)
 	}

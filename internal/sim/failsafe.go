@@ -1,43 +1,10 @@
 package sim
 
 import (
-	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
-
-// failsafeStream is a separate random stream for failsafe mode, so that it does not change the schedules of other
-// seeds.
-const failsafeStream = 0x6661696c73616665
-
-// drawFailsafe enables failsafe mode in a third of the seeds, and adds the faults that exercise it.
-func (p *profile) drawFailsafe(seed uint64, o Options) {
-	r := rand.New(rand.NewPCG(seed, failsafeStream))
-	if o.NoFailsafe || !o.Failsafe && r.IntN(3) != 0 || o.Duplicate {
-		return // the protocol cannot tell which of two hosts with the same name gave a grant
-	}
-	p.clusterCommand += " failsafe=on"
-	if len(p.nodeNames) == 3 && (r.IntN(4) == 0 || o.Only) {
-		p.clusterCommand += " d e" // five members: two give grants to the leader while two others can vote
-		p.nodeNames = append(p.nodeNames, "d", "e")
-	}
-	for _, k := range []faultKind{
-		{"dcs-outage", 4}, {"holder-cut", 3}, {"voter-restart", 3}, {"voter-flip", 2}, {"list-lost", 2},
-		{"lose-voter-state", 1},
-	} {
-		played := o.Failsafe || r.IntN(2) == 0
-		if o.Only && !slices.Contains(o.Focus, k.name) {
-			continue
-		}
-		for range k.weight {
-			if played {
-				p.faultKinds = append(p.faultKinds, k.name)
-			}
-		}
-	}
-}
 
 // injectFailsafeFault injects a failsafe mode fault. It returns false if kind is not one.
 func (g *generator) injectFailsafeFault(kind string, n *simcluster.Node) bool {
@@ -86,13 +53,6 @@ func (g *generator) injectFailsafeFault(kind string, n *simcluster.Node) bool {
 		g.flipGrantQuorum(p)
 	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseFailsafeListReply(p, q, s, ttl)
-	case "lose-voter-state": // once, and not on the leader: a list in which half lost their state cannot elect a leader
-		if !g.voterStateLost && g.scenario.World().Healthy() && !n.RunsPatroni() && !n.Writable() {
-			g.voterStateLost = true
-			g.runCommand("kill %s", n.Host())
-			g.runCommand("lose-voter-state %s", n.Host())
-			g.runCommand("restart %s", n.Host())
-		}
 	default:
 		return false
 	}

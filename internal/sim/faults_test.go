@@ -1,16 +1,19 @@
 package sim_test
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/pgregent/pgregent/internal/sim"
-	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
 // codeBug is a bug to inject into a production file by replacing old with new. The simulation must detect it.
@@ -30,12 +33,12 @@ type scenario string
 const root = "../.."
 
 func codeBugs() []codeBug {
-	reliableDCS := func(focus ...string) sim.Options { return sim.Options{ReliableDCS: true, Focus: focus} }
-	patroni := func(focus ...string) sim.Options { return sim.Options{ReliableDCS: true, Patroni: true, Focus: focus} }
+	focus := func(kinds ...string) sim.Options { return sim.Options{Focus: kinds} }
+	patroni := func(focus ...string) sim.Options { return sim.Options{Patroni: true, Focus: focus} }
 	failsafe := func(focus ...string) sim.Options {
 		return sim.Options{Failsafe: true, Focus: focus, Only: len(focus) > 0}
 	}
-	early := sim.Options{Synchronous: "synchronous_mode=quorum early=on", ReliableDCS: true, NoFailsafe: true, Only: true,
+	early := sim.Options{Synchronous: "synchronous_mode=quorum early=on", NoFailsafe: true, Only: true,
 		Focus: []string{"cut", "cut-pair", "freeze", "kill"}}
 	again := early
 	again.Focus = []string{"cut", "cut-pair", "kill-agent", "kill"}
@@ -43,15 +46,15 @@ func codeBugs() []codeBug {
 	behind.Focus = []string{"cut-members", "slow-dcs"}
 	soon := early
 	soon.Focus = []string{"brief-partition"}
-	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", ReliableDCS: true, NoFailsafe: true,
+	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", NoFailsafe: true,
 		Only: true, Focus: []string{"roll-back"}}
 	crash := func(mode string) sim.Options {
-		return sim.Options{Synchronous: "synchronous_mode=" + mode, ReliableDCS: true, NoFailsafe: true, Only: true,
+		return sim.Options{Synchronous: "synchronous_mode=" + mode, NoFailsafe: true, Only: true,
 			Focus: []string{"crash-under-load", "slow-wal", "cut-pair"}}
 	}
 	return []codeBug{
 		{"the DCS is not read again before data is replaced", "internal/agent/node.go",
-			"(isDestructive(d) && !once ||", "(false && !once ||", reliableDCS("cut", "kill-new")},
+			"(isDestructive(d) && !once ||", "(false && !once ||", focus("cut", "kill-new")},
 		{"the lease is renewed without its session", "internal/agent/leaseholder/holder.go", "err := l.session.Renew(call)\n",
 			"err := error(nil)\n", patroni()},
 		{"the deadline is computed from the time of the response", "internal/agent/renew.go",
@@ -60,17 +63,17 @@ func codeBugs() []codeBug {
 			sim.Options{Focus: []string{"slow-cut"}}},
 		{"the saved promotion intent is ignored", "internal/agent/lineage/state.go",
 			"if in == nil || h.Tip <= in.From.Timeline || s.hasPromotionID(h.Tip) {", "if true {",
-			sim.Options{ReliableDCS: true, Focus: []string{"kill-new"}, Only: true}},
+			sim.Options{Focus: []string{"kill-new"}, Only: true}},
 		{"a primary restarts without checking its WAL", "internal/agent/start.go", "if err := n.rollback.VerifyNoWALLost(ctx); err != nil {",
 			"if err := error(nil); err != nil {", rollback},
 		{"a primary ignores the positions of its standbys", "internal/agent/lineage/rollback.go", "standbys := r.standbyPositions(ctx)",
 			"var standbys []standbyPosition", rollback},
 		{"a rolled-back synchronous standby is promoted", "internal/policy/rollback.go", "(wasPrimary || synchronous) &&",
 			"(wasPrimary || synchronous && false) &&", rollback},
-		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", reliableDCS("kill-new")},
+		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", focus("kill-new")},
 		{"a DCS read does not yield the scheduler", "internal/agent/adapters.go",
 			"return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })",
-			"return s.client.Read(ctx)", reliableDCS()},
+			"return s.client.Read(ctx)", focus()},
 		{"a vote is not binding", "internal/lease/voter.go", "v.state.Closed = maxStamp(v.state.Closed, q.Stamp)\n", "",
 			failsafe("voter-flip")},
 		{"a grant is not saved to disk", "internal/agent/failsafe/voter.go", "if a.Yes {\n\t\tif err := v.save(); err != nil {",
@@ -80,19 +83,19 @@ func codeBugs() []codeBug {
 		{"the lease is acquired before it expires", "internal/lease/acquire.go", "left := l.versionFirstSeenAt + ttl - now\n",
 			"left := l.versionFirstSeenAt + ttl/2 - now\n", sim.Options{}},
 		{"a stale lease record is trusted", "internal/lease/stale.go", "s.Compare(l.newestStamp) < 0 && !l.isOwnRecord(l.record)", "false",
-			sim.Options{ReliableDCS: true, Focus: []string{"restore-lease"}, Only: true}},
+			sim.Options{Focus: []string{"restore-lease"}, Only: true}},
 		{"a ttl is lowered in one phase", "internal/lease/lease.go", "if ttl < old || pauseEnds {", "if pauseEnds {",
 			sim.Options{Focus: []string{"ttl-lost"}}},
 		{"an orphaned leader key is not deleted", "internal/agent/leaseholder/holder.go", "step, err := l.DropOrphanLeaderKey(l.SessionID())\n\tif err != nil {",
-			"step, err := l.DropOrphanLeaderKey(l.SessionID())\n\tif true {", reliableDCS()},
+			"step, err := l.DropOrphanLeaderKey(l.SessionID())\n\tif true {", focus()},
 		{"a failed renewal is treated as a lost lease", "internal/agent/renew.go", "-sent, err)\n\tif err != nil {\n\t\treturn err",
-			"-sent, err)\n\tif err != nil {\n\t\tn.lease.MarkEpochClosed()\n\t\treturn err", sim.Options{ReliableDCS: true, Late: true}},
+			"-sent, err)\n\tif err != nil {\n\t\tn.lease.MarkEpochClosed()\n\t\treturn err", sim.Options{Late: true}},
 		{"a switchover candidate takes over with missing WAL", "internal/policy/lastleader.go",
 			"if v.Lease.Held || !v.Lease.Present || end <= at {", "if true {",
-			reliableDCS("switchover", "freeze-receiver")},
+			focus("switchover", "freeze-receiver")},
 		{"a Patroni member takes over with missing WAL", "internal/agent/stop.go",
 			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",
-			sim.Options{ReliableDCS: true, Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
+			sim.Options{Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
 				Only: true}},
 		{"a crashed primary gives up its unsent WAL", "internal/policy/crash.go", "\tend := v.Server.Branch.End\n\tfor ",
 			"\tend := eligible[0].End\n\tfor ", crash("off")},
@@ -106,7 +109,7 @@ func codeBugs() []codeBug {
 			sim.Options{Focus: []string{"cut-dcs"}}},
 		{"the guard releases a lease that was acquired again", "internal/agent/guardrelease.go",
 			"if !l.NeedsRelease() || record.Epoch != ended.Epoch {", "if !l.NeedsRelease() {",
-			sim.Options{ReliableDCS: true, Focus: []string{"kill-agent"}, Only: true}},
+			sim.Options{Focus: []string{"kill-agent"}, Only: true}},
 		{"an epoch is closed while orphaned backends run", "internal/fencerules/stop.go", "if m.serverPresent && !m.HasLiveProcesses() {",
 			"if m.serverPresent && !m.state.Postmaster.Running {",
 			sim.Options{Focus: []string{"kill-postmaster"}}},
@@ -122,8 +125,8 @@ func codeBugs() []codeBug {
 		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",
 			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
 			"", early},
-		{"a deposed leader updates the sync key", "internal/agent/publish.go", "res, err := n.lease.CommitWithResult(ctx, txn)\n",
-			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.CommitWithResult(ctx, txn)\n", early},
+		{"a deposed leader updates the sync key", "internal/agent/publish.go", "dcs.Version(n.store.Sync.Version)}}}\n",
+			"dcs.Version(n.store.Sync.Version)}}}\n\ttxn.If = txn.If[1:]\n", early},
 		{"a member that may run Patroni need not consent", "internal/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
 			scenario("failsafe_listed_member_runs_patroni.txt")},
 		{"a member without voter state votes at once", "internal/lease/voter.go", "(q.TTL <= 0 || forgottenGrantLeft > 0)", "false",
@@ -156,23 +159,17 @@ func TestCodeBugsApply(t *testing.T) {
 	}
 }
 
-// TestCodeBugs injects each bug into the production code and requires the simulation to detect it within 2,000
-// seeds. Each bug needs its own build, so only PROVE=full runs all of them.
+// TestCodeBugs injects each bug into the production code and requires the simulation to detect it. Each bug needs its
+// own build, so only PROVE=full runs all of them. FAULT=text selects those whose description contains the text.
 func TestCodeBugs(t *testing.T) {
 	all := codeBugs()
-	if !full() {
+	if only := os.Getenv("FAULT"); only != "" {
+		all = slices.DeleteFunc(all, func(f codeBug) bool { return !strings.Contains(f.what, only) })
+	} else if !full() {
 		all = all[:1]
 	}
-	if only := os.Getenv("FAULT"); only != "" {
-		all = nil
-		for _, f := range codeBugs() {
-			if strings.Contains(f.what, only) {
-				all = append(all, f)
-			}
-		}
-	}
 	for _, f := range all {
-		found, err := f.detect(t.TempDir())
+		found, err := f.detect(t.Context(), t.TempDir())
 		if err != nil {
 			t.Errorf("%s (%s): %v", f.what, f.file, err)
 		}
@@ -180,26 +177,8 @@ func TestCodeBugs(t *testing.T) {
 	}
 }
 
-// TestWithoutCodeBugs runs the same options without the bugs, to show that the violations come from the bugs.
-func TestWithoutCodeBugs(t *testing.T) {
-	seeds := uint64(10)
-	if full() {
-		seeds = 1000
-	}
-	played := map[string]bool{}
-	for _, f := range codeBugs() {
-		name := fmt.Sprintf("%+v", f.play)
-		o, isRandom := f.play.(sim.Options) // TestFound in simcluster runs the scenarios.
-		if played[name] || !isRandom {
-			continue
-		}
-		played[name] = true
-		holds(t, seeds, o)
-	}
-}
-
 // detect builds the simulation with the bug, and runs it until the bug is detected.
-func (f codeBug) detect(dir string) (string, error) {
+func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
 	path, err := filepath.Abs(filepath.Join(root, f.file))
 	if err != nil {
 		return "", err
@@ -232,77 +211,54 @@ func (f codeBug) detect(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	run := exec.Command(program)
-	run.Env = append(os.Environ(), "HUNT="+string(play))
-	out, err := run.Output()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	run := exec.CommandContext(ctx, program)
+	run.Env, run.Stderr = append(os.Environ(), "HUNT="+string(play)), os.Stderr
+	out, err := run.StdoutPipe()
 	if err != nil {
-		return "-", fmt.Errorf("the bug was not detected: %w: %s", err, out)
+		return "", err
 	}
-	found := strings.TrimSpace(string(out))
-	o, isRandom := f.play.(sim.Options)
-	if !isRandom {
-		return found, nil
+	if err := run.Start(); err != nil {
+		return "", err
 	}
-	var id string
-	var seed uint64
-	if _, err := fmt.Sscanf(found, "%s by seed %d", &id, &seed); err != nil {
-		return found, err
+	for failures := json.NewDecoder(out); ; {
+		var r sim.Result
+		if err := failures.Decode(&r); err != nil {
+			cancel()
+			return "-", errors.Join(fmt.Errorf("the bug was not detected: %w", err), run.Wait())
+		}
+		if alwaysPasses(r.Commands) {
+			cancel()
+			_ = run.Wait() // It was killed.
+			if name, ok := f.play.(scenario); ok {
+				return fmt.Sprintf("%-4s by %s", r.Violations[0].ID, name), nil
+			}
+			return fmt.Sprintf("%-4s by seed %d", r.Violations[0].ID, r.Seed), nil
+		}
 	}
-	if control := sim.Run(seed, o); len(control.Violations) > 0 {
-		return found, fmt.Errorf("the seed violates %v even without the bug", control.Violations)
-	}
-	return found, nil
 }
 
-// findViolation runs a trigger, given as JSON, and prints the first violation. It returns an error if there is none.
-func findViolation(play string) error {
+// printFailures runs a trigger, given as JSON, and prints each run that violates an invariant as JSON. It runs in the
+// build that has the bug.
+func printFailures(play string) error {
+	var mu sync.Mutex
+	report := func(r sim.Result) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		r.Err = nil // The bug may have kept the cluster from starting. JSON cannot carry the error.
+		return len(r.Violations) == 0 || json.NewEncoder(os.Stdout).Encode(r) == nil
+	}
 	var name scenario
 	if json.Unmarshal([]byte(play), &name) == nil {
-		return playScenario(name)
+		text, err := os.ReadFile(filepath.Join("simcluster", "testdata", string(name)))
+		report(sim.Replay(sim.ParseCommands(string(text))))
+		return err
 	}
 	var o sim.Options
 	if err := json.Unmarshal([]byte(play), &o); err != nil {
 		return err
 	}
-	return searchSeeds(o)
-}
-
-// playScenario prints the first invariant that a scenario violates.
-func playScenario(name scenario) error {
-	text, err := os.ReadFile(filepath.Join("simcluster", "testdata", string(name)))
-	if err != nil {
-		return err
-	}
-	_, violations, err := simcluster.Play(string(text), simcluster.Options{})
-	if err != nil {
-		return err
-	}
-	if len(violations) == 0 {
-		return fmt.Errorf("no violation in %s", name)
-	}
-	fmt.Printf("%-4s by %s\n", violations[0].ID, name)
+	each(bugSearchSeeds, func(seed uint64) bool { return report(sim.Run(seed, o)) })
 	return nil
-}
-
-// searchSeeds runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
-func searchSeeds(o sim.Options) error {
-	found := make(chan string, 1)
-	each(2000, func(seed uint64) bool {
-		r := sim.Run(seed, o)
-		if len(r.Violations) == 0 {
-			return true
-		}
-		select {
-		case found <- fmt.Sprintf("%-4s by seed %d", r.Violations[0].ID, seed):
-		default:
-		}
-		return false
-	})
-	select {
-	case what := <-found:
-		fmt.Println(what)
-		return nil
-	default:
-		return fmt.Errorf("no violation in 2000 seeds")
-	}
 }

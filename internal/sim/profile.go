@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
@@ -19,7 +20,8 @@ type profile struct {
 	faultDuration    time.Duration // how long faults are injected
 	ttl              int
 	nodeNames        []string
-	earlyExpiry      bool // sessions may expire early, and operators may delete the leader key
+	hasFailsafe      bool
+	hasWitness       bool
 }
 
 // faultKind is a kind of fault and its relative frequency in seeds that include it.
@@ -28,26 +30,46 @@ type faultKind struct {
 	weight int
 }
 
+// allFaultKinds returns every kind of fault. Any of them may be drawn together with any other.
 func allFaultKinds() []faultKind {
 	return []faultKind{
-		{"kill", 3}, {"kill-agent", 2}, {"kill-postgres", 2}, {"freeze", 3}, {"freeze-node", 1}, {"cut", 2},
-		{"cut-dcs", 3}, {"cut-pair", 2}, {"slow-dcs", 2}, {"slow-wal", 2}, {"lose-reply", 3}, {"drift", 1},
-		{"switchover", 4}, {"failover", 1}, {"schedule", 1}, {"pause", 1}, {"ttl", 2}, {"delete-leader", 1},
-		{"delete-lease", 1}, {"delete-initialize", 1}, {"expire-session", 1}, {"swap", 2}, {"wipe", 1}, {"stop", 2},
-		{"fail", 2}, {"tag", 1}, {"garbage", 1}, {"ttl-lost", 1}, {"slow-cut", 1}, {"kill-new", 1},
-		{"kill-guard", 1}, {"freeze-guard", 2}, {"kill-postmaster", 2}, {"freeze-postmaster", 2}, {"busy", 1},
-		{"kill-agent-and-guard", 1}, {"freeze-several", 1}, {"start-manually", 1},
+		// Machines and processes.
+		{"kill", 3}, {"kill-agent", 2}, {"kill-postgres", 2}, {"kill-guard", 1}, {"kill-postmaster", 2}, {"kill-new", 1},
+		{"kill-agent-and-guard", 1}, {"freeze", 3}, {"freeze-node", 1}, {"freeze-guard", 2}, {"freeze-postmaster", 2},
+		{"freeze-several", 1}, {"freeze-receiver", 2}, {"stop", 2}, {"busy", 1}, {"drift", 1}, {"witness", 3},
+		// PostgreSQL.
+		{"fail", 2}, {"break", 2}, {"crash-under-load", 2}, {"slow-checkpoint", 2}, {"hold-replay", 1},
+		{"parameter-too-low", 1},
+		// Disks.
+		{"wipe", 1}, {"roll-back", 1}, {"lose-state", 1}, {"lose-voter-state", 1}, {"lose-events", 1},
+		// The network.
+		{"cut", 2}, {"cut-dcs", 3}, {"cut-pair", 2}, {"cut-members", 2}, {"brief-partition", 2}, {"slow-dcs", 2},
+		{"slow-wal", 2}, {"slow-cut", 1}, {"lose-reply", 3}, {"ttl-lost", 1}, {"lose-site", 2},
+		// Sequences that are aimed at failsafe mode.
+		{"dcs-outage", 4}, {"holder-cut", 3}, {"voter-restart", 3}, {"voter-flip", 2}, {"list-lost", 2},
+		// The contents of the DCS.
+		{"delete-leader", 1}, {"delete-lease", 1}, {"delete-initialize", 1}, {"expire-session", 1}, {"garbage", 1},
+		{"restore-lease", 1}, {"restore-dcs", 1}, {"empty-dcs", 1},
+		// Operators.
+		{"switchover", 4}, {"failover", 1}, {"schedule", 1}, {"pause", 1}, {"ttl", 2}, {"tag", 1}, {"swap", 2},
+		{"start-manually", 1}, {"duplicate", 1}, {"restart-postgres", 2}, {"schedule-restart", 1}, {"reinit", 1},
+		{"cancel-reinit", 1}, {"rolling-restart", 1}, {"standby-cluster", 1},
 	}
 }
 
-// breaksLeaderKey reports whether a kind of fault lets a Patroni member acquire the leader key while a pgregent member
-// still holds the lease.
-func breaksLeaderKey(name string) bool {
-	switch name {
-	case "delete-leader", "expire-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
-		return true
+// isPossible reports whether the cluster has what a kind of fault acts on.
+func (p *profile) isPossible(kind string, o Options) bool {
+	switch kind {
+	case "witness":
+		return p.hasWitness
+	case "lose-site":
+		return o.CrossSite != ""
+	case "swap":
+		return !o.Init
+	case "dcs-outage", "holder-cut", "voter-restart", "voter-flip", "list-lost", "lose-voter-state":
+		return p.hasFailsafe
 	}
-	return false
+	return true
 }
 
 func randomDuration(r *rand.Rand, lo, hi time.Duration) time.Duration {
@@ -60,68 +82,39 @@ func pickRandom[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list)
 func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 	p := profile{faultDuration: randomDuration(r, 40*time.Second, 100*time.Second),
 		maxFaultInterval: randomDuration(r, time.Second, 12*time.Second)}
-	p.ttl = pickRandom(r, 4, 8, 8, 8, 10, 20)
-	p.faultKinds = drawFaultKinds(r, o)
-	for _, k := range p.faultKinds {
-		p.earlyExpiry = p.earlyExpiry || breaksLeaderKey(k)
+	if o.Init {
+		p.drawInitCluster(r)
+	} else {
+		p.drawCluster(r, o)
 	}
-	p.modelCommand = drawModel(r, seed, p.ttl, p.earlyExpiry, o.Late)
-	if seed%3 == 0 {
-		p.modelCommand += fmt.Sprintf(" drain=%v", time.Duration(seed%7)*time.Second+50*time.Millisecond)
-	}
-	if seed%2 == 1 {
-		p.modelCommand += " agent-grace=1s"
-	}
-	if o.Bug != "" {
-		p.modelCommand += " bug=" + strings.ReplaceAll(string(o.Bug), " ", "_")
-	}
-	p.drawNodes(r, o)
-	p.drawFailsafe(seed, o)
+	p.drawFaultKinds(r, o)
+	p.modelCommand = drawModel(r, seed, p.ttl, o)
 	if o.CrossSite != "" {
 		p.drawSites(r, o)
 	}
 	return p
 }
 
-// operatorFaultKinds returns operator requests to single nodes, and faults that interfere with them. They are injected
-// only through Options.Focus, so that they do not change the schedules of other runs.
-func operatorFaultKinds() []string {
-	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
-		"slow-checkpoint", "freeze-receiver", "break", "standby-cluster", "lose-events", "cut-members", "brief-partition",
-		"restore-lease", "restore-dcs", "roll-back", "crash-under-load", "rolling-restart", "lose-site"}
-}
-
-func drawFaultKinds(r *rand.Rand, o Options) []string {
-	var kinds []string
-	reliableDCS := o.ReliableDCS || r.IntN(2) == 0
+// drawFaultKinds selects a random subset of the kinds. Small subsets repeat the same few faults often, and large ones
+// combine many.
+func (p *profile) drawFaultKinds(r *rand.Rand, o Options) {
+	oneIn := pickRandom(r, 3, 5, 10)
 	for _, k := range allFaultKinds() {
-		played := r.IntN(3) == 0 && !o.Only
-		for _, f := range o.Focus {
-			played = played || f == k.name
+		drawn := r.IntN(oneIn) == 0 && !o.Only
+		weight := k.weight
+		if slices.Contains(o.Focus, k.name) {
+			drawn, weight = true, max(weight, 2)
 		}
-		if !played || reliableDCS && breaksLeaderKey(k.name) {
-			continue
-		}
-		for range k.weight {
-			kinds = append(kinds, k.name)
+		if drawn && p.isPossible(k.name, o) {
+			p.faultKinds = append(p.faultKinds, slices.Repeat([]string{k.name}, weight)...)
 		}
 	}
-	if slices.Contains(kinds, "delete-lease") || slices.Contains(kinds, "garbage") {
-		// Deleting both keys is how an operator asks for a new cluster.
-		kinds = slices.DeleteFunc(kinds, func(k string) bool { return k == "delete-initialize" })
+	if len(p.faultKinds) == 0 {
+		p.faultKinds = []string{"kill"}
 	}
-	for _, k := range operatorFaultKinds() {
-		if slices.Contains(o.Focus, k) {
-			kinds = append(kinds, k, k)
-		}
-	}
-	if len(kinds) == 0 {
-		kinds = []string{"kill"}
-	}
-	return kinds
 }
 
-func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) string {
+func drawModel(r *rand.Rand, seed uint64, ttl int, o Options) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, randomDuration(r, 300*time.Millisecond, 2*time.Second))
 	slowest := pickRandom(r, 5*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
@@ -140,38 +133,57 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, earlyExpiry, late bool) strin
 			fmt.Fprintf(&b, " %s=%.3f", fault, pickRandom(r, 0.002, 0.01, 0.05))
 		}
 	}
-	if late || r.IntN(3) == 0 {
+	if o.Late || r.IntN(3) == 0 {
 		fmt.Fprintf(&b, " late=%.3f late-by=%v", pickRandom(r, 0.005, 0.02, 0.1),
 			randomDuration(r, time.Second, 25*time.Second))
 	}
-	if earlyExpiry {
-		b.WriteString(" early-expiry")
-	}
-	if seed%3 == 0 {
+	if !o.Init && r.IntN(3) == 0 {
 		b.WriteString(" watch-cache")
 	}
-	if seed%4 == 1 {
+	if o.Init || r.IntN(4) == 0 {
 		b.WriteString(" heartbeat-stream")
+	}
+	if r.IntN(3) == 0 {
+		fmt.Fprintf(&b, " drain=%v", randomDuration(r, 50*time.Millisecond, 6*time.Second))
+	}
+	if o.Init || r.IntN(2) == 0 {
+		b.WriteString(" agent-grace=1s")
+	}
+	if o.Bug != "" {
+		b.WriteString(" bug=" + strings.ReplaceAll(string(o.Bug), " ", "_"))
 	}
 	return b.String()
 }
 
-func (p *profile) drawNodes(r *rand.Rand, o Options) {
-	n := pickRandom(r, 2, 3, 3, 3, 3, 4)
-	p.nodeNames = []string{"a", "b", "c", "d"}[:n]
-	patronis := 0
-	if o.Patroni || r.IntN(5) == 0 && o.Synchronous == "" { // Patroni members can lose commits among themselves
-		patronis = 1 + r.IntN(n-1)
+// drawInitCluster draws one of the two clusters that "pgregent init" and "pgregent join" create on three machines.
+func (p *profile) drawInitCluster(r *rand.Rand) {
+	members := "a b c"
+	p.nodeNames = []string{"a", "b", "c"}
+	if p.hasWitness = r.IntN(3) == 0; p.hasWitness {
+		members, p.nodeNames = "a b "+witnessHost+":witness", p.nodeNames[:2]
 	}
-	var b strings.Builder
-	b.WriteString("cluster")
-	for i, name := range p.nodeNames {
-		b.WriteString(" " + name)
-		if i >= n-patronis {
-			b.WriteString(":patroni")
+	p.ttl, p.hasFailsafe = cluster.DefaultDynamic()["ttl"].(int), true
+	p.clusterCommand = "cluster " + members + " embedded synchronous_mode=quorum early=on failsafe=on"
+}
+
+// drawCluster draws a cluster of two to five members with an external DCS.
+func (p *profile) drawCluster(r *rand.Rand, o Options) {
+	p.ttl = pickRandom(r, 4, 8, 8, 8, 10, 20)
+	p.hasFailsafe = o.Failsafe || r.IntN(3) == 0 && !o.NoFailsafe
+	n := pickRandom(r, 2, 3, 3, 3, 3, 4)
+	if p.hasFailsafe && n == 3 && (r.IntN(4) == 0 || o.Failsafe && o.Only) {
+		n = 5 // Two members can give grants to the leader while two others vote.
+	}
+	p.nodeNames = []string{"a", "b", "c", "d", "e"}[:n]
+	members := slices.Clone(p.nodeNames)
+	if o.Patroni || r.IntN(5) == 0 && !o.Only {
+		for i := 1 + r.IntN(n-1); i < n; i++ {
+			members[i] += ":patroni"
 		}
 	}
-	loop := pickRandom(r, 1, 2, 2)
-	fmt.Fprintf(&b, " ttl=%d loop_wait=%d retry_timeout=%d", p.ttl, loop, pickRandom(r, 2, 3))
-	p.clusterCommand = b.String()
+	p.clusterCommand = fmt.Sprintf("cluster %s ttl=%d loop_wait=%d retry_timeout=%d", strings.Join(members, " "), p.ttl,
+		pickRandom(r, 1, 2, 2), pickRandom(r, 2, 3))
+	if p.hasFailsafe {
+		p.clusterCommand += " failsafe=on"
+	}
 }

@@ -1,96 +1,81 @@
 package sim_test
 
 import (
+	"flag"
+	"fmt"
 	"os"
-	"strconv"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// full reports whether the long form of the tests was requested with PROVE=full.
-func full() bool { return os.Getenv("PROVE") == "full" }
+// Package simcluster looks this flag up by name.
+var rewrite = flag.Bool("rewrite", false, "update the list of failing seeds and the recorded outputs of known failures")
 
-// envNumber returns the value of an environment variable, and whether it is set.
-func envNumber(t *testing.T, name string) (uint64, bool) {
-	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return 0, false
+const (
+	failingSeedsFile   = "testdata/failing_seeds.txt"
+	failingSeedsHeader = `# The fixed seeds that run into a known failure: configuration, seed, invariant, and the file in the directory known.
+# After a change of the code, update it with: go test ./internal/sim -run TestSeeds -rewrite
+`
+)
+
+// TestSeeds runs the fixed seeds of every configuration. Exactly those in testdata/failing_seeds.txt must fail. With
+// -rewrite it updates that list, which it can do only for failures that a file in testdata/known explains.
+func TestSeeds(t *testing.T) {
+	known := loadKnownFailures(t)
+	text, err := os.ReadFile(failingSeedsFile)
+	require.NoError(t, err)
+	recorded := slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool { return l == "" || l[0] == '#' })
+
+	var actual []string
+	for _, c := range sim.Configurations() {
+		isOwn := func(line string) bool { return strings.HasPrefix(line, c.Name+" ") }
+		want := slices.DeleteFunc(slices.Clone(recorded), func(line string) bool { return !isOwn(line) })
+		got := want // for a configuration that -run excludes
+		t.Run(c.Name, func(t *testing.T) {
+			lines := make([]string, c.Seeds)
+			each(c.Seeds, func(seed uint64) bool {
+				lines[seed-1] = runFixedSeed(t, c, seed, known, want)
+				return true
+			})
+			got = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
+			if !*rewrite {
+				assert.Equal(t, strings.Join(want, "\n"), strings.Join(got, "\n"),
+					"other seeds fail than %s lists; run the test with -rewrite, and review the changes", failingSeedsFile)
+			}
+		})
+		actual = append(actual, got...)
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s=%q is not a number", name, text)
+	if *rewrite {
+		require.NoError(t, os.WriteFile(failingSeedsFile, []byte(failingSeedsHeader+strings.Join(actual, "\n")+"\n"), 0o644))
 	}
-	return n, true
 }
 
-// count returns the number of seeds to run: SEEDS if it is set, long with PROVE=full, and short otherwise.
-func count(t *testing.T, short, long uint64) uint64 {
-	t.Helper()
-	if n, ok := envNumber(t, "SEEDS"); ok {
-		return n
+// runFixedSeed runs a seed and returns its line in the list of failing seeds, or "" if it passes. Minimizing is slow, so
+// a seed that fails as recorded is attributed to a known failure again only with -rewrite.
+func runFixedSeed(t *testing.T, c sim.Configuration, seed uint64, known []sim.KnownFailure, recorded []string) string {
+	r := c.Run(seed)
+	assert.NoError(t, r.Err, "seed %d", seed)
+	if len(r.Violations) == 0 {
+		return ""
 	}
-	if full() {
-		return long
-	}
-	return short
-}
-
-// failedSeeds returns the seeds that testdata/failed_seeds.txt lists for the running test.
-func failedSeeds(t *testing.T) []uint64 {
-	t.Helper()
-	list, err := os.ReadFile("testdata/failed_seeds.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var seeds []uint64
-	for line := range strings.Lines(string(list)) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || fields[0] != t.Name() {
-			continue
+	prefix := fmt.Sprintf("%s %d %s ", c.Name, seed, r.Violations[0].ID)
+	for _, k := range known {
+		if line := prefix + k.Name; !*rewrite && slices.Contains(recorded, line) {
+			return line
 		}
-		seed, err := strconv.ParseUint(fields[1], 10, 64)
-		if err != nil {
-			t.Fatalf("testdata/failed_seeds.txt: %v", err)
-		}
-		seeds = append(seeds, seed)
 	}
-	return seeds
-}
-
-// holds checks the invariants for the seeds that once failed, and for the n seeds after SEED_BASE (default 0). It prints
-// the first violations as minimized scenarios. With SEED set, it runs only that seed and always prints its scenario.
-func holds(t *testing.T, n uint64, o sim.Options) {
-	t.Helper()
-	if seed, ok := envNumber(t, "SEED"); ok {
-		show(t, sim.Run(seed, o), true)
-		return
+	r = sim.Minimize(r, func(r sim.Result) bool { return sim.IsClearlyKnown(known, r) })
+	name := sim.Explain(known, r)
+	if name == "" {
+		t.Errorf("seed %d: no known failure explains this scenario:\n# %s\n%s", seed, r.Violations[0],
+			strings.Join(r.Commands, "\n"))
+		return ""
 	}
-	base, _ := envNumber(t, "SEED_BASE")
-	seeds := failedSeeds(t)
-	for i := range n {
-		seeds = append(seeds, base+1+i)
-	}
-
-	const maxScenarios, maxFailures = 3, 20
-	var failures atomic.Int64
-	each(uint64(len(seeds)), func(i uint64) bool {
-		r := sim.Run(seeds[i-1], o)
-		if r.Err != nil {
-			t.Errorf("seed %d: %v", r.Seed, r.Err)
-		}
-		if len(r.Violations) == 0 {
-			return true
-		}
-		failed := failures.Add(1)
-		if failed <= maxScenarios {
-			show(t, r, false)
-		} else {
-			t.Errorf("seed %d: %s", r.Seed, r.Violations[0])
-		}
-		return failed < maxFailures
-	})
+	return prefix + name
 }

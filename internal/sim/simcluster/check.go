@@ -9,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // Violation is a violation of an invariant.
@@ -18,6 +17,8 @@ type Violation struct {
 	At time.Duration
 	// What describes the violation.
 	What string
+	// Check is the format of What. It identifies the check that failed, whatever the nodes and positions.
+	Check string
 }
 
 // String returns the invariant, the time and the description.
@@ -37,23 +38,54 @@ type oracle struct {
 	lineageTip       *walRecord // its current end
 	lineageTipAtOpen *walRecord // its end when the server began to accept writes
 	lineageNode      *Node
-	lineageIsPatroni bool // that server belongs to a Patroni member
+	// lineageTipBeforeRollback is where the lineage ended when its server was rolled back while it ran.
+	lineageTipBeforeRollback *walRecord
+	// isLineageRecordLost is set from an operator's write of the lease record, which names the lineage, until a primary
+	// writes the record again.
+	isLineageRecordLost bool
 
-	nonceByEpoch []string // nonces[e] acquired epoch e
-	highestEpoch uint64   // the highest epoch that was ever in the record
-	// leaseRecordTampered is set once an operator has deleted or overwritten the record. Epochs may then repeat, and
-	// promotion IDs are lost.
-	leaseRecordTampered  bool
-	releasedNonceByEpoch map[uint64]string // the nonce of each epoch that was released with a proof
-	revokedEpochs        map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
+	recordOverwrittenAt time.Duration // when an operator last wrote or deleted the lease record, or restored the DCS
+	isRecordByOperator  bool          // no member has written the record since
+	leaderKeyRemovedAt  time.Duration // when the leader key was last removed before its session was due to expire
+	forcedCandidate     *Node         // the member that acquired the leader key last, if a failover request named it
+
+	// acquisitionOrder numbers the acquisitions. Unlike epochs, it does not go back when the DCS is restored.
+	acquisitionOrder map[acquisition]int
+	acquisitionCount int
+
+	holderByEpoch        map[uint64]epochHolder
+	highestEpoch         uint64               // the highest epoch that was ever in the record
+	releasedNonceByEpoch map[uint64]string    // the nonce of each epoch that was released with a proof
+	revoked              map[acquisition]bool // those that were replaced before their deadline (rule R15)
 
 	lastDurableCommit *walRecord // the last commit that is guaranteed by synchronous replication
+	// synchronousModeWasOff is set if an operator has turned synchronous_mode off since that commit.
+	synchronousModeWasOff bool
+	// areCommitsDestroyed is set from the loss of the last copy of a guaranteed commit until the next primary.
+	areCommitsDestroyed bool
 
 	supersededSystemID string // the system identifier from before a committed upgrade
 	revertAccepted     bool   // an operator has asked to return to it
 
-	highestWritableEpoch uint64 // the highest epoch in which a server accepted writes
-	highestAckedEpoch    uint64 // the highest epoch in which a write was acknowledged
+	lastWritable acquisition // the latest acquisition under which a server accepted writes
+	lastAcked    acquisition // the latest acquisition under which a write was acknowledged
+}
+
+// acquisition identifies an acquisition of the lease.
+type acquisition struct {
+	n     *Node
+	epoch uint64
+}
+
+// epochHolder is the guard that acquired an epoch last, and when.
+type epochHolder struct {
+	nonce string
+	since time.Duration
+}
+
+// precedes reports whether the DCS applied a before b.
+func (t *oracle) precedes(a, b acquisition) bool {
+	return t.acquisitionOrder[a] < t.acquisitionOrder[b]
 }
 
 // inFlightLeaseStep describes a step of the lease protocol that is in flight to the DCS.
@@ -69,7 +101,7 @@ type inFlightLeaseStep struct {
 }
 
 func (w *World) reportViolation(id, format string, args ...any) {
-	v := Violation{ID: id, At: w.now, What: fmt.Sprintf(format, args...)}
+	v := Violation{ID: id, At: w.now, What: fmt.Sprintf(format, args...), Check: format}
 	for _, old := range w.violations {
 		if old.ID == v.ID && old.What == v.What {
 			return
@@ -86,19 +118,17 @@ func (w *World) Violations() []Violation { return w.violations }
 
 // checkInvariants runs after every event.
 func (w *World) checkInvariants() {
-	var first *Node
-	for _, n := range w.nodes {
-		if n.pg.state == pgStopped && len(n.orphanedBackends) == 0 {
+	for i, n := range w.nodes {
+		if n.isRemote || n.pg.state == pgStopped && len(n.orphanedBackends) == 0 {
 			continue
 		}
 		n.trackUnfenceable()
-		if !n.mayAcknowledge() || n.isExemptFromFencing() || n.isRevoked() {
+		if !n.mayAcknowledge() {
 			continue
 		}
-		if first != nil {
-			w.reportTwoWriters(first, n)
+		for _, other := range w.nodes[:i] {
+			w.checkTwoWriters(other, n)
 		}
-		first = n
 		switch {
 		case n.isPatroni:
 		case n.isGuardInPauseMode():
@@ -110,9 +140,9 @@ func (w *World) checkInvariants() {
 	}
 }
 
-// reportTwoWriters reports a violation of I1. In a cluster with Patroni members, I1 holds only among pgregent members.
-func (w *World) reportTwoWriters(a, b *Node) {
-	if a.isPatroni || b.isPatroni || a.isGuardInPauseMode() || b.isGuardInPauseMode() {
+// checkTwoWriters checks I1 for b, which can acknowledge writes, and another node.
+func (w *World) checkTwoWriters(a, b *Node) {
+	if a.isRemote || !a.mayAcknowledge() || a.isExemptAsSecondWriter() || b.isExemptAsSecondWriter() {
 		return
 	}
 	ea, _ := a.servingEpochAndGuard()
@@ -120,18 +150,25 @@ func (w *World) reportTwoWriters(a, b *Node) {
 	w.reportViolation("I1", "%s (epoch %d) and %s (epoch %d) can both acknowledge writes", a.host, ea, b.host, eb)
 }
 
+// isExemptAsSecondWriter reports whether the protocol allows the node's server to run as primary next to another.
+func (n *Node) isExemptAsSecondWriter() bool {
+	w := n.w
+	return w.exempt(exemptPatroniUnfenced, n.isPatroni) || w.exempt(exemptRevoked, n.isRevoked()) ||
+		w.exempt(exemptPause, n.isGuardInPauseMode()) || n.isExemptFromFencing()
+}
+
 // onWriteAcknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one
-// of a later epoch.
+// of a later acquisition.
 func (w *World) onWriteAcknowledged(n *Node, epoch uint64) {
-	t := &w.oracle
-	if n.isPatroni || n.isGuardInPauseMode() || t.leaseRecordTampered || n.isExemptFromFencing() {
-		return
-	}
-	if epoch < t.highestAckedEpoch {
+	t, this := &w.oracle, acquisition{n, epoch}
+	switch {
+	case n.isPatroni: // It has no epoch.
+	case !t.precedes(this, t.lastAcked):
+		t.lastAcked = this
+	case !w.exempt(exemptPause, n.isGuardInPauseMode()) && !n.isExemptFromFencing():
 		w.reportViolation("I1", "%s acknowledges a write of epoch %d after one of epoch %d was acknowledged", n.host, epoch,
-			t.highestAckedEpoch)
+			t.lastAcked.epoch)
 	}
-	t.highestAckedEpoch = max(t.highestAckedEpoch, epoch)
 }
 
 // trackUnfenceable records the last time at which no process could fence n.
@@ -143,16 +180,12 @@ func (n *Node) trackUnfenceable() {
 	n.wasUnfenceable = h
 }
 
-// isExemptFromFencing reports whether one of the two exceptions in docs/safety.md applies.
-//
-// First, while the agent, the guard and the postmaster are all dead or frozen, nothing can terminate statements in
-// flight, or the sessions of a frozen postmaster. The first process that can act again has lease.FenceBound to do so.
-// Second, a server may be started manually after a crash between its start as primary and the writing of
-// standby.signal. That exception includes its orphaned backends.
+// isExemptFromFencing reports whether the agent, the guard and the postmaster are all dead or frozen. Nothing can then
+// terminate statements in flight, or the sessions of a frozen postmaster. The first process that can act again has
+// lease.FenceBound to do so.
 func (n *Node) isExemptFromFencing() bool {
-	left := slices.ContainsFunc(n.orphanedBackends, func(s *statement) bool { return s.startedWithoutSignal })
-	return n.pg.startedWithoutSignal || left || n.wasUnfenceable || n.unfenceableUntil > 0 &&
-		n.w.now-n.unfenceableUntil <= lease.FenceBound
+	justResumed := n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
+	return n.w.exempt(exemptUnfenceable, n.wasUnfenceable || justResumed)
 }
 
 // checkPauseIsRecorded checks the part of I2 that applies to a pause: while a guard has no deadline, the record of its
@@ -160,7 +193,7 @@ func (n *Node) isExemptFromFencing() bool {
 func (w *World) checkPauseIsRecorded(n *Node) {
 	rec, err := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
 	ownRecord := err == nil && rec.Nonce == n.guard.nonce && rec.Epoch == n.guard.epoch()
-	if ownRecord && !rec.Paused && !w.oracle.leaseRecordTampered {
+	if ownRecord && !rec.Paused && !w.exempt(exemptRecordOverwritten, w.oracle.isRecordByOperator) {
 		w.reportViolation("I2", "the guard of %s has no deadline, although the record of epoch %d can expire", n.host, rec.Epoch)
 	}
 }
@@ -176,17 +209,18 @@ func (n *Node) isGuardInPauseMode() bool {
 // checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
 func (w *World) checkRenewalCovers(n *Node) {
 	epoch, g := n.servingEpochAndGuard()
-	if n.writeEntitlement.epoch != epoch || n.clock() > n.writeEntitlement.validUntil+n.fenceBound() {
+	covered := n.writeEntitlement.epoch == epoch && n.clock() <= n.writeEntitlement.validUntil+n.fenceBound()
+	if !covered && !n.isExemptFromFencing() {
 		w.reportViolation("I2", "%s can acknowledge writes in epoch %d at %v on its clock, but its renewals only last until %v",
 			n.host, epoch, n.clock()-n.clockBase, n.writeEntitlement.validUntil-n.clockBase)
 	}
 	if g == nil {
 		return
 	}
-	if !g.dead && !g.hasOpenEpoch() && g.epoch() == epoch {
+	if !g.dead && !g.hasOpenEpoch() && g.epoch() == epoch && !n.isExemptFromFencing() {
 		w.reportViolation("I2", "%s can acknowledge writes in epoch %d, which its guard has closed", n.host, epoch)
 	}
-	if nonce, ok := w.oracle.releasedNonceByEpoch[epoch]; ok && nonce == g.nonce {
+	if nonce, ok := w.oracle.releasedNonceByEpoch[epoch]; ok && nonce == g.nonce && !n.isExemptFromFencing() {
 		w.reportViolation("I13", "%s can acknowledge writes in epoch %d, which was released", n.host, epoch)
 	}
 }
@@ -196,37 +230,30 @@ func (n *Node) fenceBound() time.Duration {
 	return time.Duration(float64(lease.FenceBound)*n.clockRate) + time.Microsecond
 }
 
-// checkPatroniLeader checks G2: if the DCS expires no session early, no pgregent member accepts writes while a Patroni
-// member legitimately holds the leader key.
+// checkPatroniLeader checks G2: no pgregent member accepts writes while a Patroni member holds the leader key.
 func (w *World) checkPatroniLeader(n *Node) {
-	if w.opt.EarlyExpiry {
+	se := w.store.sessions[w.store.item(lease.KeyLeader).Session]
+	if se == nil || !se.isPatroni || se.host == n || w.exempt(exemptRevoked, n.isRevoked()) || n.isExemptFromFencing() {
 		return
 	}
-	it := w.store.item(lease.KeyLeader)
-	if se := w.store.sessions[it.Session]; se != nil && se.isPatroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
+	if !w.exempt(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)) {
 		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key",
 			n.host, se.host.host)
 	}
 }
 
-// patroniMayIgnoreGrants reports whether the Patroni member other may acquire the leader key while n runs on failsafe
-// grants, which no rule of pgregent can prevent. Patroni forgets its consent when it restarts, and the holder cannot
-// learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
-// write or later, and to one whose request for the key was delayed.
-func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
-	return n.writeEntitlement.extendedByGrants && (n.w.opt.Net.Late > 0 ||
-		other.patroniStartedAt > n.writeEntitlement.lastConfirmedAt-20*time.Second)
+// hasNotRenewedSince reports whether the node's last confirmed write of the lease may have been applied before an event.
+// It cannot know of the event then. at is 0 if the event has not occurred.
+func (n *Node) hasNotRenewedSince(at time.Duration) bool {
+	return at != 0 && n.writeEntitlement.lastWriteSentAt <= at
 }
 
 // writeEntitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
 type writeEntitlement struct {
-	epoch      uint64
-	validUntil time.Duration // on the node's clock
-	// lastConfirmedAt is when a renewal was last confirmed. extendedByGrants indicates that grants have extended the
-	// deadline since.
-	lastConfirmedAt  time.Duration
-	renewalSentAt    time.Duration // when that renewal's first request was sent, on the node's clock
-	extendedByGrants bool
+	epoch           uint64
+	validUntil      time.Duration // on the node's clock
+	lastWriteSentAt time.Duration // when the last confirmed write was sent, in simulated time
+	renewalSentAt   time.Duration // when the first request of its renewal was sent, on the node's clock
 }
 
 // describeLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease
@@ -248,7 +275,9 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	old := dcs.Snapshot{Items: before}
 	was, _ := old.Item(lease.KeyLease)
 	is := w.store.item(lease.KeyLease)
-	if was.Version != is.Version && is.Version != dcs.Absent {
+	if was.Version != is.Version && by == nil {
+		w.onRecordOverwritten()
+	} else if was.Version != is.Version && is.Version != dcs.Absent {
 		w.checkLeaseRecord(old, was, is)
 	}
 	if w.store.item(cluster.KeyUpgrade).Version == w.store.revision {
@@ -257,6 +286,9 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 		}
 	}
 	key, _ := old.Item(lease.KeyLeader)
+	if key.Version == dcs.Absent && by != nil && by.isPatroni && w.store.item(lease.KeyLeader).Version != dcs.Absent {
+		w.recordForcedFailover(by, old)
+	}
 	if key.Version != w.store.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {
 		if se := w.store.sessions[key.Session]; se != nil && se.isPatroni && se.host != by {
 			w.reportViolation("G4", "%s removed the leader key of %s, whose session is still valid", by.host, se.host.host)
@@ -264,21 +296,39 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	}
 }
 
-// checkLeaseRecord checks I3, I4 and the first half of I13.
+// onRecordOverwritten is called when an operator has changed the lease record, or has restored the DCS.
+func (w *World) onRecordOverwritten() {
+	t := &w.oracle
+	t.recordOverwrittenAt, t.isRecordByOperator, t.isLineageRecordLost = w.now, true, true
+}
+
+// recordForcedFailover records whether a failover request names the node that is becoming the leader. The request also
+// covers a later acquisition by the same node, until it has accepted writes. A switchover request is not forced.
+func (w *World) recordForcedFailover(n *Node, before dcs.Snapshot) {
+	if f := w.decoder.Decode(before).Failover; f.Candidate == n.name && f.Leader == "" {
+		w.oracle.forcedCandidate = n
+	} else if w.oracle.forcedCandidate != n {
+		w.oracle.forcedCandidate = nil
+	}
+}
+
+// checkLeaseRecord checks a member's write of the record against I3, I4 and the first half of I13.
 func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	t := &w.oracle
+	s := t.applyingStep
 	rec, err := w.parseLeaseRecord(is.Value)
 	if err != nil {
-		return // an operator wrote an invalid value
+		w.reportViolation("I4", "%s wrote an invalid lease record: %v", s.sender.host, err)
+		return
 	}
 	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
-	if known && rec.Epoch < old.Epoch && !t.leaseRecordTampered { // otherwise the DCS was restored from a backup
+	if known && rec.Epoch < old.Epoch {
 		w.reportViolation("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
 	}
-	s := t.applyingStep
-	if s == nil {
-		return // written by an operator
+	t.isRecordByOperator = false
+	if s.sender == t.lineageNode {
+		t.isLineageRecordLost = false
 	}
 	if (!known || rec.Epoch != old.Epoch) && rec.State == lease.StateHeld {
 		w.checkAcquire(s, before, old, known, rec)
@@ -304,8 +354,10 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 	metadata, _ := cluster.ParseLeaseMetadata(rec.Metadata)
 	to := w.nodeOf(metadata.Target)
-	if to == nil || !to.isPatroni || w.now-to.patroniStartedAt < time.Minute || by.agent == nil || by.agent.stopRequested ||
-		to.disk.walTip == nil || to.disk.walTip.lsn >= metadata.End.LSN {
+	if to == nil || !to.isPatroni || to.disk.walTip == nil || to.disk.walTip.lsn >= metadata.End.LSN {
+		return
+	}
+	if w.exempt(exemptPatroniTarget, w.now-to.patroniStartedAt < time.Minute || by.agent == nil || by.agent.stopRequested) {
 		return
 	}
 	w.reportViolation("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
@@ -317,17 +369,19 @@ func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
 	was, _ := before.Item(lease.KeyLease)
 	t := &w.oracle
-	if !known && t.highestEpoch > 0 {
-		t.leaseRecordTampered = true
+	t.acquisitionCount++
+	t.acquisitionOrder[acquisition{s.sender, rec.Epoch}] = t.acquisitionCount
+	w.recordForcedFailover(s.sender, before)
+	if h, ok := t.holderByEpoch[rec.Epoch]; ok && h.nonce != rec.Nonce {
+		// Rule R4d promises an epoch above all that the candidate knows, and an operator may have erased this one.
+		isUnknown := t.recordOverwrittenAt >= h.since && s.observation.highestEpoch < rec.Epoch
+		if !w.exempt(exemptRecordOverwritten, isUnknown) {
+			w.reportViolation("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, h.nonce, rec.Nonce)
+		}
 	}
-	for int(rec.Epoch) >= len(t.nonceByEpoch) {
-		t.nonceByEpoch = append(t.nonceByEpoch, "")
-	}
-	if nonce := t.nonceByEpoch[rec.Epoch]; nonce != "" && nonce != rec.Nonce && !t.leaseRecordTampered {
-		w.reportViolation("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, nonce, rec.Nonce)
-	}
-	t.nonceByEpoch[rec.Epoch] = rec.Nonce
+	t.holderByEpoch[rec.Epoch] = epochHolder{rec.Nonce, w.now}
 	delete(t.releasedNonceByEpoch, rec.Epoch)
+	delete(t.revoked, acquisition{s.sender, rec.Epoch})
 	now := s.senderClock + w.now - s.simTime // its host may have rebooted since
 	waited := s.observation.wasObserved && s.observation.version == was.Version &&
 		now-s.observation.firstSeenAt >= time.Duration(old.TTL)
@@ -337,8 +391,8 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	switch {
 	case known && old.State == lease.StateReleased:
 	case known && old.Nonce == rec.Nonce && s.hadNoOpenEpoch:
-	case known && w.nodeOf(old.Holder) != nil && w.nodeOf(old.Holder).cannotAcknowledge(old.Stamp()):
-		t.revokedEpochs[old.Epoch] = true
+	case known && w.holderOf(old) != nil && w.holderOf(old).cannotAcknowledge(old.Stamp()):
+		t.revoked[acquisition{w.holderOf(old), old.Epoch}] = true
 	case known && waited:
 	case known:
 		w.reportViolation("I3", "%s acquired epoch %d before the lease of %s was released or expired", s.sender.host,
@@ -354,55 +408,61 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 		t.overriddenPause = old
 	}
 	t.highestEpoch = max(t.highestEpoch, rec.Epoch)
+	replaced := "missing"
+	if known {
+		replaced = old.State
+	}
 	for _, n := range w.nodes {
-		if n != s.sender && n.mayAcknowledge() && !n.isPatroni && !n.isGuardInPauseMode() && !n.isExemptFromFencing() &&
-			!n.isRevoked() {
-			w.reportViolation("I3", "%s acquired epoch %d while %s can acknowledge writes", s.sender.host, rec.Epoch, n.host)
+		if n != s.sender && !n.isRemote && n.mayAcknowledge() && !n.isExemptAsSecondWriter() {
+			w.reportViolation("I3", "%s acquired epoch %d from a %s record while %s can acknowledge writes", s.sender.host,
+				rec.Epoch, replaced, n.host)
 		}
 	}
 }
 
 // checkHandover checks I15: after a clean shutdown that recorded the end of the WAL, no member with less WAL acquires
-// the lease while the previous leader could resume, unless an operator requested a failover or tagged that leader
-// nofailover. A release that was restored from a backup of the DCS does not count. overdue reports whether n has seen
-// the release for more than twice the ttl.
+// the lease while the previous leader could resume. overdue reports whether n has seen the release for more than twice
+// the ttl.
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, overdue bool) {
 	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
-	end := metadata.End
-	if old.State != lease.StateReleased || old.Epoch < w.oracle.highestEpoch || end.LSN == 0 || old.Holder == n.name ||
-		n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
+	end, last := metadata.End, w.holderOf(old)
+	if old.State != lease.StateReleased || last == nil || last == n || n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
 		return
-	}
-	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
-		return // It decided before the rollback. It must release the lease again, which checkDurability verifies.
-	}
-	if last := w.nodeOf(old.Holder); last.disk.walTip != nil && last.disk.walTip.lsn < end.LSN &&
-		(last.rolledBackAt != 0 || last.disk.walTip.position().Timeline > end.Timeline) {
-		return // The last leader no longer has that WAL: it was rolled back, or has followed a Patroni leader since.
-	}
-	if last := w.nodeOf(old.Holder); overdue &&
-		(last.agent == nil || last.agent.frozenUntil > w.now || !last.canReachDCS() || last.timesOutOnSlowDCS()) {
-		return // The last leader still has a member key, but cannot act, and the others have stopped waiting for it.
 	}
 	c := dcsstate.Decode(before)
-	if tl := c.History.Timeline(); tl > end.Timeline && n.disk.walTip.position().Timeline == tl && !c.Config.StandbyCluster {
-		return // A Patroni member was promoted after the release, so the holder in the record is not the last leader.
+	key, hasKey := c.Member(old.Holder)
+	lastTip := last.disk.walTip
+	lastLacksWAL := lastTip == nil || lastTip.lsn < end.LSN
+
+	// n decided before its rollback. It must release the lease again, which checkDurability verifies.
+	justRolledBack := n.walLostAt != 0 && w.now-n.walLostAt < time.Second
+	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
+	newest := c.History.Timeline()
+	superseded := old.Epoch < w.oracle.highestEpoch ||
+		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
+		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
+	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
+	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || last.tags.NoFailover() || overdue && cannotAct
+
+	switch {
+	case w.exempt(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
+	case w.exempt(exemptRolledBack, justRolledBack || lastLacksWAL && last.walLostAt != 0):
+	case w.exempt(exemptReleaseOutdated, superseded):
+	case w.exempt(exemptLastLeaderUnavailable, unavailable):
+	default:
+		w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
+			formatPosition(n.disk.walTip), old.Holder, end)
 	}
-	last, exists := c.Member(old.Holder)
-	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.sessionID) {
-		return // its stale key may live on for long, and no member has seen its new agent
-	}
-	if f := c.Failover; !exists || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||
-		w.nodeOf(old.Holder).tags.NoFailover() {
-		return
-	}
-	w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
-		formatPosition(n.disk.walTip), old.Holder, end)
 }
 
-// timesOutOnSlowDCS reports whether the node's agent cannot read the DCS because of an injected delay.
-func (n *Node) timesOutOnSlowDCS() bool {
-	return n.dcsDelay > 0 && n.agent.node != nil && n.agent.node.Report().Reason == string(policy.ReasonDCSUnreachable)
+// holderOf returns the node whose guard wrote a lease record, or nil if it has been retired.
+func (w *World) holderOf(rec lease.Record) *Node {
+	for _, n := range w.nodes {
+		if slices.Contains(n.guardNonces, rec.Nonce) {
+			return n
+		}
+	}
+	return nil
 }
 
 // isNewCluster reports whether the cluster is new in the sense of rule R4d: no node other than n has claimed the
@@ -423,6 +483,5 @@ func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
 		s.sender.writeEntitlement = writeEntitlement{epoch: s.record.Epoch}
 	}
 	s.sender.writeEntitlement.validUntil = max(s.sender.writeEntitlement.validUntil, until)
-	s.sender.writeEntitlement.lastConfirmedAt, s.sender.writeEntitlement.renewalSentAt,
-		s.sender.writeEntitlement.extendedByGrants = w.now, s.sentAt, false
+	s.sender.writeEntitlement.lastWriteSentAt, s.sender.writeEntitlement.renewalSentAt = s.simTime, s.sentAt
 }

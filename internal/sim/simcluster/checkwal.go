@@ -10,21 +10,28 @@ import (
 // onPrimaryWritable is called when a server begins to accept writes.
 func (w *World) onPrimaryWritable(n *Node) {
 	t := &w.oracle
-	if n.isRemote || w.standbyClusterSince != 0 { // the remote cluster's WAL is authoritative
+	if n.isRemote {
 		return
 	}
-	if n.isExemptFromFencing() && !n.isPatroni && (n.pg.epoch < t.highestWritableEpoch || t.lineageIsPatroni) {
-		return // a documented exception: no other node can know what it writes
-	}
-	if t.revokedEpochs[n.pg.epoch] {
-		return // it has no standbys, so it acknowledges no commit
-	}
-	w.checkDurability(n)
-	w.checkVersion(n)
-	t.highestWritableEpoch = max(t.highestWritableEpoch, n.pg.epoch)
-	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lineageIsPatroni = n.disk.walTip, n.disk.walTip, n, n.isPatroni
 	if n.disk.hasMixedWAL && !n.isPatroni {
 		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
+	}
+	w.checkVersion(n)
+	this := acquisition{n, n.pg.epoch}
+	isOutdated := !n.isPatroni && (t.precedes(this, t.lastWritable) || t.lineageNode != nil && t.lineageNode.isPatroni)
+	switch {
+	case w.exempt(exemptStandbyCluster, w.standbyClusterSince != 0): // The remote cluster's WAL is authoritative.
+	case isOutdated && n.isExemptFromFencing(): // No other node can know what it writes.
+	case w.exempt(exemptRevoked, t.revoked[this]): // It has no standbys, so it acknowledges no commit.
+	default:
+		w.checkDurability(n)
+		if t.precedes(t.lastWritable, this) {
+			t.lastWritable = this
+		}
+		t.lineageTip, t.lineageTipAtOpen, t.lineageNode = n.disk.walTip, n.disk.walTip, n
+		t.lineageTipBeforeRollback, t.forcedCandidate = nil, nil
+		t.isLineageRecordLost = t.isRecordByOperator && !n.isPatroni
+		t.areCommitsDestroyed = false
 	}
 }
 
@@ -59,40 +66,34 @@ func (w *World) checkEpoch(n *Node, action string) {
 	}
 }
 
-// checkLineage checks that the candidate's WAL is a prefix of the last primary's, or the reverse. It skips lineages
-// that a pgregent member cannot know: those of a Patroni member, and those whose record an operator deleted.
+// checkLineage checks that the candidate's WAL is a prefix of the last primary's, or the reverse.
 func (w *World) checkLineage(n *Node) {
-	t := &w.oracle
-	if t.leaseRecordTampered || t.lineageTip == nil || n.disk.walTip == nil || t.lineageIsPatroni {
+	t, tip := &w.oracle, n.disk.walTip
+	if !tip.hasDivergedFrom(t.lineageTip) {
 		return
 	}
-	if n.disk.hasExcusedMixedWAL || w.patroniForked(n.disk.walTip, t.lineageTip) {
-		return
-	}
-	if n.guard != nil && t.revokedEpochs[n.guard.epoch()] {
-		return // It cannot know that it was replaced (rule R15). The check of I1 shows that it acknowledges nothing.
-	}
-	if w.hasDiverged(n) && !w.continuesErasedPromotion(n) {
+	// The timeline of a primary that was rolled back while it ran exists in two versions, and either may be continued.
+	continuesOriginal := t.lineageTipBeforeRollback != nil && !tip.hasDivergedFrom(t.lineageTipBeforeRollback)
+	switch {
+	case w.exempt(exemptRevoked, n.guard != nil && t.revoked[acquisition{n, n.guard.epoch()}]):
+	case w.exempt(exemptPromotionErased, w.continuesErasedPromotion(n)):
+	case w.exempt(exemptRolledBack, continuesOriginal):
+	case w.exempt(exemptForcedFailover, t.forcedCandidate == n):
+	case w.exempt(exemptRecordOverwritten, t.isLineageRecordLost):
+	case w.exempt(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL):
+	default:
 		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
-			n.host, formatPosition(n.disk.walTip), formatPosition(t.lineageTip))
+			n.host, formatPosition(tip), formatPosition(t.lineageTip))
 	}
 }
 
-// hasDiverged reports whether the node's WAL and the last primary's each have records that the other lacks.
-func (w *World) hasDiverged(n *Node) bool {
-	last, tip := w.oracle.lineageTip, n.disk.walTip
-	return last != nil && tip != nil && !last.contains(tip) && !tip.contains(last)
-}
-
-// checkStartPrimary checks I12 and I14 for a start as primary. There is one unavoidable exception: after a crash
-// between such a start and the writing of standby.signal, a manual start yields a primary.
+// checkStartPrimary checks I12 and I14 for a start as primary.
 func (w *World) checkStartPrimary(n *Node, s startParams) {
 	if n.isPatroni {
 		return
 	}
 	if s.parentGuard == nil {
-		if g := n.guard; !n.disk.missedStandbySignal && (g == nil || g.dead || !g.hasOpenEpoch() || g.epoch() != s.epoch ||
-			n.clock() >= g.deadline()) {
+		if g := n.guard; g == nil || g.dead || !g.hasOpenEpoch() || g.epoch() != s.epoch || n.clock() >= g.deadline() {
 			w.reportViolation("I14", "PostgreSQL on %s is started as primary outside its guard, without an open, unexpired epoch", n.host)
 		}
 		return
@@ -106,28 +107,16 @@ func (w *World) checkStartPrimary(n *Node, s startParams) {
 	w.checkLineage(n)
 }
 
-// checkStream checks I10: the WAL about to be streamed continues the local WAL by content. In the following cases the
-// directory is only marked as tainted:
-//   - the fork comes from a Patroni member's promotion, which has no ID;
-//   - the WAL receiver reconnects on its own while the agent is dead, frozen or cut off from the DCS;
-//   - an operator has deleted the lease record.
-//
-// An agent that knew of the DCS outage must check afterwards what the receiver did. Until then the cluster is not
-// Healthy.
+// checkStream checks I10: the WAL about to be streamed continues the local WAL by content. pgregent cannot control what
+// a Patroni member streams, nor tell afterwards that its data is damaged, so such a directory and its copies are only
+// marked.
 func (w *World) checkStream(n, up *Node) {
-	if up.disk.hasExcusedMixedWAL {
-		n.disk.hasExcusedMixedWAL = true
-	}
-	if n.disk.hasExcusedMixedWAL || up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
+	n.disk.hasPatroniMixedWAL = n.disk.hasPatroniMixedWAL || up.disk.hasPatroniMixedWAL
+	if up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
 		return
 	}
-	undetectable := n.isPatroni || w.patroniForked(n.disk.walTip, up.disk.walTip) || n.pg.parentGuard == nil ||
-		w.oracle.leaseRecordTampered
-	if undetectable || n.receiverIsUnsupervised() {
-		n.disk.hasExcusedMixedWAL = true
-		if a := n.agent; !undetectable && a != nil && w.now >= a.frozenUntil && a.store.lastReadFailed {
-			n.disk.hasUnsupervisedMixedWAL = true
-		}
+	if w.exempt(exemptPatroniMixedWAL, n.isPatroni || n.disk.hasPatroniMixedWAL) {
+		n.disk.hasPatroniMixedWAL = true
 		return
 	}
 	n.disk.hasMixedWAL = true
@@ -135,32 +124,9 @@ func (w *World) checkStream(n, up *Node) {
 		n.host, formatPosition(n.disk.walTip), up.host, formatPosition(up.disk.walTip))
 }
 
-// receiverIsUnsupervised reports whether the WAL receiver runs without the agent's supervision.
-func (n *Node) receiverIsUnsupervised() bool {
-	a := n.agent
-	return a == nil || n.w.now < a.frozenUntil || a.store.lastReadFailed ||
-		n.w.now-a.store.lastReadAt > a.node.Report().LoopWait+time.Second
-}
-
-// patroniForked reports whether either side of the fork between a and b comes from a Patroni member's promotion, which
-// has no ID.
-func (w *World) patroniForked(a, b *walRecord) bool {
-	c := a.commonAncestor(b)
-	promotedByPatroni := func(r *walRecord) bool {
-		for br := r.branch; br != nil && (c == nil || br != c.branch); br = br.parent {
-			if br.createdByPatroni {
-				return true
-			}
-		}
-		return false
-	}
-	return promotedByPatroni(a) || promotedByPatroni(b)
-}
-
 // checkRewind checks I11. pg_rewind trusts timeline IDs and LSNs, and corrupts the directory if they are misleading.
 func (w *World) checkRewind(n, src *Node, safe bool) {
-	if safe || w.oracle.leaseRecordTampered || n.isPatroni || n.disk.hasExcusedMixedWAL || src.disk.hasExcusedMixedWAL ||
-		w.patroniForked(n.disk.walTip, src.disk.walTip) {
+	if safe || w.exempt(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL || src.disk.hasPatroniMixedWAL) {
 		return
 	}
 	w.reportViolation("I11", "%s at %s is rewound from %s at %s, which has the same timeline ID but different WAL",
@@ -171,8 +137,7 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 // primary started with.
 func (w *World) checkDataReplacement(n, src *Node) {
 	t := &w.oracle
-	if n.isPatroni || t.lineageIsPatroni || n.disk.walTip == nil || t.lineageTipAtOpen == nil ||
-		!n.disk.walTip.contains(t.lineageTipAtOpen) {
+	if t.lineageTipAtOpen == nil || !n.disk.walTip.contains(t.lineageTipAtOpen) {
 		return
 	}
 	for _, o := range w.nodes {
@@ -180,6 +145,9 @@ func (w *World) checkDataReplacement(n, src *Node) {
 			w.canReach(n, o) {
 			return
 		}
+	}
+	if w.exempt(exemptPatroniMixedWAL, n.isPatroni) {
+		return
 	}
 	w.reportViolation("I16", "%s at %s is overwritten from %s at %s, and no other member has the last primary's WAL up to %s",
 		n.host, formatPosition(n.disk.walTip), src.host, formatPosition(src.disk.walTip), formatPosition(t.lineageTipAtOpen))
@@ -195,12 +163,7 @@ func (w *World) onCloneFinished(n, src *Node) {
 // time is left. A primary that rejects connections because its disk is full is not healthy.
 func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	n, g := a.n, a.guard
-	if n.rolledBackGeneration == n.pg.generation {
-		return
-	}
-	if !n.Writable() || w.now-g.frozenUntil < 10*time.Second && g.frozenUntil > 0 || g.dead || !g.hasOpenEpoch() ||
-		a.stopRequested ||
-		w.oracle.leaseRecordTampered || w.opt.EarlyExpiry || n.postgresFault == faultDiskFull && !n.acceptsConnections() {
+	if !n.Writable() || g.dead || !g.hasOpenEpoch() {
 		return
 	}
 	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
@@ -210,7 +173,18 @@ func (w *World) checkNoSpuriousFence(a *agent, why string) {
 		se.host != n {
 		return
 	}
-	if left := g.deadline() - n.clock(); left > max(g.rules.State().HeadStart, time.Second)+100*time.Millisecond {
+	left := g.deadline() - n.clock()
+	if left <= max(g.rules.State().HeadStart, time.Second)+100*time.Millisecond {
+		return
+	}
+	guardWasFrozen := g.frozenUntil > 0 && w.now-g.frozenUntil < 10*time.Second
+	diskIsFull := n.postgresFault == faultDiskFull && !n.acceptsConnections()
+	switch {
+	case w.exempt(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
+	case w.exempt(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
+	case w.exempt(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
+	case w.exempt(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
+	default:
 		w.reportViolation("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
 	}
 }

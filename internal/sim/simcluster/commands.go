@@ -83,7 +83,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"swap":              swapCommand,
 		"patroni":           func(a *arguments) { a.addNodes(true) },
 		"join":              func(a *arguments) { a.addNodes(false) },
-		"duplicate":         func(a *arguments) { a.w.AddNode(a.nextNewName(), a.next(), false).Start() },
+		"duplicate":         duplicateCommand,
 		"add-remote":        addRemote,
 		"promote-remote":    nodesCommand(promoteRemote),
 		"demote-remote":     demoteRemote,
@@ -119,6 +119,8 @@ func (n *Node) DeleteEventLog() {
 // Stop asks the agent to hand over and exit, as SIGTERM does.
 func (n *Node) Stop() {
 	switch a := n.agent; {
+	case n.isWitness:
+		n.stopVote()
 	case a == nil:
 	case n.isPatroni:
 		n.KillAgent()
@@ -132,7 +134,9 @@ func (n *Node) Stop() {
 // WipeDataDir deletes the data directory, which crashes a server that is running in it.
 func (n *Node) WipeDataDir() {
 	n.pgKill("crashed: the data directory was deleted")
+	n.rememberSyncNames()
 	n.disk = disk{dataState: postgres.DataEmpty}
+	n.onWALDestroyed()
 }
 
 func (s *Scenario) writeCommand(a *arguments) {
@@ -187,10 +191,7 @@ func (n *Node) Heal() {
 		n.cutPeersMask &^= 1 << m.index
 		m.cutPeersMask &^= 1 << n.index
 	}
-	if n.missedWatchEvent && n.agent != nil {
-		n.missedWatchEvent = false
-		n.agent.postAfter(n.w.networkDelay(), n.wakeHALoop)
-	}
+	n.deliverMissedWatchEvent()
 	n.w.closePartitionedStreams()
 }
 

@@ -369,8 +369,7 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 func (d *disk) baseBackup() disk {
 	return disk{dataState: postgres.DataReady, walTip: d.walTip, newestTimeline: d.newestTimeline,
 		checkpointTimeline: d.checkpointTimeline, wasPrimary: true,
-		hasBackupLabel: true, standbySignal: true, hasMixedWAL: d.hasMixedWAL, hasExcusedMixedWAL: d.hasExcusedMixedWAL,
-		hasUnsupervisedMixedWAL: d.hasUnsupervisedMixedWAL}
+		hasBackupLabel: true, standbySignal: true, hasMixedWAL: d.hasMixedWAL, hasPatroniMixedWAL: d.hasPatroniMixedWAL}
 }
 
 // simulateCopy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves
@@ -429,8 +428,7 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(po
 	return c.simulateCopy(ctx, src, w.randomDuration(200*time.Millisecond, 500*time.Millisecond, 3*time.Second), func() {
 		n.disk = src.disk.baseBackup()
 		n.disk.hasMixedWAL = n.disk.hasMixedWAL || old.hasMixedWAL
-		n.disk.hasExcusedMixedWAL = n.disk.hasExcusedMixedWAL || old.hasExcusedMixedWAL || !safe
-		n.disk.hasUnsupervisedMixedWAL = n.disk.hasUnsupervisedMixedWAL || old.hasUnsupervisedMixedWAL
+		n.disk.hasPatroniMixedWAL = n.disk.hasPatroniMixedWAL || old.hasPatroniMixedWAL
 	})
 }
 
@@ -457,7 +455,7 @@ func (c *controller) Promote(ctx context.Context) error {
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
-	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
+	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, done) })
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {

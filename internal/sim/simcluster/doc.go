@@ -22,11 +22,11 @@
 // finish. A guard kills those before it reports that no process is left, and a new guard first kills what the previous
 // one left. A data directory that is not in use has standby.signal, so a manually started server is a replica.
 //
-// There are two exceptions to the invariants:
-//   - While the agent, the guard and the postmaster are all dead or frozen, the remaining backends may acknowledge
-//     writes, until lease.FenceBound after one of those processes can act again.
-//   - A server that crashed between its start as primary and the writing of standby.signal may be started manually as
-//     a primary.
+// The DCS is external and always available, unless the cluster has the embedded DCS. That one needs a raft leader, and
+// therefore a majority of the machines.
+//
+// The invariants of docs/protocol.md are checked after every event. Each situation in which one does not apply is an
+// Exemption.
 //
 // The model omits the optional fencing mechanisms (cgroup, PID namespace, admission, watchdog device), the pidfd and
 // the socket, servers with more sessions than can be terminated in time, wall clock jumps, WAL archives, major
@@ -79,17 +79,20 @@
 //	cluster a b c              three nodes; runs silently until a is the leader and the others stream, and starts the clock
 //	cluster empty a b c        three nodes with empty data directories, programs started, nothing happened yet
 //	cluster a p:patroni        p runs Patroni
+//	cluster a b c embedded     each node has a vote in the DCS, unless it is killed, stopped, frozen or cut off
+//	cluster a b w:witness embedded
+//	                           w has a vote and no PostgreSQL
 //	cluster a@east b@west      a and b are in these sites
 //	cluster a b ttl=30 ...     settings of the dynamic configuration (default ttl 8, loop_wait 2, retry_timeout 3, and
 //	                           failsafe=off and early=off, unlike the product)
 //	join d                     adds a node with an empty data directory and starts it
 //	patroni p                  adds a node that runs Patroni
-//	duplicate a2 a             adds a machine a2 whose member name is a
+//	duplicate a2 a             adds a machine a2 whose member name is a; with the word copy, it has a copy of a's disk
 //
 //	model seed=7 jitter=20ms lose-reply=0.05 ...
 //	                           before cluster: draws durations and delays from a seed, as a simulation does. Further:
 //	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, expiry-delay,
-//	                           early-expiry, watch-cache, heartbeat-stream, two-site-commits, bug;
+//	                           watch-cache, heartbeat-stream, two-site-commits, bug;
 //	                           drain: how long clients take to drain before a demotion; agent-grace: how long a guard
 //	                           waits for a new agent after one was killed; major: the major version that servers report
 //
@@ -98,11 +101,10 @@
 //	run 20s                    everything runs
 //	advance 10s                servers, guards, sessions and requests in flight continue; no agent's loop runs
 //	tick a b                   after advance: these agents, or all, run one HA cycle each, in this order
+//	await-primary 30s          runs until a member accepts writes, at most that long
 //	stabilize                  runs until nothing was printed for 12 s, at most two minutes
-//	end-faults                 ends all faults, starts stopped processes, reverts tags, requests and pause
-//	settle 90s                 runs until the cluster is healthy; when it is not by then, L1 is violated
-//	                           (not guaranteed once a Patroni member was promoted, or if only Patroni members are left and wait
-//	                           for each other)
+//	end-faults                 ends all faults, retires duplicates, starts stopped processes, reverts tags, requests and pause
+//	settle 90s                 runs until the cluster is healthy and no rolling restart is active; otherwise L1 is violated
 //
 // Commands that affect nodes
 //
@@ -165,6 +167,7 @@
 //	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and
 //	                           prints its response; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
 //	problems a                 prints the codes of the problems that a reports
+//	check-reports              compares the members' incident reports with what happened
 //	pending-restart a          a parameter change requires a restart
 //	lower-limit                max_wal_senders is lowered on all nodes, which a standby can apply only after the primary
 //	rolling-restart a          an operator asks a's agent for a rolling restart; further: pending, allow-degraded, timeout=30s,

@@ -46,6 +46,9 @@ func fenceProblems(t *testing.T, m Bug) []string {
 			o := Options{Rand: rand.New(rand.NewPCG(uint64(what), uint64(i))), FenceLag: MaxFenceLag, Bug: m}
 			problems = append(problems, fenceOnce(t, o, [3]state{what % 3, what / 3 % 3, what / 9}, left)...)
 		}
+		if m != NoBug && len(problems) > 0 {
+			break // The bug has been detected.
+		}
 	}
 	return problems
 }

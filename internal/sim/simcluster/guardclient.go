@@ -263,6 +263,6 @@ func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
 	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil &&
 		t.Deadline <= t.Sent+lease.Validity(ttl) &&
 		t.Sent > b.renewalSentAt {
-		b.validUntil, b.extendedByGrants = t.Deadline, true
+		b.validUntil = t.Deadline
 	}
 }

@@ -35,9 +35,9 @@ type agent struct {
 	onGuardEvent func(fence.Event) // receives the guard's events
 	onDCSChange  func(record bool) // receives DCS change notifications
 	loadingPages []context.Context // of all calls of LoadPages
-	seenMembers  map[string]bool   // whose keys it has read; only with Options.TwoSiteCommits
 
 	lastReason             policy.Reason
+	lastDetail             string
 	cyclesThisSecond       int // HA cycles in the current simulated second, to detect busy loops
 	currentSecond          time.Duration
 	decisionCount          int // number of decisions so far
@@ -88,6 +88,9 @@ func (n *Node) startAgent() {
 		} else {
 			n.w.logf(n, "agent exits")
 		}
+		if a.stopRequested {
+			n.stopVote()
+		}
 		a.postAfter(0, n.KillAgent)
 	})
 }
@@ -134,7 +137,6 @@ func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgre
 // decide calls the policy, and logs and checks its decision.
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	a.checkBusyLoop()
-	a.recordSeenMembers(v)
 	d := a.w.opt.Decide(v, c)
 	a.decisionCount++
 	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {
@@ -143,6 +145,7 @@ func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	case a.readsAtReplaceDecision < 0:
 		a.readsAtReplaceDecision = a.store.readCount
 	}
+	a.lastDetail = d.Detail
 	if d.Reason != a.lastReason {
 		a.lastReason = d.Reason
 		a.w.logf(a.n, "%s%s", d.Reason, a.w.detailSuffix(d.Detail))

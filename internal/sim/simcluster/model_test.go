@@ -39,7 +39,7 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 	a, b := standby(w, "a", base), standby(w, "b", base)
 	for _, n := range []*Node{a, b} {
 		n.isPatroni = true // skips the lease checks
-		n.pgPromote(0, false, func(err error) {
+		n.pgPromote(0, func(err error) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,14 +73,14 @@ func TestPromotionSeesHistories(t *testing.T) {
 	base := initialWALRecord("1")
 	a, b := standby(w, "a", base), standby(w, "b", base.append(500)) // b is beyond where a will fork
 	a.isPatroni, b.isPatroni = true, true
-	a.pgPromote(0, false, func(error) {})
+	a.pgPromote(0, func(error) {})
 	w.Run(time.Second)
 	b.setUpstream("a") // cannot stream, but the history file comes first
 	w.Run(time.Second)
 	if b.pg.streaming {
 		t.Fatal("b streams although it is past the fork")
 	}
-	b.pgPromote(0, false, func(error) {})
+	b.pgPromote(0, func(error) {})
 	w.Run(time.Second)
 	if got := b.disk.walTip.branch.tli; got != 3 {
 		t.Errorf("b chose timeline %d, want 3", got)
@@ -90,15 +90,15 @@ func TestPromotionSeesHistories(t *testing.T) {
 func TestRewindFindsTheFork(t *testing.T) {
 	base := initialWALRecord("1").append(100)
 	old := base.append(300)
-	next := base.fork(2, false).append(100)
+	next := base.fork(2).append(100)
 	if needed, safe := rewindTarget(old, next, 1, 2); !needed || !safe {
 		t.Errorf("needed %v, safe %v; want both", needed, safe)
 	}
-	other := base.append(50).fork(2, false).append(10).fork(3, false)
+	other := base.append(50).fork(2).append(10).fork(3)
 	if needed, safe := rewindTarget(next, other, 2, 3); !needed || !safe {
 		t.Errorf("histories that fork on timeline 1: needed %v, safe %v; want both", needed, safe)
 	}
-	third := base.fork(2, false).fork(3, false)
+	third := base.fork(2).fork(3)
 	if needed, safe := rewindTarget(next, third, 2, 3); !needed || safe {
 		t.Errorf("two promotions to timeline 2: needed %v, safe %v; want needed and unsafe", needed, safe)
 	}

@@ -10,7 +10,12 @@ func (w *World) canReach(a, b *Node) bool {
 	return !a.isolated && !b.isolated && a.cutPeersMask&(1<<b.index) == 0
 }
 
-func (n *Node) canReachDCS() bool { return !n.cutFromDCS && !n.isolated }
+func (n *Node) canReachDCS() bool {
+	if len(n.w.raft.voters) > 0 {
+		return !n.cutFromDCS && n.w.reachesRaftLeader(n)
+	}
+	return !n.cutFromDCS && !n.isolated
+}
 
 // networkDelay returns a one-way network delay.
 func (w *World) networkDelay() time.Duration {

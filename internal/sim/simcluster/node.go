@@ -38,7 +38,11 @@ type Node struct {
 	releaser         *agent        // releases the lease of a killed agent
 	isPatroni        bool          // Patroni is installed instead of pgregent
 	isRemote         bool          // the node belongs to a remote cluster and has no agent
+	isWitness        bool          // the node only votes in the embedded DCS
 	patroniStartedAt time.Duration // when Patroni was last started
+
+	voteStopped     bool          // its etcd was stopped with the agent
+	voteFrozenUntil time.Duration // until then, its etcd is frozen
 
 	site string
 	tags cluster.Tags
@@ -71,7 +75,7 @@ type Node struct {
 	checkpointerStalledUntil time.Duration // until then, no checkpoint makes progress
 
 	diskSnapshot            *diskSnapshot // nil: none was taken
-	rolledBackAt            time.Duration // 0: never
+	walLostAt               time.Duration // when its data directory was last rolled back or wiped; 0: never
 	syncNamesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
 	rolledBackGeneration    int           // the generation of the server whose WAL was rolled back while it ran
 
@@ -84,12 +88,13 @@ type Node struct {
 // AddNode adds a host with an empty data directory. Start starts its processes.
 func (w *World) AddNode(host, member string, patroni bool) *Node {
 	n := &Node{
-		w: w, host: host, name: member, index: len(w.nodes), clockRate: 1,
-		clockBase: time.Duration(len(w.nodes)+1) * 1000 * time.Second, clockAnchor: w.now,
+		w: w, host: host, name: member, index: w.nodeCount, clockRate: 1,
+		clockBase: time.Duration(w.nodeCount+1) * 1000 * time.Second, clockAnchor: w.now,
 		isPatroni: patroni,
 	}
 	n.disk.dataState = postgres.DataEmpty
 	w.nodes = append(w.nodes, n)
+	w.nodeCount++
 	return n
 }
 
@@ -151,7 +156,9 @@ const bootDuration = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
-	if n.isRemote {
+	n.voteStopped = false
+	if n.isRemote || n.isWitness {
+		n.poweredOff = false
 		return
 	}
 	if !n.isPatroni {
@@ -182,6 +189,14 @@ func (n *Node) deliverWatch(before []dcs.Item) {
 			}
 		})
 	default:
+		n.agent.postAfter(n.w.networkDelay(), n.wakeHALoop)
+	}
+}
+
+// deliverMissedWatchEvent wakes the HA loop if it has missed a change, and the DCS is reachable again.
+func (n *Node) deliverMissedWatchEvent() {
+	if n.missedWatchEvent && n.agent != nil && n.canReachDCS() {
+		n.missedWatchEvent = false
 		n.agent.postAfter(n.w.networkDelay(), n.wakeHALoop)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // runLeaderRace runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
@@ -124,22 +123,4 @@ func (p *patroni) failsafeKeyOps() []dcs.Op {
 		return nil
 	}
 	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, value)}
-}
-
-// patroniDeadlocked reports whether every node runs Patroni and the members in the failsafe key defer to an unlisted
-// member that has more WAL. Patroni stays in that state indefinitely, regardless of which member wrote the key.
-func (w *World) patroniDeadlocked() bool {
-	var listed, others wal.LSN
-	for _, n := range w.nodes {
-		switch {
-		case n.agent == nil || n.agent.patroni == nil:
-			return false
-		case n.pg.state != pgRunning || n.pg.isPrimary || n.disk.walTip == nil:
-		case n.agent.patroni.isMissingFromFailsafeKey():
-			others = max(others, n.disk.walTip.lsn)
-		default:
-			listed = max(listed, n.disk.walTip.lsn)
-		}
-	}
-	return w.store.item(lease.KeyLeader).Version == dcs.Absent && listed > 0 && others > listed
 }

@@ -33,7 +33,6 @@ type postgresServer struct {
 	writingStandbySignal bool // standby.signal is about to be written
 	ignoresFastShutdown  bool // it ignores a fast shutdown
 	stoppingForHandover  bool // a stop for a handover was requested
-	startedWithoutSignal bool // started manually without standby.signal; see disk.missedStandbySignal
 
 	upstream              string // the primary_conninfo in effect
 	streaming             bool
@@ -54,21 +53,19 @@ type disk struct {
 	wasPrimary      bool       // pg_control was last written by a primary
 	cleanlyShutDown bool       // shut down cleanly
 	syncNames
-	rejectsClients          bool   // pg_hba.conf rejects clients
-	syncCommit              string // synchronous_commit; it is only reported, and commits wait regardless
-	standbySignal           bool   // standby.signal exists, so any start yields a replica
-	missedStandbySignal     bool   // it crashed after becoming a primary and before standby.signal was written
-	upstream                string // primary_conninfo in its configuration
-	newestTimeline          wal.Timeline
-	checkpointTimeline      wal.Timeline // timeline of the latest checkpoint in pg_control
-	checkpointLSN           wal.LSN      // the last checkpoint of a primary; see redo
-	upstreamHost            string       // the host in primary_conninfo
-	upstreamPort            int
-	hasBackupLabel          bool             // a base backup that has not been started yet
-	restore                 postgres.Restore // a backup was restored into it
-	hasExcusedMixedWAL      bool             // it has mixed WAL for a reason that is not a violation; see checkStream
-	hasUnsupervisedMixedWAL bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
-	hasMixedWAL             bool             // it has WAL or blocks from two branches, which must never happen
+	rejectsClients     bool   // pg_hba.conf rejects clients
+	syncCommit         string // synchronous_commit; it is only reported, and commits wait regardless
+	standbySignal      bool   // standby.signal exists, so any start yields a replica
+	upstream           string // primary_conninfo in its configuration
+	newestTimeline     wal.Timeline
+	checkpointTimeline wal.Timeline // timeline of the latest checkpoint in pg_control
+	checkpointLSN      wal.LSN      // the last checkpoint of a primary; see redo
+	upstreamHost       string       // the host in primary_conninfo
+	upstreamPort       int
+	hasBackupLabel     bool             // a base backup that has not been started yet
+	restore            postgres.Restore // a backup was restored into it
+	hasPatroniMixedWAL bool             // a Patroni member has mixed its WAL, or that of its source; see checkStream
+	hasMixedWAL        bool             // it has WAL or blocks from two branches, which must never happen
 }
 
 // Writable reports whether the node's server currently accepts writes.
@@ -130,7 +127,6 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 		generation: gen,
 		upstream:   s.upstream, onStartOrPromoteDone: done,
 		postmaster: &process{n: n}, syncNames: n.disk.syncNames,
-		startedWithoutSignal: s.asPrimary && n.disk.missedStandbySignal && s.parentGuard == nil,
 	}
 	d := w.randomDuration(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
 	if !n.disk.cleanlyShutDown {
@@ -199,7 +195,7 @@ func (n *Node) finishStartOrPromotion(err error) {
 }
 
 // pgPromote promotes the running replica.
-func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
+func (n *Node) pgPromote(epoch uint64, done func(error)) {
 	w := n.w
 	if n.pg.state != pgRunning || n.pg.isPrimary {
 		done(errPostmasterExited)
@@ -217,10 +213,9 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 			return
 		}
 		n.disk.newestTimeline = max(n.disk.newestTimeline, n.disk.walTip.branch.tli) + 1
-		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline, patroni)
+		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline)
 		n.disk.finishRecovery()
 		n.pg.promoting = false
-		w.patroniWasPromoted = w.patroniWasPromoted || patroni
 		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newestTimeline, n.disk.walTip.branch.startLSN)
 		n.disk.standbySignal = false // PostgreSQL removes it
 		n.onServerWritable()
@@ -260,7 +255,7 @@ func (n *Node) onServerWritable() {
 // writeStandbySignal writes standby.signal, so that any later start yields a replica.
 func (d *disk) writeStandbySignal(w *World) {
 	if d.dataState == postgres.DataReady && !w.hasBug(BugNoStandbySignal) {
-		d.standbySignal, d.missedStandbySignal = true, false
+		d.standbySignal = true
 	}
 }
 
@@ -361,7 +356,6 @@ func (n *Node) onPostmasterExit(why string) {
 	if !n.pg.isPrimary && n.disk.walTip != nil {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // the minimum recovery point's timeline
 	}
-	n.disk.missedStandbySignal = n.disk.missedStandbySignal || n.pg.writingStandbySignal && !n.disk.standbySignal
 	w.writeHistory.endInterval(n)
 	if n.pg.isPrimary {
 		w.writeHistory.updateWALEnd(n, true)

@@ -32,7 +32,7 @@ func addRemote(a *arguments) {
 }
 
 // promoteRemote promotes a remote server.
-func promoteRemote(n *Node) { n.pgPromote(0, false, func(error) {}) }
+func promoteRemote(n *Node) { n.pgPromote(0, func(error) {}) }
 
 // demoteRemote shuts a remote server down cleanly and starts it as a replica of a local member.
 func demoteRemote(a *arguments) {
@@ -44,12 +44,12 @@ func demoteRemote(a *arguments) {
 func standbyClusterCommand(a *arguments) {
 	if a.remaining[0] == "off" {
 		a.next()
-		a.w.standbyClusterSince = 0
 		a.w.patchConfig(map[string]any{"standby_cluster": nil})
 		return
 	}
 	a.w.standbyClusterSince = a.w.now
 	t := &a.w.oracle
+	a.w.exempt(exemptStandbyCluster, t.lineageTip != nil)
 	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lastDurableCommit = nil, nil, nil, nil // the remote WAL is now authoritative
 	a.w.patchConfig(map[string]any{"standby_cluster": standbyClusterSection(a.nextNode().host)})
 }
@@ -57,8 +57,8 @@ func standbyClusterCommand(a *arguments) {
 // checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
 func (w *World) checkStandbyCluster(n *Node, action string) {
 	const task = 2 * time.Second // allows for a promotion that had already begun
-	if a := n.agent; w.standbyClusterSince != 0 && a != nil && a.store.lastReadAt > w.standbyClusterSince &&
-		w.now-w.standbyClusterSince > task {
+	a, since := n.agent, w.standbyClusterSince
+	if since != 0 && a != nil && a.store.sawStandbyClusterAt > since && !w.exempt(exemptPromotionUnderWay, w.now-since <= task) {
 		w.reportViolation("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, action,
 			w.now-w.standbyClusterSince)
 	}

@@ -26,8 +26,12 @@ type replayFault struct {
 }
 
 func (n *Node) holdReplay(cause replayCause) {
+	requireUsage(n.disk.walTip != nil)
 	n.replayFault = replayFault{cause: cause, heldLSN: n.disk.walTip.lsn, generation: n.pg.generation}
 }
+
+// endReplayFault lets replay catch up.
+func (n *Node) endReplayFault() { n.replayFault = replayFault{} }
 
 func (n *Node) replayHeld() bool {
 	return n.replayFault.cause != 0 && n.replayFault.generation == n.pg.generation

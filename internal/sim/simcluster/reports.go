@@ -114,6 +114,14 @@ func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) 
 	return wrong, len(all)
 }
 
+// checkReportsCommand reports each error that CheckReports finds as a violation.
+func (s *Scenario) checkReportsCommand(*arguments) {
+	wrong, _ := s.w.CheckReports(nil)
+	for _, text := range wrong {
+		s.w.reportViolation("REPORT", "an incident report is wrong: %s", text)
+	}
+}
+
 // reportTolerance is the tolerance for a time that is reported as observed.
 const reportTolerance = 2500 * time.Millisecond
 

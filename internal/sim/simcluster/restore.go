@@ -35,7 +35,7 @@ func promoteManually(n *Node) {
 		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
 	d.newestTimeline = max(d.newestTimeline, d.walTip.branch.tli) + 1
-	d.walTip = d.walTip.fork(d.newestTimeline, false)
+	d.walTip = d.walTip.fork(d.newestTimeline)
 	d.checkpointTimeline = d.newestTimeline
 	d.wasPrimary, d.cleanlyShutDown, d.standbySignal = true, true, false
 }

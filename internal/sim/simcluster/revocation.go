@@ -19,7 +19,14 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	for _, names := range waitFor {
 		left := 0
 		for _, name := range names.acks.Members {
-			if m := n.w.nodeOf(name); m == nil || !m.mustNotStream(stamp) || m.pg.streaming && m.pg.streamSource == n {
+			streaming, disconnected := 0, false
+			for _, m := range n.w.nodes {
+				if m.name == name && m.pg.streaming && m.pg.streamSource == n {
+					streaming++
+				}
+				disconnected = disconnected || m.name == name && m.mustNotStream(stamp)
+			}
+			if left += streaming; streaming == 0 && !disconnected {
 				left++
 			}
 		}
@@ -46,5 +53,5 @@ func (n *Node) isRevoked() bool {
 			have++
 		}
 	}
-	return n.w.oracle.revokedEpochs[n.pg.epoch] && have < n.pg.acks.Count
+	return n.w.oracle.revoked[acquisition{n, n.pg.epoch}] && have < n.pg.acks.Count
 }

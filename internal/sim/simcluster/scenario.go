@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -45,6 +46,9 @@ func (s *Scenario) Do(command string) (err error) {
 	a := &arguments{w: s.w, remaining: strings.Fields(command)}
 	s.lookupCommand(a.next())(a)
 	requireUsage(!a.hasMore())
+	if s.w != nil {
+		s.w.updateRaft()
+	}
 	return nil
 }
 
@@ -104,8 +108,8 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 }
 
 // clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a
-// b c` only starts them. The suffix :patroni makes a Patroni member, and @east puts a member in a site.
-// Arguments such as ttl=30 set the dynamic configuration.
+// b c` only starts them. The suffix :patroni makes a Patroni member, :witness a witness, and @east puts a member in a
+// site. The word embedded gives each node a vote in the DCS. Arguments such as ttl=30 set the dynamic configuration.
 func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt
 	if !s.outputDisabled {
@@ -116,21 +120,29 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 	}
 	s.w = NewWorld(opt)
-	empty := false
+	empty, embedded := false, false
 	var settings arguments
 	for a.hasMore() {
 		switch next := a.next(); {
 		case next == "empty":
 			empty = true
+		case next == "embedded":
+			embedded = true
 		case strings.Contains(next, "="):
 			settings.remaining = append(settings.remaining, next)
 		default:
 			member, site, _ := strings.Cut(next, "@")
 			name, program, _ := strings.Cut(member, ":")
-			s.w.AddNode(name, name, program == "patroni").site = site
+			requireUsage(program == "" || program == "patroni" || program == "witness")
+			n := s.w.AddNode(name, name, program == "patroni")
+			n.site, n.isWitness = site, program == "witness"
 		}
 	}
 	requireUsage(len(s.w.nodes) > 0)
+	if embedded {
+		s.w.raft.voters = slices.Clone(s.w.nodes)
+		s.w.setRaftLeader(s.w.nodes[0])
+	}
 	s.w.configOverrides = settings.restAsSettings()
 	if empty {
 		for _, n := range s.w.nodes {
@@ -138,11 +150,12 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 		return
 	}
+	configured := s.w.opt
 	s.temporarilyMuted = true
 	defer func() { s.temporarilyMuted = false }()
-	probabilities := s.w.opt.Net
-	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
-	defer func() { s.w.opt.Net = probabilities }()
+	// The scenario begins once the cluster is up. Use "cluster empty" to check the bootstrap under these options.
+	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late, s.w.opt.TwoSiteCommits = 0, 0, 0, false
+	defer func() { s.w.opt = configured }()
 	if !s.w.Bootstrap() {
 		panic(commandError{fmt.Errorf("the cluster did not become healthy:\n%s", s.w.Status())})
 	}
@@ -161,8 +174,6 @@ func (s *Scenario) modelCommand(a *arguments) {
 	for a.hasMore() {
 		k, v, _ := strings.Cut(a.next(), "=")
 		switch {
-		case k == "early-expiry":
-			o.EarlyExpiry = true
 		case k == "watch-cache":
 			o.WatchCache = true
 		case k == "two-site-commits":
@@ -217,6 +228,10 @@ func (s *Scenario) timeCommands() map[string]func(*arguments) {
 			s.w.holdHALoops(true)
 			s.w.Run(d)
 		},
+		"await-primary": func(a *arguments) {
+			s.w.holdHALoops(false)
+			s.w.RunUntil(a.nextDuration(), func() bool { return slices.ContainsFunc(s.w.Nodes(), (*Node).Writable) })
+		},
 		"tick":       s.runOneCycle,
 		"stabilize":  s.runUntilQuiet,
 		"end-faults": s.endFaults,
@@ -252,13 +267,15 @@ func (s *Scenario) runUntilQuiet(*arguments) {
 	}
 }
 
-// endFaults ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
-// changes.
+// endFaults ends all faults: it heals the network, retires duplicate machines, starts stopped processes, and reverts tags,
+// requests and configuration changes.
 func (s *Scenario) endFaults(*arguments) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
+	w.retireDuplicates()
 	for _, n := range w.nodes {
 		n.Heal()
+		n.endReplayFault()
 		n.pendingFailures, n.tags, n.postgresFault = nil, nil, 0
 		n.reloadTags()
 		if n.agent != nil && n.agent.stopRequested {
@@ -266,28 +283,8 @@ func (s *Scenario) endFaults(*arguments) {
 		}
 		n.Start()
 	}
-	w.standbyClusterSince = 0
 	w.applyOperatorWrite(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.bootstrapConfig())))
 	w.applyOperatorWrite(dcs.Put(cluster.KeyFailover, []byte("{}")))
-	it := w.store.item(cluster.KeyInitialize)
-	if w.oracle.lineageTip != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
-		w.applyOperatorWrite(dcs.Put(cluster.KeyInitialize, []byte(w.oracle.lineageTip.branch.sysid)))
-	}
-}
-
-// runUntilHealthy runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was
-// promoted or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed
-// (docs/safety.md).
-func (s *Scenario) runUntilHealthy(a *arguments) {
-	w, d := s.w, a.nextDuration()
-	w.holdHALoops(false)
-	switch {
-	case w.RunUntil(d, w.Healthy) || len(w.violations) > 0:
-	case w.RecoveryDependsOnPatroni():
-		w.logf(nil, "not healthy %v after the last fault, which is allowed with Patroni members", d)
-	default:
-		w.reportViolation("L1", "not healthy %v after the last fault:\n%s", d, w.Status())
-	}
 }
 
 // holdHALoops suspends or resumes the HA loops of all agents.

@@ -11,11 +11,12 @@ import (
 // leaseObservation is what one process has observed of the lease key. It is independent of lease.Lease, which is under
 // test.
 type leaseObservation struct {
-	version     dcs.Version
-	wasObserved bool
-	firstSeenAt time.Duration // when this version, or the key's absence, was first observed
-	epoch       uint64
-	ttls        []seenTTL
+	version      dcs.Version
+	wasObserved  bool
+	firstSeenAt  time.Duration // when this version, or the key's absence, was first observed
+	epoch        uint64
+	highestEpoch uint64 // of all records that it has seen
+	ttls         []seenTTL
 }
 
 // seenTTL is a ttl that the record had, and when it was last observed.
@@ -59,5 +60,6 @@ func (s *leaseObservation) observe(snap dcs.Snapshot, parse func([]byte) (lease.
 // observeOwnWrite is like observe for a write of this process, whose response contains the version.
 func (s *leaseObservation) observeOwnWrite(version dcs.Version, rec lease.Record, now time.Duration) {
 	s.wasObserved, s.version, s.firstSeenAt, s.epoch = true, version, now, rec.Epoch
+	s.highestEpoch = max(s.highestEpoch, rec.Epoch)
 	s.observeTTL(time.Duration(rec.TTL), now)
 }

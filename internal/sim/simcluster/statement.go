@@ -20,9 +20,6 @@ type statement struct {
 	// waitsForStandbys indicates that its commit waits for standbys. When the postmaster dies, it exits without
 	// responding to the client (see syncrep.c in PostgreSQL).
 	waitsForStandbys bool
-	// startedWithoutSignal indicates that its server was started manually without standby.signal; see
-	// postgresServer.startedWithoutSignal.
-	startedWithoutSignal bool
 }
 
 // StartSlowStatement starts a statement that is acknowledged after d. It reports whether the server accepted it.
@@ -30,8 +27,7 @@ func (n *Node) StartSlowStatement(d time.Duration) bool {
 	if !n.Writable() {
 		return false
 	}
-	s := &statement{n: n, parentGuard: n.pg.parentGuard, generation: n.pg.generation, epoch: n.pg.epoch, endsAt: n.w.now + d,
-		startedWithoutSignal: n.pg.startedWithoutSignal}
+	s := &statement{n: n, parentGuard: n.pg.parentGuard, generation: n.pg.generation, epoch: n.pg.epoch, endsAt: n.w.now + d}
 	n.pg.runningStatements = append(n.pg.runningStatements, s)
 	n.w.scheduleAt(s.endsAt, s.finish)
 	return true

@@ -118,6 +118,9 @@ func (s *store) scheduleExpiry(se *session) {
 		if s.sessions[se.id] != se {
 			return
 		}
+		if s.w.isDCSDown() { // Only a raft leader expires sessions.
+			s.renewSession(se)
+		}
 		if s.w.now < se.expiresAt {
 			s.scheduleExpiry(se)
 			return
@@ -159,15 +162,15 @@ func (s *store) expireSession(id string) {
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
-	a                 *agent
-	sessionID         string        // the most recent session
-	lastRenewalSentAt time.Duration // when the last session request was sent, on the node's clock
-	lastReadAt        time.Duration // simulated time of the last successful read
-	lastReadFailed    bool          // the last read failed
-	readCount         int
-	leaseObservation  leaseObservation // for the invariant checks
-	cachedState       storeState       // the newest state seen in watch events and responses
-	lastContactAt     time.Duration
+	a                   *agent
+	sessionID           string        // the most recent session
+	lastRenewalSentAt   time.Duration // when the last session request was sent, on the node's clock
+	sawStandbyClusterAt time.Duration // when a read last returned the configuration of a standby cluster
+	lastReadFailed      bool          // the last read failed
+	readCount           int
+	leaseObservation    leaseObservation // for the invariant checks
+	cachedState         storeState       // the newest state seen in watch events and responses
+	lastContactAt       time.Duration
 }
 
 // updateCache records the state from a watch event or a response, which may be outdated.
@@ -246,7 +249,9 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	if s.lastReadFailed = r.err != nil; !s.lastReadFailed {
 		s.updateCache(r.stateAfter)
 		s.readCount++
-		s.lastReadAt = s.a.w.now
+		if w := s.a.w; w.standbyClusterSince != 0 && w.decoder.Decode(r.snap).Config.StandbyCluster {
+			s.sawStandbyClusterAt = w.now
+		}
 		s.leaseObservation.observe(r.snap, s.a.n.w.parseLeaseRecord, s.a.n.clock())
 	}
 	return r.snap, r.err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,7 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 		"standby-cluster": standbyClusterCommand,
 		"expire-session":  nodesCommand((*Node).EndSession),
 		"show-dcs":        s.showStore,
+		"check-reports":   s.checkReportsCommand,
 		"status": func(*arguments) {
 			s.outputLines = append(s.outputLines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
 		},
@@ -67,10 +69,19 @@ func (w *World) writeFailoverKey(leader, candidate string, in time.Duration) {
 
 // applyOperatorWrite modifies the DCS directly, as an operator would.
 func (w *World) applyOperatorWrite(op dcs.Op) {
-	if op.Key == lease.KeyLease {
-		w.oracle.leaseRecordTampered = true
+	if op.Key == lease.KeyLeader {
+		w.oracle.leaderKeyRemovedAt = w.now
 	}
 	_, _ = w.store.commit(nil, dcs.Txn{Then: []dcs.Op{op}})
+	var conf map[string]any
+	if op.Key != cluster.KeyConfig || json.Unmarshal(op.Value, &conf) != nil || conf == nil {
+		return
+	}
+	d := cluster.ParseDynamic(conf)
+	w.oracle.synchronousModeWasOff = w.oracle.synchronousModeWasOff || d.SynchronousMode == ""
+	if !d.StandbyCluster {
+		w.standbyClusterSince = 0
+	}
 }
 
 // restoreLease restores the lease record from the backup. The leader key is not restored, because its session is gone.
@@ -83,9 +94,14 @@ func (w *World) restoreLease() {
 
 // EndSession expires the session of the node's agent early, as a faulty DCS would.
 func (n *Node) EndSession() {
-	if n.agent != nil {
-		n.w.store.expireSession(n.agent.store.sessionID)
+	if n.agent == nil {
+		return
 	}
+	id := n.agent.store.sessionID
+	if id != "" && n.w.store.item(lease.KeyLeader).Session == id {
+		n.w.oracle.leaderKeyRemovedAt = n.w.now
+	}
+	n.w.store.expireSession(id)
 }
 
 // patchConfig changes the dynamic configuration, as PATCH /config does.
@@ -155,6 +171,9 @@ func (w *World) Status() string {
 }
 
 func (n *Node) describe() string {
+	if n.isWitness {
+		return fmt.Sprintf("witness, voting: %v", n.isVoteAvailable())
+	}
 	var parts []string
 	switch {
 	case n.pg.state == pgStarting:
@@ -203,23 +222,30 @@ func (n *Node) isActiveLeader() bool {
 // Healthy reports whether there is exactly one primary, the DCS names it, and every other member with a live agent
 // streams from it.
 func (w *World) Healthy() bool {
+	primary := w.soleLeader()
+	return primary != nil && !slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.failsToFollow(primary) })
+}
+
+// soleLeader returns the only active leader if the DCS names it, and nil otherwise.
+func (w *World) soleLeader() *Node {
 	var primary *Node
 	for _, n := range w.nodes {
 		if n.isActiveLeader() {
 			if primary != nil {
-				return false
+				return nil
 			}
 			primary = n
 		}
 	}
 	if primary == nil || string(w.store.item(lease.KeyLeader).Value) != primary.name {
-		return false
+		return nil
 	}
-	for _, n := range w.nodes {
-		if n != primary && n.AgentRunning() && !(n.pg.state == pgRunning && n.pg.streaming && n.pg.streamSource == primary &&
-			primary.disk.walTip.contains(n.disk.walTip) && !n.disk.hasUnsupervisedMixedWAL) {
-			return false
-		}
-	}
-	return true
+	return primary
+}
+
+// failsToFollow reports whether the node has a live agent, and is neither the primary nor streaming its WAL.
+func (n *Node) failsToFollow(primary *Node) bool {
+	follows := n.pg.state == pgRunning && n.pg.streaming && n.pg.streamSource == primary &&
+		primary.disk.walTip.contains(n.disk.walTip) && !n.disk.hasMixedWAL
+	return n != primary && n.AgentRunning() && !follows
 }

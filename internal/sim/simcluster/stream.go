@@ -21,6 +21,9 @@ func (n *Node) connectWALReceiver() {
 		return
 	}
 	up := w.nodeOf(n.pg.upstream)
+	if host := w.Node(n.disk.upstreamHost); host != nil && host.name == n.pg.upstream {
+		up = host // Two machines may have that name.
+	}
 	if n.replayLSN() < n.disk.walTip.lsn { // The startup process starts a receiver only when it needs more WAL.
 		n.scheduleReconnect()
 		return

@@ -2,9 +2,9 @@ package simcluster
 
 import (
 	"context"
+	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
@@ -15,8 +15,6 @@ import (
 type syncNames struct {
 	acks syncrep.Acks
 	text string
-	// siteUnknown is set if the agent that wrote the value had never seen the key of one of the members in it.
-	siteUnknown bool
 }
 
 // waitingCommit is a commit that is waiting for synchronous standbys.
@@ -34,7 +32,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if err != nil || n.disk.dataState == 0 {
 		return 0, postgres.ErrDataDir
 	}
-	value := syncNames{acks: acks, text: names, siteUnknown: !c.a.hasSeenAll(acks.Members)}
+	value := syncNames{acks: acks, text: names}
 	n.disk.syncNames = value
 	n.syncNamesBeforeRollback = nil
 	gen := n.pg.generation
@@ -111,25 +109,59 @@ func (n *Node) admitClients() {
 // recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader. In a
 // standby cluster only the remote cluster's commits count.
 func (w *World) recordDurable(n *Node, r *walRecord) {
-	it := w.store.item(cluster.KeySync)
-	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
-	if old := w.oracle.lastDurableCommit; key.Leader != "" && w.standbyClusterSince == 0 && !n.isRemote &&
-		n.isEntitledToWrite() && (old == nil || !old.contains(r)) {
-		w.oracle.lastDurableCommit = r
+	t := &w.oracle
+	c := w.decoder.Decode(w.store.snapshot())
+	isNew := t.lastDurableCommit == nil || !t.lastDurableCommit.contains(r)
+	if c.Sync.Leader == "" || w.standbyClusterSince != 0 || n.isRemote || !isNew {
+		return
+	}
+	// A Patroni member may continue briefly after losing its key, and the commits that it acknowledges then are lost.
+	se := w.store.sessions[w.store.item(lease.KeyLeader).Session]
+	if w.exempt(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
+		return
+	}
+	t.lastDurableCommit = r
+	t.synchronousModeWasOff = t.synchronousModeWasOff && c.Config.SynchronousMode == ""
+}
+
+// checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients.
+func (w *World) checkDurability(n *Node) {
+	t := &w.oracle
+	r := t.lastDurableCommit
+	switch {
+	case r == nil || n.disk.walTip.contains(r):
+	case w.exempt(exemptForcedFailover, t.forcedCandidate == n), w.exempt(exemptSynchronousModeOff, t.synchronousModeWasOff):
+		t.lastDurableCommit = r.commonAncestor(n.disk.walTip)
+	case r.commonAncestor(n.disk.walTip) == nil:
+		w.reportViolation("I5", "%s accepts writes in a new cluster, although the commit at %s still exists", n.host,
+			formatPosition(r))
+	case n.isPatroni:
+		w.reportViolation("I5", "the Patroni member %s accepts writes at %s without the commit at %s", n.host,
+			formatPosition(n.disk.walTip), formatPosition(r))
+	default:
+		w.reportViolation("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
+			formatPosition(n.disk.walTip), formatPosition(r))
 	}
 }
 
-// isEntitledToWrite reports whether a server is entitled to accept writes. A Patroni member may continue briefly after
-// losing its key, and the commits that it acknowledges then are lost (see docs/safety.md).
-func (n *Node) isEntitledToWrite() bool {
-	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
-	return !n.isPatroni || se != nil && se.host == n
-}
-
-// checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
-func (w *World) checkDurability(n *Node) {
-	if r := w.oracle.lastDurableCommit; r != nil && !n.disk.walTip.contains(r) {
-		w.reportViolation("I5", "%s accepts writes at %s but lacks the commit at %s, which was acknowledged or read", n.host,
-			formatPosition(n.disk.walTip), formatPosition(r))
+// onWALDestroyed is called when a fault has wiped or rolled back a data directory. I5 then covers only the commits of
+// which a copy is left.
+func (n *Node) onWALDestroyed() {
+	w, t := n.w, &n.w.oracle
+	n.walLostAt = w.now
+	var newest *walRecord
+	for _, o := range w.nodes {
+		r := o.disk.walTip.commonAncestor(t.lastDurableCommit)
+		if !o.isRemote && r != nil && (newest == nil || r.depth > newest.depth) {
+			newest = r
+		}
+	}
+	if w.exempt(exemptLastCopyDestroyed, newest != t.lastDurableCommit) {
+		t.lastDurableCommit, t.areCommitsDestroyed = newest, true
+	}
+	// Without any data left, the next primary is that of a new cluster.
+	hasData := slices.ContainsFunc(w.Nodes(), func(o *Node) bool { return o.disk.walTip != nil })
+	if w.exempt(exemptLastCopyDestroyed, !hasData && t.lineageTip != nil) {
+		t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.areCommitsDestroyed = nil, nil, nil, true
 	}
 }

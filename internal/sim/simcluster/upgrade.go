@@ -54,7 +54,7 @@ func (w *World) acceptRevert(n *Node) {
 
 // checkVersion checks I24: no server of the old version accepts writes once an upgrade has been committed.
 func (w *World) checkVersion(n *Node) {
-	if t := &w.oracle; n.disk.walTip.branch.sysid == t.supersededSystemID && !t.revertAccepted {
+	if t := &w.oracle; n.disk.walTip.branch.sysid == t.supersededSystemID && !w.exempt(exemptUpgradeReverted, t.revertAccepted) {
 		w.reportViolation("I24", "%s accepts writes on the old version after the upgrade was committed", n.host)
 	}
 }

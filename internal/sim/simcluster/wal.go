@@ -15,12 +15,11 @@ type walRecord struct {
 
 // walBranch is a timeline as created by one promotion. Two branches may have the same timeline ID.
 type walBranch struct {
-	tli              wal.Timeline
-	startLSN         wal.LSN
-	parent           *walBranch
-	sysid            string
-	createdByPatroni bool
-	history          wal.History
+	tli      wal.Timeline
+	startLSN wal.LSN
+	parent   *walBranch
+	sysid    string
+	history  wal.History
 }
 
 // firstLSN is where the WAL of a new cluster ends.
@@ -40,13 +39,12 @@ func (r *walRecord) append(bytes wal.LSN) *walRecord {
 }
 
 // fork returns the end-of-recovery record of a promotion at r.
-func (r *walRecord) fork(tli wal.Timeline, patroni bool) *walRecord {
+func (r *walRecord) fork(tli wal.Timeline) *walRecord {
 	old := r.branch.history
 	h := wal.History{Tip: tli, Switches: make([]wal.Switch, 0, len(old.Switches)+1)}
 	h.Switches = append(h.Switches, old.Switches...)
 	h.Switches = append(h.Switches, wal.Switch{Timeline: old.Tip, LSN: r.lsn, Reason: "no recovery target specified"})
-	b := &walBranch{tli: tli, startLSN: r.lsn, parent: r.branch, sysid: r.branch.sysid, createdByPatroni: patroni,
-		history: h}
+	b := &walBranch{tli: tli, startLSN: r.lsn, parent: r.branch, sysid: r.branch.sysid, history: h}
 	return &walRecord{parent: r, branch: b, lsn: r.lsn + endOfRecoverySize, depth: r.depth + 1}
 }
 
@@ -58,6 +56,11 @@ func (r *walRecord) contains(x *walRecord) bool {
 		r = r.parent
 	}
 	return r == x
+}
+
+// hasDivergedFrom reports whether r and x each have records that the other lacks. It is false if either is nil.
+func (r *walRecord) hasDivergedFrom(x *walRecord) bool {
+	return r != nil && x != nil && !r.contains(x) && !x.contains(r)
 }
 
 // commonAncestor returns the last record that both contain, nil when there is none.

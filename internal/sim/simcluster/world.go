@@ -38,9 +38,6 @@ type Options struct {
 	AgentGracePeriod time.Duration
 	// DrainTime is how long clients take to drain before a demotion (ha.Config.BeforeDemotion). 0 disables draining.
 	DrainTime time.Duration
-	// EarlyExpiry indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
-	// actions of Patroni members are not violations ("Known limitations" in docs/safety.md).
-	EarlyExpiry bool
 	// MaxExpiryDelay is how long after its ttl the DCS expires a session.
 	MaxExpiryDelay time.Duration
 	// WatchCache makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
@@ -77,17 +74,19 @@ type World struct {
 	seq        uint64
 	queue      eventQueue
 	store      *store
+	raft       raft
+	nodeCount  int              // including retired nodes
 	decoder    dcsstate.Decoder // shared, because all members read the same DCS
 	nodes      []*Node          // in creation order; a slice, for determinism
 	eventHash  uint64
 	eventCount uint64
 
 	violations          []Violation
+	appliedExemptions   map[Exemption]bool
 	oracle              oracle
 	writeHistory        writeHistory
 	systemIDCount       uint64
 	haLoopsHeld         bool
-	patroniWasPromoted  bool            // a Patroni member was promoted
 	standbyClusterSince time.Duration   // when the cluster became a standby cluster, or 0
 	eventsThisInstant   int             // number of events at the current instant
 	configOverrides     map[string]any  // overrides of the default dynamic configuration
@@ -115,9 +114,10 @@ func NewWorld(opt Options) *World {
 	if opt.Net.Latency == 0 {
 		opt.Net.Latency = time.Millisecond
 	}
-	w := &World{opt: opt, eventHash: 14695981039346656037}
+	w := &World{opt: opt, eventHash: 14695981039346656037, appliedExemptions: map[Exemption]bool{}}
 	w.store = newStore(w)
-	w.oracle.releasedNonceByEpoch, w.oracle.revokedEpochs = map[uint64]string{}, map[uint64]bool{}
+	w.oracle.releasedNonceByEpoch, w.oracle.revoked = map[uint64]string{}, map[acquisition]bool{}
+	w.oracle.holderByEpoch, w.oracle.acquisitionOrder = map[uint64]epochHolder{}, map[acquisition]int{}
 	return w
 }
 
@@ -219,6 +219,7 @@ func (w *World) runNextEvent() {
 	w.mixIntoHash(uint64(e.at))
 	w.mixIntoHash(e.seq)
 	e.do()
+	w.updateRaft()
 	w.checkInvariants()
 }
 
@@ -271,17 +272,13 @@ func (w *World) Node(host string) *Node {
 	return nil
 }
 
-// Nodes returns the cluster's nodes in creation order, without those of a remote cluster.
+// Nodes returns the cluster's data members in creation order, without witnesses and the nodes of a remote cluster.
 func (w *World) Nodes() []*Node {
-	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.isRemote })
+	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.isRemote || n.isWitness })
 }
 
 // EventCount returns the number of events so far.
 func (w *World) EventCount() uint64 { return w.eventCount }
-
-// RecoveryDependsOnPatroni reports whether recovery is not guaranteed, because a Patroni member has been promoted or
-// only deadlocked Patroni members are left.
-func (w *World) RecoveryDependsOnPatroni() bool { return w.patroniWasPromoted || w.patroniDeadlocked() }
 
 // wallClock returns the wall clock time, which is the same on all nodes.
 func wallClock(t time.Duration) time.Time { return time.Unix(1_800_000_000, 0).UTC().Add(t) }

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"text/tabwriter"
+
+	"github.com/pgregent/pgregent/internal/sim"
+	"github.com/pgregent/pgregent/internal/sim/simcluster"
+)
+
+// exploration holds the results of one run of the program.
+type exploration struct {
+	known []sim.KnownFailure
+	dir   string
+	log   io.Writer
+
+	mu         sync.Mutex
+	seeds      map[string]uint64 // seeds started, by configuration
+	failures   map[string]int    // by configuration
+	exemptions map[simcluster.Exemption]int
+	groups     []*group
+	err        error
+}
+
+// group is a set of failures that appear to have one cause.
+type group struct {
+	name  string // that of the known failure, if there is one
+	isNew bool
+	count int
+	// For new failures, check and faults are those of the first minimized scenario.
+	check  string
+	faults []string
+}
+
+func newExploration(known []sim.KnownFailure, out string, first uint64, log io.Writer) (*exploration, error) {
+	dir := filepath.Join(out, fmt.Sprint(first))
+	return &exploration{known: known, dir: dir, log: log, seeds: map[string]uint64{}, failures: map[string]int{},
+		exemptions: map[simcluster.Exemption]int{}}, os.MkdirAll(dir, 0o755)
+}
+
+// run runs seeds on all cores until ctx is done, or until limit seeds have run if that is not 0.
+func (e *exploration) run(ctx context.Context, configurations []sim.Configuration, first, limit uint64) error {
+	var wg sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				c, n, ok := e.next(configurations, limit)
+				if !ok {
+					return
+				}
+				r := c.Run(first + n)
+				exemptions := r.Exemptions
+				if len(r.Violations) > 0 {
+					r = sim.Minimize(r, e.isFamiliar)
+				}
+				e.record(c.Name, r, exemptions)
+			}
+		})
+	}
+	wg.Wait()
+	return e.err
+}
+
+// next returns the configuration that is furthest behind its share of the seeds, and the number of seeds that it has had.
+func (e *exploration) next(configurations []sim.Configuration, limit uint64) (c sim.Configuration, n uint64, ok bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if limit > 0 && e.totalSeeds() >= limit {
+		return c, 0, false
+	}
+	c = slices.MinFunc(configurations, func(a, b sim.Configuration) int {
+		return cmp.Compare(e.seeds[a.Name]*b.Seeds, e.seeds[b.Name]*a.Seeds)
+	})
+	e.seeds[c.Name]++
+	return c, e.seeds[c.Name] - 1, true
+}
+
+func (e *exploration) totalSeeds() (total uint64) {
+	for _, n := range e.seeds {
+		total += n
+	}
+	return total
+}
+
+// isFamiliar reports whether a partly minimized failure is clearly a known one that already has several minimized
+// examples. Finishing it would take as long as a hundred new seeds.
+func (e *exploration) isFamiliar(r sim.Result) bool {
+	const enoughExamples = 2
+	name := sim.Explain(e.known, r)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return sim.IsClearlyKnown(e.known, r) &&
+		slices.ContainsFunc(e.groups, func(g *group) bool { return g.name == name && g.count >= enoughExamples })
+}
+
+// record counts a seed. If it failed, r is minimized, and is written at once so that an interruption loses nothing.
+func (e *exploration) record(configuration string, r sim.Result, exemptions []simcluster.Exemption) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, x := range exemptions {
+		e.exemptions[x]++
+	}
+	if r.Err != nil {
+		e.err = errors.Join(e.err, fmt.Errorf("seed %d of %s: %w", r.Seed, configuration, r.Err))
+	}
+	if len(r.Violations) == 0 {
+		return
+	}
+	e.failures[configuration]++
+	g := e.groupOf(r)
+	g.count++
+	path := filepath.Join(e.dir, g.name, fmt.Sprintf("%s-%d.txt", configuration, r.Seed))
+	violation := strings.ReplaceAll(strings.TrimSpace(r.Violations[0].String()), "\n", "\n#   ")
+	text := fmt.Sprintf("# %s\n%s\n", violation, strings.Join(r.Commands, "\n"))
+	e.err = errors.Join(e.err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
+	if g.isNew && g.count == 1 {
+		fmt.Fprintf(e.log, "new failure: %s\n", path)
+	}
+}
+
+// groupOf returns the group of a minimized failure. One that is not known joins a new group in which the same check
+// fails with the same kinds of commands, or with fewer.
+func (e *exploration) groupOf(r sim.Result) *group {
+	g := &group{name: sim.Explain(e.known, r)}
+	belongs := func(other *group) bool { return other.name == g.name }
+	if g.name == "" {
+		g.isNew, g.check, g.faults = true, r.Violations[0].Check, sim.Faults(r.Commands)
+		digest := crc32.ChecksumIEEE([]byte(g.check + strings.Join(g.faults, " ")))
+		g.name = fmt.Sprintf("new-%s-%08x", r.Violations[0].ID, digest)
+		belongs = func(other *group) bool {
+			isMissing := func(fault string) bool { return !slices.Contains(g.faults, fault) }
+			return other.check == g.check && !slices.ContainsFunc(other.faults, isMissing)
+		}
+	}
+	if i := slices.IndexFunc(e.groups, belongs); i >= 0 {
+		return e.groups[i]
+	}
+	e.groups = append(e.groups, g)
+	return g
+}
+
+// summarize prints the results and saves them in summary.txt. It returns an error if there are new failures.
+func (e *exploration) summarize() error {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "\nCONFIGURATION\tSEEDS\tFAILED")
+	failed := 0
+	for _, c := range sim.Configurations() {
+		if n := e.seeds[c.Name]; n > 0 {
+			fmt.Fprintf(w, "%s\t%d\t%d\n", c.Name, n, e.failures[c.Name])
+			failed += e.failures[c.Name]
+		}
+	}
+	fmt.Fprintf(w, "total\t%d\t%d\n", e.totalSeeds(), failed)
+
+	fmt.Fprintln(w, "\nEXEMPTION\tSEEDS")
+	for _, x := range simcluster.Exemptions() {
+		fmt.Fprintf(w, "%s\t%d\n", x, e.exemptions[x])
+	}
+
+	fmt.Fprintln(w, "\nFAILURE\tSEEDS")
+	slices.SortFunc(e.groups, func(a, b *group) int { return cmp.Or(b.count-a.count, cmp.Compare(a.name, b.name)) })
+	newGroups := 0
+	for _, g := range e.groups {
+		fmt.Fprintf(w, "%s\t%d", g.name, g.count)
+		if g.isNew {
+			fmt.Fprintf(w, "\t%s", strings.Join(g.faults, " "))
+			newGroups++
+		}
+		fmt.Fprintln(w)
+	}
+	err := w.Flush()
+	fmt.Fprint(e.log, b.String())
+	err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "summary.txt"), []byte(b.String()), 0o644))
+	if newGroups > 0 {
+		err = errors.Join(err, fmt.Errorf("%d groups of failures are not known; fix them or record them, see docs/simulation.md",
+			newGroups))
+	}
+	return err
+}

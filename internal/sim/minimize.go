@@ -1,0 +1,140 @@
+package sim
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Minimize simplifies a failed run for as long as the same check fails first. No single command of the result can be
+// dropped, nor any option of the model or the cluster, so what remains describes the cause.
+//
+// That takes hundreds of replays. Minimize first drops whole kinds of faults, members and settings, which takes few, and
+// stops there if isEnough is not nil and returns true.
+func Minimize(r Result, isEnough func(Result) bool) Result {
+	m := &minimizer{best: r, rejected: map[string]bool{}}
+	m.try(modelCommand, modelCommand+1, withoutRandomness(r.Commands[modelCommand]))
+	m.dropKinds()
+	m.dropWords(clusterCommand)
+	if isEnough == nil || !isEnough(m.best) {
+		for size := 0; size != m.size(); {
+			size = m.size()
+			m.mergeRuns()
+			m.dropCommands()
+			m.dropWords(modelCommand)
+			m.dropWords(clusterCommand)
+		}
+	}
+	m.best.Seed = r.Seed
+	return m.best
+}
+
+// withoutRandomness returns a model command with nominal delays and no losses. A scenario that fails under it does not
+// depend on how many random numbers the code consumes, so it survives changes of the code.
+func withoutRandomness(model string) string {
+	return strings.Join(slices.DeleteFunc(strings.Fields(model), func(w string) bool { return strings.HasPrefix(w, "seed=") }), " ")
+}
+
+// maxRejected limits the replays that are spent in vain on one failure. A failure that depends on exact timing can take
+// thousands, and then stays somewhat longer than necessary.
+const maxRejected = 300
+
+type minimizer struct {
+	best     Result
+	rejected map[string]bool // the schedules that were tried in vain
+}
+
+func (m *minimizer) size() int { return len(strings.Fields(strings.Join(m.best.Commands, " "))) }
+
+// try replaces the commands from i up to j, if the schedule then fails in the same way.
+func (m *minimizer) try(i, j int, replacement ...string) bool {
+	return m.adopt(slices.Replace(slices.Clone(m.best.Commands), i, j, replacement...))
+}
+
+// adopt makes commands the best schedule if they fail in the same way.
+func (m *minimizer) adopt(commands []string) bool {
+	key := strings.Join(commands, "\n")
+	if m.rejected[key] || len(m.rejected) >= maxRejected {
+		return false
+	}
+	// Recovery is promised only after the faults have ended.
+	if settle := slices.IndexFunc(commands, isSettle); settle > 0 && commands[settle-1] != "end-faults" {
+		return false
+	}
+	r := Replay(commands)
+	if r.Err != nil || len(r.Violations) == 0 || r.Violations[0].Check != m.best.Violations[0].Check {
+		m.rejected[key] = true
+		return false
+	}
+	m.best = r
+	return true
+}
+
+func isSettle(command string) bool { return strings.HasPrefix(command, "settle ") }
+
+// The positions of the commands that create the world, and their number.
+const (
+	modelCommand = iota
+	clusterCommand
+	setupCommands
+)
+
+// dropKinds drops all commands of one name at a time. Most faults of a schedule are irrelevant, and this removes them
+// with few replays.
+func (m *minimizer) dropKinds() {
+	for _, name := range Faults(m.best.Commands) {
+		isOfKind := func(command string) bool { return strings.Fields(command)[0] == name }
+		m.adopt(slices.DeleteFunc(slices.Clone(m.best.Commands), isOfKind))
+	}
+}
+
+// Faults returns the sorted, distinct names of the commands that inject faults.
+func Faults(commands []string) []string {
+	names := map[string]bool{}
+	for _, c := range commands {
+		switch name, _, _ := strings.Cut(c, " "); name {
+		case "model", "cluster", "run", "await-primary", "restart", "heal", "end-faults", "settle", "check-reports":
+		default:
+			names[name] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+// dropWords drops arguments of the command at i, and replaces Patroni members with pgregent.
+func (m *minimizer) dropWords(i int) {
+	for w := 1; w < len(strings.Fields(m.best.Commands[i])); {
+		words := strings.Fields(m.best.Commands[i])
+		if m.try(i, i+1, strings.Join(slices.Delete(slices.Clone(words), w, w+1), " ")) {
+			continue
+		}
+		if name, isPatroni := strings.CutSuffix(words[w], ":patroni"); isPatroni {
+			words[w] = name
+			m.try(i, i+1, strings.Join(words, " "))
+		}
+		w++
+	}
+}
+
+// dropCommands drops ranges of commands, from half of the schedule down to single ones.
+func (m *minimizer) dropCommands() {
+	for size := max(1, (len(m.best.Commands)-setupCommands)/2); size >= 1; size /= 2 {
+		for i := setupCommands; i+size <= len(m.best.Commands); {
+			if !m.try(i, i+size) {
+				i += size
+			}
+		}
+	}
+}
+
+// mergeRuns joins consecutive run commands.
+func (m *minimizer) mergeRuns() {
+	for i := setupCommands; i+1 < len(m.best.Commands); {
+		a, errA := time.ParseDuration(strings.TrimPrefix(m.best.Commands[i], "run "))
+		b, errB := time.ParseDuration(strings.TrimPrefix(m.best.Commands[i+1], "run "))
+		if errA != nil || errB != nil || !m.try(i, i+2, "run "+(a+b).String()) {
+			i++
+		}
+	}
+}
