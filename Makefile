@@ -44,6 +44,15 @@ test-all: ## install missing dependencies and run every test against every serve
 	@.ci/deps all
 	@.ci/test all
 
+# The time budget of "make explore", and further arguments such as EXPLORE='-config default'. See docs/simulation.md.
+FOR ?= 20m
+EXPLORE ?=
+
+.PHONY: explore
+explore: ## run new seeds of the simulation and write each failure to bin/explore: make explore FOR=20m
+	@go build -o bin/pgregent-explore ./internal/sim/explore
+	@bin/pgregent-explore -for '$(FOR)' $(EXPLORE)
+
 .PHONY: build
 build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
 	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./cmd/pgregent-etcd
@@ -60,6 +69,7 @@ packages: ## build the deb, rpm and SBOM in bin/packages: make packages VERSION=
 prove: ## run the simulation, then the single-writer, durability and settings tests on real servers (PROVE=full or short)
 	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
 ifeq ($(PROVE),full)
+	@$(MAKE) -s explore FOR=2h EXPLORE='-seeds 100000'
 	@.ci/deps all
 	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL) && \
 		.ci/gotest -timeout 30m -run '^TestUpgrade$$' ./postgres/local
