@@ -5,7 +5,7 @@ import "hash/crc32"
 // Configuration is a named family of clusters and schedules.
 type Configuration struct {
 	Name string
-	// Seeds is the number of fixed seeds that the tests run. Explore divides its seeds in the same proportions.
+	// Seeds is the number of fixed seeds that the tests run. "make explore" keeps the same proportions.
 	Seeds uint64
 	Options
 }

@@ -13,13 +13,13 @@ import (
 // KnownFailure is a scenario that violates an invariant because of a defect that has not been fixed. Its file begins with
 // comments that explain the cause, and with these lines, which describe the failures that have the same cause:
 //
-//	# violates: I5 lacks the commit
+//	# violates: I5 .* lacks the commit
 //	# needs: ^restore-dcs
 //
 // "violates" is a regular expression for the start of the first violation: the invariant, a space and the description.
 // Each "needs" is a regular expression that some command of the minimized scenario matches.
 //
-// A known failure suppresses nothing. It only gives a name to failures in the output of Explore, and in the list of
+// A known failure suppresses nothing. It only gives a name to failures in the output of "make explore", and in the list of
 // fixed seeds that fail.
 type KnownFailure struct {
 	Name     string // the file's name, without directory and extension

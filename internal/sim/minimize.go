@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Minimize simplifies a failed run for as long as the same check fails first. No single command of the result can be
-// dropped, nor any option of the model or the cluster, so what remains describes the cause.
+// Minimize simplifies a failed run for as long as the same check fails first. It drops commands, and
+// options of the model and the cluster, until none can go or maxRejected is reached, so what remains describes the cause.
 //
 // That takes hundreds of replays. Minimize first drops whole kinds of faults, members and settings, which takes few, and
 // stops there if isEnough is not nil and returns true.
@@ -36,13 +36,13 @@ func withoutRandomness(model string) string {
 	return strings.Join(slices.DeleteFunc(strings.Fields(model), func(w string) bool { return strings.HasPrefix(w, "seed=") }), " ")
 }
 
-// maxRejected limits the replays that are spent in vain on one failure. A failure that depends on exact timing can take
+// maxRejected limits the replays that do not reproduce a failure. A failure that depends on exact timing can take
 // thousands, and then stays somewhat longer than necessary.
 const maxRejected = 300
 
 type minimizer struct {
 	best     Result
-	rejected map[string]bool // the schedules that were tried in vain
+	rejected map[string]bool // the schedules that did not reproduce the failure
 }
 
 func (m *minimizer) size() int { return len(strings.Fields(strings.Join(m.best.Commands, " "))) }

@@ -41,6 +41,9 @@ func (p *player) finish() Result {
 	r := Result{Commands: p.commands, Err: p.err}
 	w := p.scenario.World()
 	if w == nil {
+		if p.panicked != nil {
+			r.Err = fmt.Errorf("panic before the cluster was created: %v", p.panicked)
+		}
 		return r
 	}
 	defer w.Close()

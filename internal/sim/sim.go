@@ -44,7 +44,7 @@ type Result struct {
 	Time         time.Duration          // simulated
 	Commands     []string               // the schedule, as scenario commands without output
 	ReportErrors []string               // see Options.Tamper
-	Exemptions   []simcluster.Exemption // those that suppressed a violation
+	Exemptions   []simcluster.Exemption // those that applied
 	Err          error                  // a command of the schedule was invalid, which is a bug in this package
 }
 

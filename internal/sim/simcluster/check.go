@@ -357,7 +357,8 @@ func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 	if to == nil || !to.isPatroni || to.disk.walTip == nil || to.disk.walTip.lsn >= metadata.End.LSN {
 		return
 	}
-	if w.exempt(exemptPatroniTarget, w.now-to.patroniStartedAt < time.Minute || by.agent == nil || by.agent.stopRequested) {
+	justSwapped := to.swappedAt != 0 && w.now-to.swappedAt < time.Minute
+	if w.exempt(exemptPatroniTarget, justSwapped || by.agent == nil || by.agent.stopRequested) {
 		return
 	}
 	w.reportViolation("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
@@ -404,7 +405,7 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	default:
 		w.reportViolation("I3", "%s replaced a missing or unreadable lease record without waiting", s.sender.host)
 	}
-	if known && old.Paused && dcsstate.Decode(before).Failover.Candidate == s.sender.name {
+	if known && old.Paused && t.forcedCandidate == s.sender {
 		t.overriddenPause = old
 	}
 	t.highestEpoch = max(t.highestEpoch, rec.Epoch)

@@ -120,7 +120,7 @@ func (n *Node) DeleteEventLog() {
 func (n *Node) Stop() {
 	switch a := n.agent; {
 	case n.isWitness:
-		n.stopVote()
+		n.stopEtcd()
 	case a == nil:
 	case n.isPatroni:
 		n.KillAgent()
@@ -258,6 +258,6 @@ func swapCommand(a *arguments) {
 	n, to := a.nextNode(), a.next()
 	requireUsage(to == "patroni" || to == "pgregent")
 	n.Kill()
-	n.isPatroni = to == "patroni"
+	n.isPatroni, n.swappedAt = to == "patroni", n.w.now
 	n.Start()
 }

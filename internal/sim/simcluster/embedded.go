@@ -21,20 +21,20 @@ type raft struct {
 	colocatedSince time.Duration
 }
 
-// isVoteAvailable reports whether the node's etcd runs. It survives a killed agent, but not a stopped one.
-func (n *Node) isVoteAvailable() bool {
-	return !n.poweredOff && !n.voteStopped && n.w.now >= n.voteFrozenUntil
+// isEtcdRunning reports whether the node's etcd runs. It survives a killed agent, but not a stopped one.
+func (n *Node) isEtcdRunning() bool {
+	return !n.poweredOff && !n.etcdStopped && n.w.now >= n.etcdFrozenUntil
 }
 
 // reachesMajority reports whether the voter n could be the raft leader.
 func (w *World) reachesMajority(n *Node) bool {
 	votes := 0
 	for _, v := range w.raft.voters {
-		if v.isVoteAvailable() && w.canReach(n, v) {
+		if v.isEtcdRunning() && w.canReach(n, v) {
 			votes++
 		}
 	}
-	return n.isVoteAvailable() && votes > len(w.raft.voters)/2
+	return n.isEtcdRunning() && votes > len(w.raft.voters)/2
 }
 
 // isDCSDown reports whether the DCS is embedded and has no raft leader.
@@ -44,7 +44,7 @@ func (w *World) isDCSDown() bool { return len(w.raft.voters) > 0 && w.raft.leade
 func (w *World) reachesRaftLeader(n *Node) bool {
 	leader := w.raft.leader
 	return leader != nil && slices.ContainsFunc(w.raft.voters, func(v *Node) bool {
-		return v.isVoteAvailable() && w.canReach(n, v) && w.canReach(v, leader)
+		return v.isEtcdRunning() && w.canReach(n, v) && w.canReach(v, leader)
 	})
 }
 
@@ -108,10 +108,10 @@ func (w *World) setRaftLeader(n *Node) {
 	}
 }
 
-// stopVote stops the node's etcd together with its agent. A raft leader hands over first.
-func (n *Node) stopVote() {
+// stopEtcd stops the node's etcd together with its agent. A raft leader hands over first.
+func (n *Node) stopEtcd() {
 	if n.w.raft.leader == n {
 		n.w.handOverRaftLeadership()
 	}
-	n.voteStopped = true
+	n.etcdStopped = true
 }

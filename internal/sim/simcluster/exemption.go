@@ -46,8 +46,8 @@ func Exemptions() []Exemption {
 	}
 }
 
-// exempt returns applies, and records the exemption if it is true. A check calls it only when it would otherwise report
-// a violation, so that the record shows which exemptions made a difference.
+// exempt returns applies, and records the exemption if it is true. Call it as late as possible, where a violation would
+// otherwise be reported or a guarantee is given up, so that the record shows which exemptions matter.
 func (w *World) exempt(e Exemption, applies bool) bool {
 	if applies {
 		w.appliedExemptions[e] = true
@@ -55,5 +55,5 @@ func (w *World) exempt(e Exemption, applies bool) bool {
 	return applies
 }
 
-// AppliedExemptions returns the exemptions that have suppressed a violation so far, sorted by name.
+// AppliedExemptions returns the exemptions that have applied so far, sorted by name.
 func (w *World) AppliedExemptions() []Exemption { return slices.Sorted(maps.Keys(w.appliedExemptions)) }

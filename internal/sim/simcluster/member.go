@@ -89,7 +89,7 @@ func (n *Node) startAgent() {
 			n.w.logf(n, "agent exits")
 		}
 		if a.stopRequested {
-			n.stopVote()
+			n.stopEtcd()
 		}
 		a.postAfter(0, n.KillAgent)
 	})

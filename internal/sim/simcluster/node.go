@@ -39,10 +39,10 @@ type Node struct {
 	isPatroni        bool          // Patroni is installed instead of pgregent
 	isRemote         bool          // the node belongs to a remote cluster and has no agent
 	isWitness        bool          // the node only votes in the embedded DCS
-	patroniStartedAt time.Duration // when Patroni was last started
+	swappedAt        time.Duration // when Patroni last replaced pgregent, or the reverse; 0: never
 
-	voteStopped     bool          // its etcd was stopped with the agent
-	voteFrozenUntil time.Duration // until then, its etcd is frozen
+	etcdStopped     bool          // its etcd was stopped with the agent
+	etcdFrozenUntil time.Duration // until then, its etcd is frozen
 
 	site string
 	tags cluster.Tags
@@ -156,7 +156,7 @@ const bootDuration = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
-	n.voteStopped = false
+	n.etcdStopped = false
 	if n.isRemote || n.isWitness {
 		n.poweredOff = false
 		return

@@ -35,7 +35,7 @@ type patroni struct {
 func (a *agent) runPatroni() {
 	p := &patroni{agent: a}
 	p.clusterState.Config.Dynamic = a.w.defaultConfig()
-	a.patroni, a.n.patroniStartedAt = p, a.w.now
+	a.patroni = p
 	a.onDCSChange = func(bool) { a.host.Do(func() { p.wakePending = true }) }
 	a.w.logf(a.n, "Patroni starts")
 	a.host.Go(func() {

@@ -121,7 +121,7 @@ func (n *Node) FreezeAll(d time.Duration) {
 		s.freezeUntil(until)
 	}
 	n.pg.frozenUntil = max(n.pg.frozenUntil, until)
-	n.voteFrozenUntil = max(n.voteFrozenUntil, until)
+	n.etcdFrozenUntil = max(n.etcdFrozenUntil, until)
 	n.w.closeStreamsFrom(n)
 	n.w.scheduleAt(until, func() {
 		if n.pg.state == pgRunning {

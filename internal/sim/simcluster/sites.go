@@ -7,7 +7,8 @@ func (n *Node) Site() string { return n.site }
 
 // checkTwoSites checks that another site has a commit that n acknowledges (invariant I25).
 func (w *World) checkTwoSites(n *Node, r *walRecord) {
-	if !w.opt.TwoSiteCommits {
+	isPromised := w.configOverrides["synchronous_cross_site"] == "remote_only" && w.configOverrides["synchronous_mode_strict"] == true
+	if !w.opt.TwoSiteCommits || !isPromised || w.configOverrides["synchronous_mode"] == nil || n.site == "" {
 		return
 	}
 	if !slices.ContainsFunc(w.nodes, func(o *Node) bool { return o.site != n.site && o.disk.walTip.contains(r) }) {

@@ -106,11 +106,10 @@ func (n *Node) EndSession() {
 
 // patchConfig changes the dynamic configuration, as PATCH /config does.
 func (w *World) patchConfig(settings map[string]any) {
-	conf := map[string]any{}
-	if it := w.store.item(cluster.KeyConfig); it.Version != dcs.Absent {
-		if json.Unmarshal(it.Value, &conf) != nil || conf == nil { // treat an invalid value as absent
-			conf = w.bootstrapConfig()
-		}
+	var conf map[string]any
+	// A missing or invalid value must not turn the cluster's other settings off.
+	if json.Unmarshal(w.store.item(cluster.KeyConfig).Value, &conf) != nil || conf == nil {
+		conf = w.bootstrapConfig()
 	}
 	maps.Copy(conf, settings)
 	w.applyOperatorWrite(dcs.Put(cluster.KeyConfig, must(json.Marshal(conf))))
@@ -172,7 +171,7 @@ func (w *World) Status() string {
 
 func (n *Node) describe() string {
 	if n.isWitness {
-		return fmt.Sprintf("witness, voting: %v", n.isVoteAvailable())
+		return fmt.Sprintf("witness, voting: %v", n.isEtcdRunning())
 	}
 	var parts []string
 	switch {

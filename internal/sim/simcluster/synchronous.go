@@ -106,13 +106,14 @@ func (n *Node) admitClients() {
 	}
 }
 
-// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader. In a
-// standby cluster only the remote cluster's commits count.
+// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader or
+// commits wait for standbys. In a standby cluster only the remote cluster's commits count.
 func (w *World) recordDurable(n *Node, r *walRecord) {
 	t := &w.oracle
 	c := w.decoder.Decode(w.store.snapshot())
 	isNew := t.lastDurableCommit == nil || !t.lastDurableCommit.contains(r)
-	if c.Sync.Leader == "" || w.standbyClusterSince != 0 || n.isRemote || !isNew {
+	isSynchronous := c.Sync.Leader != "" || n.pg.acks.Count > 0
+	if !isSynchronous || w.standbyClusterSince != 0 || n.isRemote || !isNew {
 		return
 	}
 	// A Patroni member may continue briefly after losing its key, and the commits that it acknowledges then are lost.
@@ -120,11 +121,12 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 	if w.exempt(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
 		return
 	}
-	t.lastDurableCommit = r
+	t.lastDurableCommit, t.areCommitsDestroyed = r, false
 	t.synchronousModeWasOff = t.synchronousModeWasOff && c.Config.SynchronousMode == ""
 }
 
-// checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients.
+// checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients. Further
+// exemptions apply in recordDurable, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and acceptRevert.
 func (w *World) checkDurability(n *Node) {
 	t := &w.oracle
 	r := t.lastDurableCommit
