@@ -133,7 +133,7 @@ func (n *Node) Stop() {
 
 // WipeDataDir deletes the data directory, which crashes a server that is running in it.
 func (n *Node) WipeDataDir() {
-	n.pgKill("crashed: the data directory was deleted")
+	n.pgKillForDiskChange("crashed: the data directory was deleted")
 	n.rememberSyncNames()
 	n.disk = disk{dataState: postgres.DataEmpty}
 	n.onWALDestroyed()

@@ -344,6 +344,15 @@ func (n *Node) pgKill(why string) {
 	}
 }
 
+// pgKillForDiskChange is like pgKill, but also kills a server that is started in response. The agent reacts to an exit
+// in no simulated time, so a restart in progress would otherwise start a server on the data that is being replaced.
+func (n *Node) pgKillForDiskChange(why string) {
+	n.pgKill(why)
+	for n.pg.state != pgStopped {
+		n.pgKill(why)
+	}
+}
+
 // pgCrash immediately terminates the postmaster and its children.
 func (n *Node) pgCrash(why string) {
 	endStatements(n.pg.runningStatements)

@@ -26,7 +26,7 @@ func rollBackCommand(a *arguments) {
 	n.rememberSyncNames()
 	switch how := a.nextOrEmpty(); how {
 	case "":
-		n.pgKill("crashed: the data directory was rolled back")
+		n.pgKillForDiskChange("crashed: the data directory was rolled back")
 		n.disk = n.diskSnapshot.disk
 	case "state":
 		n.Kill()
