@@ -1,12 +1,19 @@
 package dcstest
 
 import (
+	"time"
+
 	"github.com/pgregent/pgregent/dcs"
 )
 
 func restartKeepsData(e *env) {
 	s := e.open()
-	ses := e.openLongSession(s)
+	// The session cannot be renewed during the restart, and a JVM on a busy machine can take a minute to start.
+	ttl := 2 * time.Minute
+	if limit := s.Limits().MaxTTL; limit > 0 {
+		ttl = min(ttl, limit)
+	}
+	ses := e.openSession(s, ttl)
 	seen := []dcs.Version{e.put(s, "k", "1"), e.put(s, "k", "2")}
 	e.putWithSession(s, "bound", "v", ses)
 	before := e.read(s)
