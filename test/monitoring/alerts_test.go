@@ -78,7 +78,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(10 * time.Minute)
 		}, map[string]int{"PgregentNoSynchronousStandby": 1, "PgregentReplicationLagHigh": 2}},
 		{"fencing is not guaranteed", nil, func(c *testCluster) {
-			c.replica().guard.unbounded = true
+			c.replica().guard.unbounded.Store(true)
 			c.advance(10 * time.Minute)
 		}, map[string]int{"PgregentFencingNotGuaranteed": 1}},
 	} {

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,12 +51,12 @@ type node struct {
 // guard is a fake guard that can report whether its fencing time is bounded.
 type guard struct {
 	*fencetest.Guard
-	unbounded bool
+	unbounded atomic.Bool
 }
 
 func (g *guard) State(ctx context.Context) (fence.State, error) {
 	s, err := g.Guard.State(ctx)
-	s.Bounded, s.Mechanisms = !g.unbounded, []fence.Mechanism{fence.MechanismDeadline}
+	s.Bounded, s.Mechanisms = !g.unbounded.Load(), []fence.Mechanism{fence.MechanismDeadline}
 	return s, err
 }
 
