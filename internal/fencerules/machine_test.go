@@ -12,7 +12,7 @@ import (
 // held opens an epoch at 0 s with a deadline of 10 s and a head start of 1 s.
 const held = "open 1 until 10s; "
 
-func TestEscalation(t *testing.T) {
+func TestSignalsEscalate(t *testing.T) {
 	check(t, []row{
 		{"no renewal", held + "start primary 1; deaf; at 20s", "9s signal fast; 10s signal immediate; 10.2s kill"},
 		{"fast shutdown completes", held + "start primary 1; at 20s", "9s signal fast"},
@@ -50,7 +50,7 @@ func TestEscalation(t *testing.T) {
 }
 
 // The rules assume that two CPUs can terminate 100 sessions per second.
-func TestEscalationWithManySessions(t *testing.T) {
+func TestSignalsEscalateWithManySessions(t *testing.T) {
 	check(t, []row{
 		{"few enough for a fast shutdown", held + "start primary 1; sessions 100; at 20s", "9s signal fast"},
 		{"more are stopped, and killed half a head start later", held + "start primary 1; sessions 101; at 20s",
