@@ -214,7 +214,7 @@ func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	run := exec.CommandContext(ctx, program)
-	run.Env, run.Stderr = append(os.Environ(), "HUNT="+string(play)), os.Stderr
+	run.Env, run.Stderr = append(os.Environ(), "PGREGENT_BUG_TRIGGER="+string(play)), os.Stderr
 	out, err := run.StdoutPipe()
 	if err != nil {
 		return "", err
@@ -239,9 +239,9 @@ func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
 	}
 }
 
-// printFailures runs a trigger, given as JSON, and prints each run that violates an invariant as JSON. It runs in the
-// build that has the bug.
-func printFailures(play string) error {
+// printFailures runs what should trigger an injected bug, and prints each run that violates an invariant as JSON. trigger
+// is the name of a scenario or the options of random schedules, as JSON. It runs in the build that has the bug.
+func printFailures(trigger string) error {
 	var mu sync.Mutex
 	report := func(r sim.Result) bool {
 		mu.Lock()
@@ -250,13 +250,13 @@ func printFailures(play string) error {
 		return len(r.Violations) == 0 || json.NewEncoder(os.Stdout).Encode(r) == nil
 	}
 	var name scenario
-	if json.Unmarshal([]byte(play), &name) == nil {
+	if json.Unmarshal([]byte(trigger), &name) == nil {
 		text, err := os.ReadFile(filepath.Join("simcluster", "testdata", string(name)))
 		report(sim.Replay(sim.ParseCommands(string(text))))
 		return err
 	}
 	var o sim.Options
-	if err := json.Unmarshal([]byte(play), &o); err != nil {
+	if err := json.Unmarshal([]byte(trigger), &o); err != nil {
 		return err
 	}
 	each(bugSearchSeeds, func(seed uint64) bool { return report(sim.Run(seed, o)) })

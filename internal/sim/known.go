@@ -79,7 +79,8 @@ func parseKnownFailure(name, text string) (KnownFailure, error) {
 	return k, nil
 }
 
-// Explains reports whether a minimized run fails in the way that k describes.
+// Explains reports whether a run fails in the way that k describes. Unless the run is minimized, the commands that k
+// needs may be there by coincidence.
 func (k KnownFailure) Explains(r Result) bool {
 	if len(r.Violations) == 0 || !k.violates.MatchString(r.Violations[0].ID+" "+r.Violations[0].What) {
 		return false

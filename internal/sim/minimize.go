@@ -25,6 +25,9 @@ func Minimize(r Result, isEnough func(Result) bool) Result {
 			m.dropWords(modelCommand)
 			m.dropWords(clusterCommand)
 		}
+		// The kinds of faults decide which known failure explains the run, so they are tried again even beyond maxRejected.
+		clear(m.rejected)
+		m.dropKinds()
 	}
 	m.best.Seed = r.Seed
 	return m.best

@@ -88,7 +88,7 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 		p.drawCluster(r, o)
 	}
 	p.drawFaultKinds(r, o)
-	p.modelCommand = drawModel(r, seed, p.ttl, o)
+	p.modelCommand = drawModelCommand(r, seed, p.ttl, o)
 	if o.CrossSite != "" {
 		p.drawSites(r, o)
 	}
@@ -114,7 +114,7 @@ func (p *profile) drawFaultKinds(r *rand.Rand, o Options) {
 	}
 }
 
-func drawModel(r *rand.Rand, seed uint64, ttl int, o Options) string {
+func drawModelCommand(r *rand.Rand, seed uint64, ttl int, o Options) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, randomDuration(r, 300*time.Millisecond, 2*time.Second))
 	slowest := pickRandom(r, 5*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)

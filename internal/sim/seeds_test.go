@@ -66,7 +66,7 @@ func runFixedSeed(t *testing.T, c sim.Configuration, seed uint64, known []sim.Kn
 	}
 	prefix := fmt.Sprintf("%s %d %s ", c.Name, seed, r.Violations[0].ID)
 	for _, k := range known {
-		if line := prefix + k.Name; !*rewrite && slices.Contains(recorded, line) {
+		if line := prefix + k.Name; !*rewrite && slices.Contains(recorded, line) && k.Explains(r) {
 			return line
 		}
 	}

@@ -21,8 +21,8 @@ import (
 // TestMain makes garbage collection less frequent, because the tests create thousands of small worlds.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800)
-	if play := os.Getenv("HUNT"); play != "" { // see TestCodeBugs
-		if err := printFailures(play); err != nil {
+	if trigger := os.Getenv("PGREGENT_BUG_TRIGGER"); trigger != "" { // see TestCodeBugs
+		if err := printFailures(trigger); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -63,6 +63,8 @@ func play(files []string) error {
 	return nil
 }
 
+// explore runs at most limit seeds, beginning at first, of the configurations that pattern matches, until the budget is
+// spent. It attributes failures to the files in knownDir, and writes them below out.
 func explore(budget time.Duration, first, limit uint64, pattern, knownDir, out string) error {
 	if budget <= 0 {
 		return fmt.Errorf("-for is %v, expected a positive duration such as 20m", budget)

@@ -49,6 +49,8 @@ type oracle struct {
 	leaderKeyRemovedAt  time.Duration // when the leader key was last removed before its session was due to expire
 	forcedCandidate     *Node         // the member that acquired the leader key last, if a failover request named it
 
+	// isStrictModeApplied is set once a commit has waited for a standby in strict mode, until an operator ends that mode.
+	isStrictModeApplied bool
 	// acquisitionOrder numbers the acquisitions. Unlike epochs, it does not go back when the DCS is restored.
 	acquisitionOrder map[acquisition]int
 	acquisitionCount int
@@ -120,6 +122,7 @@ func (w *World) Violations() []Violation { return w.violations }
 func (w *World) checkInvariants() {
 	for i, n := range w.nodes {
 		if n.isRemote || n.pg.state == pgStopped && len(n.orphanedBackends) == 0 {
+			n.wasUnfenceable = false // Nothing is left to fence.
 			continue
 		}
 		n.trackUnfenceable()
@@ -182,10 +185,11 @@ func (n *Node) trackUnfenceable() {
 
 // isExemptFromFencing reports whether the agent, the guard and the postmaster are all dead or frozen. Nothing can then
 // terminate statements in flight, or the sessions of a frozen postmaster. The first process that can act again has
-// lease.FenceBound to do so.
+// lease.FenceBound to do so. So has a guard that gets a deadline again after a pause, which may already have passed.
 func (n *Node) isExemptFromFencing() bool {
 	justResumed := n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
-	return n.w.exempt(exemptUnfenceable, n.wasUnfenceable || justResumed)
+	pauseJustEnded := n.pauseEndedAt > 0 && n.w.now-n.pauseEndedAt <= lease.FenceBound
+	return n.w.exempt(exemptUnfenceable, n.wasUnfenceable || justResumed) || n.w.exempt(exemptPause, pauseJustEnded)
 }
 
 // checkPauseIsRecorded checks the part of I2 that applies to a pause: while a guard has no deadline, the record of its
@@ -242,8 +246,8 @@ func (w *World) checkPatroniLeader(n *Node) {
 	}
 }
 
-// hasNotRenewedSince reports whether the node's last confirmed write of the lease may have been applied before an event.
-// It cannot know of the event then. at is 0 if the event has not occurred.
+// hasNotRenewedSince reports whether the node's last confirmed write of the lease may have been applied before an event
+// at the given time, so that it cannot know of that event. at is 0 if the event has not occurred.
 func (n *Node) hasNotRenewedSince(at time.Duration) bool {
 	return at != 0 && n.writeEntitlement.lastWriteSentAt <= at
 }
@@ -439,7 +443,8 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 	justRolledBack := n.walLostAt != 0 && w.now-n.walLostAt < time.Second
 	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
 	newest := c.History.Timeline()
-	superseded := old.Epoch < w.oracle.highestEpoch ||
+	acquiredSince := w.oracle.acquisitionOrder[acquisition{last, old.Epoch}] < w.oracle.acquisitionCount-1
+	superseded := acquiredSince ||
 		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
 		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
 	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed

@@ -17,6 +17,9 @@ func (w *World) onPrimaryWritable(n *Node) {
 		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
 	w.checkVersion(n)
+	if w.standbyClusterSince != 0 && !w.decoder.Decode(w.store.snapshot()).Config.StandbyCluster {
+		w.standbyClusterSince = 0 // A restore of the DCS has removed the section, and no member has written it back.
+	}
 	this := acquisition{n, n.pg.epoch}
 	isOutdated := !n.isPatroni && (t.precedes(this, t.lastWritable) || t.lineageNode != nil && t.lineageNode.isPatroni)
 	switch {

@@ -213,7 +213,7 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 			return err
 		}
 		if paused && !g.isInPauseMode() {
-			n.unfenceableUntil = n.w.now // the restored deadline may have passed; FenceBound counts from now
+			n.pauseEndedAt = n.w.now
 		}
 		n.w.recordGrantDeadline(n, t)
 		return nil

@@ -83,6 +83,7 @@ type Node struct {
 	writeEntitlement writeEntitlement
 	wasUnfenceable   bool
 	unfenceableUntil time.Duration // the last time at which no process could fence
+	pauseEndedAt     time.Duration // when its guard last got a deadline again after a pause
 }
 
 // AddNode adds a host with an empty data directory. Start starts its processes.

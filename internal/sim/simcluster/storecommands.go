@@ -79,6 +79,7 @@ func (w *World) applyOperatorWrite(op dcs.Op) {
 	}
 	d := cluster.ParseDynamic(conf)
 	w.oracle.synchronousModeWasOff = w.oracle.synchronousModeWasOff || d.SynchronousMode == ""
+	w.oracle.isStrictModeApplied = w.oracle.isStrictModeApplied && d.SynchronousModeStrict
 	if !d.StandbyCluster {
 		w.standbyClusterSince = 0
 	}

@@ -106,13 +106,14 @@ func (n *Node) admitClients() {
 	}
 }
 
-// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader or
-// commits wait for standbys. In a standby cluster only the remote cluster's commits count.
+// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader, commits
+// wait for standbys, or strict mode has been applied, after which they must always wait. In a standby cluster only the remote cluster's commits count.
 func (w *World) recordDurable(n *Node, r *walRecord) {
 	t := &w.oracle
 	c := w.decoder.Decode(w.store.snapshot())
 	isNew := t.lastDurableCommit == nil || !t.lastDurableCommit.contains(r)
-	isSynchronous := c.Sync.Leader != "" || n.pg.acks.Count > 0
+	t.isStrictModeApplied = c.Config.SynchronousModeStrict && (t.isStrictModeApplied || n.pg.acks.Count > 0)
+	isSynchronous := c.Sync.Leader != "" || n.pg.acks.Count > 0 || t.isStrictModeApplied
 	if !isSynchronous || w.standbyClusterSince != 0 || n.isRemote || !isNew {
 		return
 	}
