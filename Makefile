@@ -18,7 +18,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 PROVE ?= full
 PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./internal/policy ./internal/sim/...
 # Tests on real servers, run after the simulation. "make test-all" includes their short form.
-PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings
+PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate
 
 # Extra arguments for the benchmarks, such as BENCH='-run switchover -n 20'. See docs/performance.md.
 BENCH ?=

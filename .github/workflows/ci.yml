@@ -57,7 +57,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: make explore FOR=60m
-      - if: failure()
+      - if: always()
         uses: actions/upload-artifact@v4
         with:
           name: scenarios
