@@ -9,7 +9,7 @@ import (
 func restartKeepsData(e *env) {
 	s := e.open()
 	// The session cannot be renewed during the restart, and a JVM on a busy machine can take a minute to start.
-	ttl := 2 * time.Minute
+	ttl := max(2*time.Minute, 60*e.writeLatency(s))
 	if limit := s.Limits().MaxTTL; limit > 0 {
 		ttl = min(ttl, limit)
 	}
