@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -168,9 +169,10 @@ func (v *virtual) promotions(nodes []*rig.Node) <-chan promoted {
 	return first
 }
 
-// connections connects from the client's machine until ctx is done and returns the start times of the successful
-// attempts.
-func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Time) {
+// responses probes an address from the client's machine until ctx is done and returns the start times of the probes
+// that a machine answered. It probes a closed port: at this rate, connections to PostgreSQL would fill its listen queue
+// and keep the agent from connecting.
+func (v *virtual) responses(ctx context.Context, ip netip.Addr) (all []time.Time) {
 	_ = v.client.Do(func() error {
 		for tick := time.NewTicker(2 * time.Millisecond); ; {
 			select {
@@ -180,10 +182,9 @@ func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Ti
 			case <-tick.C:
 			}
 			began := time.Now()
-			conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 5432).String(), 20*time.Millisecond)
-			if err == nil {
+			_, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 9).String(), 20*time.Millisecond)
+			if errors.Is(err, syscall.ECONNREFUSED) {
 				all = append(all, began)
-				_ = conn.Close()
 			}
 		}
 	})
@@ -201,7 +202,7 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	defer stop()
 	var clients sync.WaitGroup
 	for i, ip := range v.addresses {
-		clients.Go(func() { made[i] = v.connections(ctx, ip) })
+		clients.Go(func() { made[i] = v.responses(ctx, ip) })
 	}
 	began := time.Now()
 	act(old)
