@@ -94,15 +94,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
-		if v.Lease.NeedVotes {
-			return requestVotes(v)
-		}
-		if !v.Lease.Acquirable {
-			return waitForLease(v) // the leader of an earlier cluster may still be running
-		}
-		d.Detail = "acquiring the lease of the new cluster"
-		d.Actions = []Action{Acquire{Bootstrap: true}}
-		return d
+		return tryAcquire(v, Acquire{Bootstrap: true}, "acquiring the lease of the new cluster")
 	case DataEmpty, DataInterrupted:
 		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
@@ -170,13 +162,13 @@ func adoptExistingData(v View, c Config) Decision {
 			p.Tags = cluster.Tags{"nofailover": true}
 		}
 	}
-	d := runLeaderRace(v, c, v.Server.Restore.Present && failoverRequestedAfterRestore(v))
-	if d.Reason == ReasonAcquiring {
-		d.Detail = "the DCS is empty, and this node has the former primary's data directory; initializing the DCS from it"
-		if v.Server.Restore.Present {
-			d.Detail = "the DCS is empty, and this node has a restored backup; initializing the DCS from it"
-		}
-		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && failoverRequestDue(v)}}
+	if d, ok := awaitElection(v, c, v.Server.Restore.Present && failoverRequestedAfterRestore(v)); ok {
+		return d
 	}
-	return d
+	data := "the former primary's data directory"
+	if v.Server.Restore.Present {
+		data = "a restored backup"
+	}
+	acquire := Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && failoverRequestDue(v)}
+	return tryAcquire(v, acquire, "the DCS is empty, and this node has "+data+"; initializing the DCS from it")
 }

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -25,9 +24,9 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := addRollingRestart(v, c, excludeOldVersion(v, awaitInspection(v, decideByState(v, c))))
+	d := addRollingRestart(v, c, awaitInspection(v, decideByState(v, c)))
 	d = superviseUpgrade(v, c, refuseFailover(v, c, d))
-	d = backOffAcquire(v, awaitNoHiddenLeader(v, addLeaseRenewal(v, c, d)))
+	d = addLeaseRenewal(v, c, d)
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
@@ -46,18 +45,6 @@ func awaitInspection(v View, d Decision) Decision {
 	if v.Server.Uninspected && (d.Reason == ReasonDataProblem || d.Reason == ReasonNotEligible) {
 		d.Reason, d.Detail = ReasonBusy, "inspecting the data directory"
 	}
-	return d
-}
-
-// backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
-func backOffAcquire(v View, d Decision) Decision {
-	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, isAcquire := a.(Acquire); return isAcquire })
-	if i < 0 || v.Lease.AcquireBackoff <= 0 {
-		return d
-	}
-	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.AcquireBackoff
-	d.Detail = fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
-		v.Lease.AcquireError, roundForDisplay(v.Lease.AcquireBackoff))
 	return d
 }
 
@@ -261,18 +248,19 @@ func cleanUpLease(v View) (Decision, bool) {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return Decision{Reason: ReasonAcquiring, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{}},
-				Detail: "acquiring the lease as standby leader after the primary was shut down"}, true
+			return tryAcquire(v, Acquire{}, "acquiring the lease as standby leader after the primary was shut down"), true
+		}
+		if demotionFailed(v) {
+			return reacquireInPlace(v), true
+		}
+		if why := whyHiddenLeaderPossible(v); why != "" { // The others would take the release for a confirmation.
+			return awaitConfirmation(v, why), true
 		}
 		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
 		if r.Target != "" {
 			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
 		}
-		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: leaderlessCycleInterval}
-		if demotionFailed(v) {
-			reacquireInPlace(v, &d)
-		}
-		return d, true
+		return Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: leaderlessCycleInterval}, true
 	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
 	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
 		return Decision{Reason: ReasonOrphanKey,
@@ -289,17 +277,16 @@ func demotionFailed(v View) bool {
 		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stopping && v.Self.Ineligible == "" && v.Self.StepDown == ""
 }
 
-// reacquireInPlace changes d to acquire the lease again for this node. The closed epoch stays closed (rule R8). The
+// reacquireInPlace acquires the lease again for this node. The closed epoch stays closed (rule R8). The
 // record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
 // is cleared, and the reason is reported to its sender.
-func reacquireInPlace(v View, d *Decision) {
+func reacquireInPlace(v View) Decision {
 	why := "the demotion failed: " + v.LastTask.Failed
 	t := Acquire{}
 	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && failoverRequestDue(v) {
 		t.ClearFailover, t.Why = true, why
 	}
-	d.Reason, d.Detail, d.Actions = ReasonAcquiring,
-		why+"; acquiring the lease again to restart PostgreSQL on this node", []Action{t}
+	return tryAcquire(v, t, why+"; acquiring the lease again to restart PostgreSQL on this node")
 }
 
 func nameOrAnyMember(name string) string {

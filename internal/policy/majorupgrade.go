@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -63,30 +62,10 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 		return skipLeaderRace(v, ReasonNotEligible, textIneligible+v.Self.Ineligible), true
 	case s.Process == ProcessUnknown || s.Process == ProcessOrphans:
 		return Decision{}, false
-	case !v.Lease.mayAcquire():
-		return waitForLease(v), true
-	case v.Lease.NeedVotes:
-		return requestVotes(v), true
 	}
 	acquire := Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()}
-	return Decision{Reason: ReasonAcquiring, Actions: []Action{acquire}, Wake: leaderlessCycleInterval,
-		Detail: "the initialize key was deleted, and this node has a new database system, as after a major upgrade; " +
-			"initializing the DCS from it"}, true
-}
-
-// excludeOldVersion removes the acquisition from a decision if the cluster may have been upgraded without this node. As
-// the leader, it would bring back the old version, and the commits since the upgrade would be lost. An operator can
-// request exactly that with a failover, or by reverting an upgrade.
-func excludeOldVersion(v View, d Decision) Decision {
-	i := slices.IndexFunc(d.Actions, func(a Action) bool { q, ok := a.(Acquire); return ok && !q.RevertUpgrade })
-	if i < 0 || failoverRequestedAfterRestore(v) {
-		return d
-	}
-	why := whyVersionMayBeOld(v)
-	if why == "" {
-		return d
-	}
-	return Decision{Reason: ReasonNotEligible, Actions: d.Actions[:i], Wake: time.Second, Detail: textIneligible + why}
+	return tryAcquire(v, acquire, "the initialize key was deleted, and this node has a new database system, as after a "+
+		"major upgrade; initializing the DCS from it"), true
 }
 
 // whyVersionMayBeOld returns why the local data may predate a major upgrade, or "".

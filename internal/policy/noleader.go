@@ -142,25 +142,33 @@ func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 	return Decision{}, false
 }
 
-// runLeaderRace runs the election on recent responses from the peers. A request that names a member breaks ties. With
-// overrule set, the request wins regardless of WAL positions.
+// runLeaderRace acquires the lease if this node wins the election.
 func runLeaderRace(v View, c Config, overrule bool) Decision {
+	if d, ok := awaitElection(v, c, overrule); ok {
+		return d
+	}
+	return acquireLease(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
+}
+
+// awaitElection runs the election on recent responses from the peers, and returns false once this node has won. A request
+// that names a member breaks ties. With overrule set, the request wins regardless of WAL positions.
+func awaitElection(v View, c Config, overrule bool) (Decision, bool) {
 	if !peersFresh(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
 			d = requestVotes(v) // votes are still missing
 			d.PollPeers = true
 		}
-		return d
+		return d, true
 	}
 	all, r, local := EvaluateCandidates(v, c), v.Cluster.Failover, v.Server.Branch.End
 	if i := slices.IndexFunc(all, walEndPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
-			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: walEndTimeout / 50}
+			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: walEndTimeout / 50}, true
 	}
-	lost := func(to Candidate, why string) Decision {
+	lost := func(to Candidate, why string) (Decision, bool) {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval, Wake: leaderlessCycleInterval}
+		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval, Wake: leaderlessCycleInterval}, true
 	}
 	if p := candidateByName(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
 		(failoverOverridesChecks(v, c) || p.End.LSN >= local.LSN) {
@@ -183,9 +191,9 @@ func runLeaderRace(v View, c Config, overrule bool) Decision {
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
 		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true,
-			Wake: leaderlessCycleInterval / 2} // a response may have been too old
+			Wake: leaderlessCycleInterval / 2}, true // a response may have been too old
 	}
-	return acquireLease(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), local))
+	return Decision{}, false
 }
 
 // walEndPending returns a predicate for members that have data and are about to know the end of their WAL. Without
@@ -231,10 +239,8 @@ func countReachablePeers(v View) int {
 	return n
 }
 
+// acquireLease tries to acquire the lease as the next leader of an existing cluster.
 func acquireLease(v View, why string) Decision {
-	if v.Lease.NeedVotes {
-		return requestVotes(v)
-	}
 	r := v.Cluster.Failover
 	t := Acquire{}
 	if r.Present && r.Err == nil && r.Requested() && failoverRequestDue(v) {
@@ -248,8 +254,7 @@ func acquireLease(v View, why string) Decision {
 		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
-	return Decision{Reason: ReasonAcquiring, Detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v), Wake: leaderlessCycleInterval,
-		Actions: []Action{t}}
+	return tryAcquire(v, t, why+"; "+v.Lease.AcquireDetail+describeLoss(v))
 }
 
 // releaseTargetTimeout returns how long a released lease is reserved for the member that the release names.

@@ -170,15 +170,11 @@ func decideRolledBack(v View, c Config) Decision {
 // (rule R4b). It announces no promotion, so the recorded positions remain and releaseIfRolledBack releases the lease.
 func acquireToRelease(v View, why string) Decision {
 	why += "; this node held the lease while the cluster was paused, and acquires it only to release it"
-	switch {
-	case !v.Lease.mayAcquire():
-		d := waitForLease(v)
+	d := tryAcquire(v, Acquire{}, why)
+	if !v.Lease.mayAcquire() {
 		d.Reason, d.Detail = ReasonRolledBack, why
-		return d
-	case v.Lease.NeedVotes:
-		return requestVotes(v)
 	}
-	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{}}}
+	return d
 }
 
 // acceptsRolledBackData reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so

@@ -15,36 +15,19 @@ type Unconfirmed struct {
 	Members []string
 }
 
-// awaitNoHiddenLeader delays an acquisition until no leader that the DCS has forgotten can accept writes: every member
-// has responded that it is not the leader, or a ttl has passed. It delays a release in the same way, because the other
-// members take any write of the record for a confirmation.
-func awaitNoHiddenLeader(v View, d Decision) Decision {
-	u := v.Lease.Unconfirmed
-	i := slices.IndexFunc(d.Actions, func(a Action) bool {
-		switch a.(type) {
-		case Acquire, Release:
-			return true
-		}
-		return false
-	})
-	if i < 0 || u.Remaining <= 0 || v.Lease.Open { // A release that closes an open epoch never waits.
-		return d
-	}
-	why := whyHiddenLeaderPossible(v)
-	if why == "" {
-		return d
-	}
-	d.Reason = ReasonWaitLease
-	d.Detail = fmt.Sprintf("no leader; waiting up to %v in case the DCS was restored from a backup (%s)",
-		roundForDisplay(u.Remaining), why)
-	d.Actions = d.Actions[:i]
-	d.PollPeers = true
-	d.Wake = min(u.Remaining, leaderlessCycleInterval)
-	return d
+// awaitConfirmation waits until no leader that the DCS has forgotten can accept writes: every member has responded that
+// it is not the leader, or a ttl has passed.
+func awaitConfirmation(v View, why string) Decision {
+	left := v.Lease.Unconfirmed.Remaining
+	return Decision{Reason: ReasonWaitLease, PollPeers: true, Wake: min(left, leaderlessCycleInterval), Detail: fmt.Sprintf(
+		"no leader; waiting up to %v in case the DCS was restored from a backup (%s)", roundForDisplay(left), why)}
 }
 
 // whyHiddenLeaderPossible says why another member could be the leader. It returns "" if none can.
 func whyHiddenLeaderPossible(v View) string {
+	if v.Lease.Unconfirmed.Remaining <= 0 {
+		return ""
+	}
 	names := slices.Clone(v.Lease.Unconfirmed.Members)
 	if len(names) == 0 {
 		return "this node has no saved state"

@@ -320,9 +320,6 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 // acquireToRevert makes this node the leader of the old version again, at an operator's request. The lease excludes a
 // primary of the new version as it does any other.
 func acquireToRevert(v View) Decision {
-	if v.Lease.NeedVotes {
-		return requestVotes(v)
-	}
-	return Decision{Reason: ReasonAcquiring, Wake: leaderlessCycleInterval, Actions: []Action{Acquire{RevertUpgrade: true}},
-		Detail: "returning to the old version as requested; every commit since the upgrade is lost"}
+	return tryAcquire(v, Acquire{RevertUpgrade: true},
+		"returning to the old version as requested; every commit since the upgrade is lost")
 }

@@ -1,0 +1,67 @@
+package policy
+
+import (
+	"fmt"
+	"time"
+)
+
+// Two questions precede an acquisition of the lease. Whether this node should be the next leader depends on the situation,
+// and is answered by an election, a bootstrap or an operator's request. Whether it may acquire the lease now is answered
+// here, in the same way for all of them.
+
+// obstacle is what keeps a member from acquiring the lease.
+type obstacle int
+
+const (
+	noObstacle          obstacle = iota
+	obstacleLeaseHeld            // the holder may still accept writes (rule R4)
+	obstacleVotes                // the holder may be running on failsafe grants (rule R13)
+	obstacleOldVersion           // the cluster may have been upgraded without this member (invariant I24)
+	obstacleUnconfirmed          // the DCS may have forgotten a later leader (rule R17)
+	obstacleBackoff              // recent attempts have failed
+)
+
+// whyNotAcquire returns the first obstacle to acquisition a, and a description of it.
+func whyNotAcquire(v View, a Acquire) (obstacle, string) {
+	if !v.Lease.mayAcquire() {
+		return obstacleLeaseHeld, v.Lease.AcquireDetail
+	}
+	if v.Lease.NeedVotes {
+		return obstacleVotes, v.Lease.AcquireDetail
+	}
+	// As the leader, this node would bring back the old version, and the commits since the upgrade would be lost.
+	acceptsOldVersion := a.RevertUpgrade || failoverRequestedAfterRestore(v)
+	if why := whyVersionMayBeOld(v); why != "" && !acceptsOldVersion {
+		return obstacleOldVersion, why
+	}
+	if why := whyHiddenLeaderPossible(v); why != "" {
+		return obstacleUnconfirmed, why
+	}
+	if v.Lease.AcquireBackoff > 0 { // Each attempt costs DCS requests and an epoch.
+		return obstacleBackoff, fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
+			v.Lease.AcquireError, roundForDisplay(v.Lease.AcquireBackoff))
+	}
+	return noObstacle, ""
+}
+
+// tryAcquire returns the decision to carry out a, with the given detail, or the next step toward removing an obstacle. No
+// other function puts an Acquire into a decision, and none takes it out.
+func tryAcquire(v View, a Acquire, detail string) Decision {
+	switch o, why := whyNotAcquire(v, a); o {
+	case obstacleLeaseHeld:
+		return waitForLease(v)
+	case obstacleVotes:
+		return requestVotes(v)
+	case obstacleOldVersion:
+		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, Wake: time.Second}
+	case obstacleUnconfirmed:
+		return awaitConfirmation(v, why)
+	case obstacleBackoff:
+		return Decision{Reason: ReasonWaitLease, Detail: why, Wake: v.Lease.AcquireBackoff}
+	}
+	reason := ReasonAcquiring
+	if v.Cluster.Initialize.Present && a.Bootstrap {
+		reason = ReasonBootstrapping
+	}
+	return Decision{Reason: reason, Detail: detail, Actions: []Action{a}, Wake: leaderlessCycleInterval}
+}
