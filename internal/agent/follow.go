@@ -40,9 +40,12 @@ func (n *Node) followMember(ctx context.Context, member string) error {
 
 // upstreamOf returns the connection details for streaming from a member.
 func (n *Node) upstreamOf(member string) postgres.Upstream {
-	if r := n.lease.StoredRecord(); member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {
-		// Other members may rely on this replica not streaming from the holder (rule R15), even if this node has since
-		// learned that the record is outdated.
+	r, _, _, _ := n.lease.Record()
+	// Patroni may have replaced the holder under the same name. It never changes the record, and its leader key excludes
+	// the acquisition that relied on this replica.
+	replacedByPatroni := n.store.Leader.Name == member && n.store.Leader.Session != r.Session
+	if member == r.Holder && !replacedByPatroni && n.failsafe.Voter().MustNotStream(r.Stamp()) {
+		// Other members may rely on this replica not streaming from the holder (rule R15).
 		member = ""
 	}
 	up := postgres.Upstream{Name: member, Remote: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
@@ -98,22 +101,18 @@ func (n *Node) roleName(r postgres.Role) string {
 // the end of the WAL read.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
-	stamp, settings := record.Stamp(), n.postgres.LastAppliedSettings(postgres.RoleReplica,
-		n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	stamp := record.Stamp()
+	running := n.guard.Postmaster.Running
 	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
 		var err error
 		n.host.Call(func() { err = n.failsafe.Voter().RecordDisconnect(stamp) })
 		if err != nil {
 			return err
 		}
-		defer n.postgres.Lock()()
-		call, cancel := n.host.Within(ctx, 2*time.Second)
-		defer cancel()
-		if _, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
-			return err
-		}
-		if err := n.postgres.StopReceiving(call); err != nil {
-			return err
+		if running { // A stopped server gets its upstream from upstreamOf when it starts.
+			if err := n.stopReceiving(ctx); err != nil {
+				return err
+			}
 		}
 		return n.inbox.RunInLoop(ctx, func() error {
 			n.revocation.MarkDisconnected(stamp)
@@ -121,4 +120,16 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 			return nil
 		})
 	})
+}
+
+// stopReceiving removes the upstream of the running replica, and returns once it can receive no more WAL.
+func (n *Node) stopReceiving(ctx context.Context) error {
+	defer n.postgres.Lock()()
+	call, cancel := n.host.Within(ctx, 2*time.Second)
+	defer cancel()
+	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	if _, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
+		return err
+	}
+	return n.postgres.StopReceiving(call)
 }

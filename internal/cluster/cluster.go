@@ -89,6 +89,14 @@ func (c *Cluster) KnownMembers(failsafe bool) []Member {
 	return known
 }
 
+// HasPatroniMember reports whether a member that runs Patroni has a member key.
+func (c *Cluster) HasPatroniMember() bool {
+	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.RunsPatroni() })
+}
+
+// RunsPatroni reports whether Patroni has written the member's key.
+func (m *Member) RunsPatroni() bool { return m.Pgregent == "" && m.APIURL != "" }
+
 // Leader is the `leader` key, which holds the leader's name.
 type Leader struct {
 	Key
@@ -216,6 +224,13 @@ type Failover struct {
 
 // Requested reports whether f is a request, that is, whether it names a leader or a candidate.
 func (f Failover) Requested() bool { return f.Leader != "" || f.Candidate != "" }
+
+// Forces reports whether f accepts the loss of commits in order to make member the leader. Only an immediate request that
+// names a candidate and no leader does. A switchover is never forced, whatever happens while it is pending.
+func (f Failover) Forces(member string) bool {
+	isFailover := f.Leader == "" && f.ScheduledAt.IsZero()
+	return f.Err == nil && isFailover && member != "" && f.Candidate == member
+}
 
 // Target describes where the request moves the leader: a member's name, "site" and a site's name, or "" for any member.
 func (f Failover) Target() string {

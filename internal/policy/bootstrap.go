@@ -15,7 +15,7 @@ func decideBootstrap(v View, c Config) Decision {
 	switch {
 	case !key.Present:
 		return decideUninitialized(v, c)
-	case v.Self.Session != "" && key.Session == v.Self.Session && key.SystemID == "":
+	case hasClaimedBootstrap(v):
 		return decideAsBootstrapper(v, c)
 	case key.SystemID == "":
 		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
@@ -24,6 +24,13 @@ func decideBootstrap(v View, c Config) Decision {
 	return Decision{Reason: ReasonDataProblem, Wake: c.Dynamic.LoopWait,
 		Detail: fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
 			"cluster's system identifier to it or delete it", key.SystemID)}
+}
+
+// hasClaimedBootstrap reports whether the initialize key is this node's claim to create the cluster.
+func hasClaimedBootstrap(v View) bool {
+	key := v.Cluster.Initialize
+	isOwn := v.Self.Session != "" && key.Session == v.Self.Session
+	return isOwn && key.SystemID == ""
 }
 
 // decideUninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the
@@ -94,7 +101,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
-		return tryAcquire(v, Acquire{Bootstrap: true}, "acquiring the lease of the new cluster")
+		return tryAcquire(v, c, Acquire{Bootstrap: true}, "acquiring the lease of the new cluster")
 	case DataEmpty, DataInterrupted:
 		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
@@ -170,5 +177,5 @@ func adoptExistingData(v View, c Config) Decision {
 		data = "a restored backup"
 	}
 	acquire := Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && failoverRequestDue(v)}
-	return tryAcquire(v, acquire, "the DCS is empty, and this node has "+data+"; initializing the DCS from it")
+	return tryAcquire(v, c, acquire, "the DCS is empty, and this node has "+data+"; initializing the DCS from it")
 }

@@ -70,7 +70,7 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := refuseForeignData(v, c); ok {
 		return d
 	}
-	if d, ok := cleanUpLease(v); ok {
+	if d, ok := cleanUpLease(v, c); ok {
 		return d
 	}
 	if d, ok := handleOperatorRequest(v, c); ok {
@@ -239,7 +239,7 @@ func refuseForeignData(v View, c Config) (Decision, bool) {
 
 // cleanUpLease releases what this node should no longer hold (rules R8, R9): a lease record whose epoch is closed, and
 // a leader key that is bound to its session without a matching record.
-func cleanUpLease(v View) (Decision, bool) {
+func cleanUpLease(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
 		v.Server.Process != ProcessOrphans &&
@@ -248,10 +248,10 @@ func cleanUpLease(v View) (Decision, bool) {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return tryAcquire(v, Acquire{}, "acquiring the lease as standby leader after the primary was shut down"), true
+			return tryAcquire(v, c, Acquire{}, "acquiring the lease as standby leader after the primary was shut down"), true
 		}
 		if demotionFailed(v) {
-			return reacquireInPlace(v), true
+			return reacquireInPlace(v, c), true
 		}
 		if why := whyHiddenLeaderPossible(v); why != "" { // The others would take the release for a confirmation.
 			return awaitConfirmation(v, why), true
@@ -280,13 +280,13 @@ func demotionFailed(v View) bool {
 // reacquireInPlace acquires the lease again for this node. The closed epoch stays closed (rule R8). The
 // record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
 // is cleared, and the reason is reported to its sender.
-func reacquireInPlace(v View) Decision {
+func reacquireInPlace(v View, c Config) Decision {
 	why := "the demotion failed: " + v.LastTask.Failed
 	t := Acquire{}
 	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && failoverRequestDue(v) {
 		t.ClearFailover, t.Why = true, why
 	}
-	return tryAcquire(v, t, why+"; acquiring the lease again to restart PostgreSQL on this node")
+	return tryAcquire(v, c, t, why+"; acquiring the lease again to restart PostgreSQL on this node")
 }
 
 func nameOrAnyMember(name string) string {

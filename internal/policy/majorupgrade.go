@@ -64,7 +64,7 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	acquire := Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()}
-	return tryAcquire(v, acquire, "the initialize key was deleted, and this node has a new database system, as after a "+
+	return tryAcquire(v, c, acquire, "the initialize key was deleted, and this node has a new database system, as after a "+
 		"major upgrade; initializing the DCS from it"), true
 }
 
@@ -122,5 +122,5 @@ func reacquireForManualStart(v View, c Config) (Decision, bool) {
 		whySelfIneligible(v, c, false) != "" {
 		return Decision{}, false
 	}
-	return acquireLease(v, "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"), true
+	return acquireLease(v, c, "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"), true
 }

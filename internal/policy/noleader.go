@@ -26,6 +26,9 @@ func decideWithoutLeader(v View, c Config) Decision {
 		return decideRestoredData(v, c)
 	}
 	overrule := isForcedTakeover(v, c)
+	if d, ok := leaveExpiredEpoch(v, c); ok && !overrule {
+		return d
+	}
 	targeted := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingWALBytes(v) == 0
 	if last := resumableLastLeader(v, c); missingWALBytes(v) > 0 && last != "" && !overrule {
 		return awaitLastLeader(v, last)
@@ -37,7 +40,7 @@ func decideWithoutLeader(v View, c Config) Decision {
 		return waitForLease(v)
 	}
 	if targeted {
-		return acquireLease(v, "the previous leader handed over to this node")
+		return acquireLease(v, c, "the previous leader handed over to this node")
 	}
 	if d, ok := waitForReleaseConditions(v, c); ok && !overrule {
 		return d
@@ -147,7 +150,7 @@ func runLeaderRace(v View, c Config, overrule bool) Decision {
 	if d, ok := awaitElection(v, c, overrule); ok {
 		return d
 	}
-	return acquireLease(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
+	return acquireLease(v, c, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
 }
 
 // awaitElection runs the election on recent responses from the peers, and returns false once this node has won. A request
@@ -188,10 +191,6 @@ func awaitElection(v View, c Config, overrule bool) (Decision, bool) {
 		default:
 			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, site, "this node"))
 		}
-	}
-	if why := whyNoQuorum(v, c); why != "" && !overrule {
-		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true,
-			Wake: leaderlessCycleInterval / 2}, true // a response may have been too old
 	}
 	return Decision{}, false
 }
@@ -240,7 +239,7 @@ func countReachablePeers(v View) int {
 }
 
 // acquireLease tries to acquire the lease as the next leader of an existing cluster.
-func acquireLease(v View, why string) Decision {
+func acquireLease(v View, c Config, why string) Decision {
 	r := v.Cluster.Failover
 	t := Acquire{}
 	if r.Present && r.Err == nil && r.Requested() && failoverRequestDue(v) {
@@ -254,7 +253,7 @@ func acquireLease(v View, why string) Decision {
 		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
-	return tryAcquire(v, t, why+"; "+v.Lease.AcquireDetail+describeLoss(v))
+	return tryAcquire(v, c, t, why+"; "+v.Lease.AcquireDetail+describeLoss(v))
 }
 
 // releaseTargetTimeout returns how long a released lease is reserved for the member that the release names.

@@ -43,7 +43,7 @@ func decideWhilePaused(v View, c Config) Decision {
 			return skipLeaderRace(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
 				"but cannot be promoted: "+why)
 		}
-		return acquireLease(v, "this node is the requested candidate in a paused cluster")
+		return acquireLease(v, c, "this node is the requested candidate in a paused cluster")
 	}
 	if v.Server.Role == RoleReplica && v.Server.Process == ProcessRunning && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name {

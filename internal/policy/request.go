@@ -26,7 +26,7 @@ func failoverNamesThisNode(v View) bool {
 // WAL positions. A request for which a leader was demoted does not.
 func failoverOverridesChecks(v View, c Config) bool {
 	r := v.Cluster.Failover
-	if r.Err != nil || r.Candidate == "" || r.Leader != "" || !r.ScheduledAt.IsZero() {
+	if !r.Forces(r.Candidate) {
 		return false
 	}
 	if v.Lease.Held || v.Lease.Metadata.End.LSN == 0 {

@@ -49,7 +49,7 @@ func decideRestoredData(v View, c Config) Decision {
 // restored. A request that already existed when this node first saw the lease may be one for which an earlier leader
 // was demoted.
 func failoverRequestedAfterRestore(v View) bool {
-	return failoverNamesThisNode(v) && v.Cluster.Failover.Leader == "" &&
+	return v.Cluster.Failover.Forces(v.Self.Name) &&
 		(!v.Lease.Present || v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge)
 }
 

@@ -9,9 +9,43 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// With synchronous replication, a failed leader is replaced before its lease expires: once enough synchronous standbys
-// have stopped streaming from it, it cannot acknowledge any commit (rule R15). A false alarm only delays commits
-// briefly, so the procedure starts as soon as those standbys agree that the leader's host is unreachable.
+// With synchronous replication, a leader that has not released its lease is replaced only after a quorum of its standbys
+// has stopped streaming from it (rule R15). It then cannot acknowledge any commit, whatever its clock and its guard do.
+//
+// The standbys disconnect when the lease expires, or, with early failover, as soon as they agree that the leader's host is
+// unreachable. A false alarm only delays commits briefly.
+
+// QuorumMustDisconnect reports whether the members of the sync key have to disconnect from the lease holder before one
+// of them replaces it. A Patroni member never disconnects, so a cluster that has one relies on the expiry of the lease.
+func QuorumMustDisconnect(v View, c Config) bool {
+	hasStandbys := c.Dynamic.SynchronousMode != "" && len(v.Cluster.Sync.Standbys) > 0
+	return v.Lease.Held && hasStandbys && !v.Cluster.HasPatroniMember()
+}
+
+// maxDisconnectFailures is how often a standby tries to disconnect from an expired leader before it is stopped instead.
+const maxDisconnectFailures = 2
+
+// leaveExpiredEpoch disconnects this member from a holder whose lease has expired, so that it counts toward a quorum.
+func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
+	s, sync := v.Server, v.Cluster.Sync
+	inSyncKey := sync.IsVoter(v.Self.Name) || strings.EqualFold(sync.Leader, v.Self.Name)
+	isNeeded := QuorumMustDisconnect(v, c) && inSyncKey && !s.Disconnected
+	isRunningStandby := s.Process == ProcessRunning && s.Role == RoleReplica
+	hasPosition := isRunningStandby || s.Process == ProcessNone && s.Data == DataReady
+	// A holder that runs on failsafe grants cannot renew the record, so a standby that left it could not return.
+	onGrants := func(p Peer) bool { return p.HoldsLease || p.Granting }
+	holderIsGone := v.Lease.Acquirable || v.Lease.NeedVotes && peersFresh(v) && !slices.ContainsFunc(v.Peers, onGrants)
+	if !isNeeded || !hasPosition || !holderIsGone {
+		return Decision{}, false
+	}
+	d := Decision{Reason: ReasonRevoking, Wake: leaderlessCycleInterval,
+		Detail: fmt.Sprintf("the lease of %s has expired; disconnecting from it before the election", v.Lease.Holder)}
+	if last := v.Retries.lastAttempt(TaskDisconnect); isRunningStandby && last.Failures >= maxDisconnectFailures {
+		d.Detail += " failed (" + last.Failed + "); stopping PostgreSQL instead"
+		return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
+	}
+	return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{}), true
+}
 
 // WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
 // is possible, provided that enough synchronous standbys are available.

@@ -153,7 +153,7 @@ func decideRolledBack(v View, c Config) Decision {
 	}
 	if !acceptsRolledBackData(v) {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
-			return acquireToRelease(v, why)
+			return acquireToRelease(v, c, why)
 		}
 		return skipLeaderRace(v, ReasonRolledBack, RollbackProblem(v))
 	}
@@ -168,9 +168,9 @@ func decideRolledBack(v View, c Config) Decision {
 
 // acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
 // (rule R4b). It announces no promotion, so the recorded positions remain and releaseIfRolledBack releases the lease.
-func acquireToRelease(v View, why string) Decision {
+func acquireToRelease(v View, c Config, why string) Decision {
 	why += "; this node held the lease while the cluster was paused, and acquires it only to release it"
-	d := tryAcquire(v, Acquire{}, why)
+	d := tryAcquire(v, c, Acquire{}, why)
 	if !v.Lease.mayAcquire() {
 		d.Reason, d.Detail = ReasonRolledBack, why
 	}

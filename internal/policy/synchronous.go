@@ -54,6 +54,12 @@ func AssessLoss(v View, c Config) LossAssessment {
 // "" if the member has them all or replication is asynchronous.
 func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
+	// The holder maintains the key, so one without a leader has been damaged or is yet to be written. It names no standby.
+	holderWasPrimary := v.Lease.Present && !v.Lease.Metadata.StandbyLeader && lastLeader(v) == v.Lease.Holder
+	isElection := !runsPrimary(v) && !v.Cluster.HasPatroniMember()
+	if s.Leader == "" && holderWasPrimary && isElection {
+		s = cluster.Sync{Leader: v.Lease.Holder}
+	}
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
 		hasAllWAL(v, at) {
 		return ""
@@ -81,10 +87,17 @@ func whyNoQuorum(v View, c Config) string {
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
+	hasLeft := v.Server.Disconnected || v.Server.Restore.Present // A restored backup has never followed the holder.
+	if QuorumMustDisconnect(v, c) && !hasLeft {
+		return "it has not disconnected from " + v.Lease.Holder + ", which may still be running"
+	}
 	have, unusable := 0, 0
 	for _, p := range v.Peers {
 		if !p.Reachable || !s.IsVoter(p.Name) && !strings.EqualFold(s.Leader, p.Name) {
 			continue
+		}
+		if QuorumMustDisconnect(v, c) && !p.Disconnected && !peerHasNoData(v, p) && !p.Superseded {
+			continue // It may still acknowledge a commit of the holder.
 		}
 		no := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
 		if p.RolledBack {

@@ -29,6 +29,7 @@ func TestVotesOfStandbys(t *testing.T) {
 		}
 		c := policy.Peer{Name: "c", Polled: true, Reachable: true, Running: true, InRecovery: true,
 			End: wal.Position{Timeline: 1, LSN: 0x2000000}, History: wal.History{Tip: 1}}
+		v.Server.Disconnected, c.Disconnected = true, true
 		change(&v, &c)
 		v.Peers = []policy.Peer{{Name: "a", Polled: true}, c}
 		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
@@ -43,10 +44,20 @@ func TestVotesOfStandbys(t *testing.T) {
 		c.EndAge, c.Disconnected = 11*time.Second, true
 	}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
-		c.EndAge = 11 * time.Second // a was alive until 10 s ago
+		c.Disconnected = false // The expiry of the lease does not prove that a has stopped.
 	}))
+	require.Equal(t, policy.ReasonRevoking, elect(func(v *policy.View, _ *policy.Peer) { v.Server.Disconnected = false }))
+	mixed := func(endAge time.Duration) func(v *policy.View, c *policy.Peer) {
+		return func(v *policy.View, c *policy.Peer) {
+			v.Cluster.Members = []cluster.Member{{Name: "p", APIURL: "http://p"}}
+			v.Server.Disconnected, c.Disconnected, c.EndAge = false, false, endAge
+		}
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect(mixed(0)), "with a Patroni member, the expiry suffices")
+	require.Equal(t, policy.ReasonNotEligible, elect(mixed(11*time.Second)), "a was alive until 10 s ago")
 	require.Equal(t, policy.ReasonNotEligible, elect(func(v *policy.View, c *policy.Peer) {
 		v.Lease.Held, v.Lease.VersionAge, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed and released
+		c.Disconnected = false
 	}))
 	alone := func(holder string) func(v *policy.View, c *policy.Peer) {
 		return func(v *policy.View, c *policy.Peer) {
@@ -58,6 +69,7 @@ func TestVotesOfStandbys(t *testing.T) {
 	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "a later leader failed before it updated the sync key")
 	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
+		c.Disconnected = false
 		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited
 	}))
 }
@@ -177,6 +189,7 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 				{Name: "b", Polled: true, Reachable: thirdResponds},
 			},
 		}
+		v.Server.Disconnected, v.Peers[0].Disconnected = true, true
 		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
 	}

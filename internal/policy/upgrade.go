@@ -122,7 +122,7 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 	case between:
 		return resolveDataDirectory(v)
 	case hasOldVersion(v) && !v.Stopping && !v.Lease.Open && !v.Lease.Unreleased:
-		return decideOnOldVersion(v), true
+		return decideOnOldVersion(v, c), true
 	}
 	return Decision{}, false
 }
@@ -209,11 +209,11 @@ func hasOldVersion(v View) bool {
 }
 
 // decideOnOldVersion stops a standby of the old version at the old primary's shutdown checkpoint, and relinks it.
-func decideOnOldVersion(v View) Decision {
+func decideOnOldVersion(v View, c Config) Decision {
 	u, s := v.Cluster.Upgrade, v.Server
 	switch {
 	case u.RevertTo == v.Self.Name && s.Data == DataReady && v.Lease.mayAcquire():
-		return acquireToRevert(v)
+		return acquireToRevert(v, c)
 	case s.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 	case s.Process != ProcessNone:
@@ -319,7 +319,7 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 
 // acquireToRevert makes this node the leader of the old version again, at an operator's request. The lease excludes a
 // primary of the new version as it does any other.
-func acquireToRevert(v View) Decision {
-	return tryAcquire(v, Acquire{RevertUpgrade: true},
+func acquireToRevert(v View, c Config) Decision {
+	return tryAcquire(v, c, Acquire{RevertUpgrade: true},
 		"returning to the old version as requested; every commit since the upgrade is lost")
 }

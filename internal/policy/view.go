@@ -313,6 +313,7 @@ type Peer struct {
 	Patroni           bool          // not a pgregent member
 	Detail            string        // why it is ineligible or unreachable, if known
 	HoldsLease        bool          // it reports an open epoch; false for Patroni members
+	Granting          bool          // it has an active failsafe grant
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.

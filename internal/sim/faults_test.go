@@ -121,7 +121,7 @@ func codeBugs() []codeBug {
 			"p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()",
 			"p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) != (lease.Stamp{})", behind},
 		{"a standby reconnects before the record has changed", "internal/agent/follow.go",
-			"member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {", "r.Epoch == 0 && r.Holder != \"\" {", soon},
+			"n.failsafe.Voter().MustNotStream(r.Stamp()) {", "false {", soon},
 		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",
 			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
 			"", early},

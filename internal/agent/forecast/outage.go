@@ -40,6 +40,20 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	}
 }
 
+// leaveExpiredEpoch simulates that the members disconnect from a holder whose lease has expired (rule R15). A member that
+// cannot read the DCS does not learn of the expiry.
+func (w *simulation) leaveExpiredEpoch(v *policy.View) {
+	if v.Now < v.Lease.TTL || !policy.QuorumMustDisconnect(*v, w.policyConfig) {
+		return
+	}
+	v.Server.Disconnected = true
+	for i := range v.Peers {
+		v.Peers[i].Disconnected = slices.ContainsFunc(w.survivors, func(o *simMember) bool {
+			return o.Member == v.Peers[i].Name && o.Status.Pgregent != nil && o.Status.Pgregent.DCSReadError == ""
+		})
+	}
+}
+
 // isIsolated evaluates policy.IsIsolated for the member keys that exist as long as the leader key does, because an early
 // failover cannot begin later. The key of a member that has failed before the leader expires first, within a ttl.
 func (w *simulation) isIsolated(v policy.View) bool {

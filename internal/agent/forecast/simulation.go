@@ -218,6 +218,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		}
 	}
 	w.revokeLeaseEarly(s, &v)
+	w.leaveExpiredEpoch(&v)
 	return v
 }
 

@@ -381,8 +381,7 @@ func (l *Holder) HoldsLease() bool { return l.Status(l.SessionID()) == lease.Sta
 
 // View returns the policy's view of the lease.
 func (l *Holder) View(now time.Duration) policy.Lease {
-	f := l.store.Failover
-	l.AllowAcquirePaused(f.Err == nil && f.Candidate == l.self.Name && f.ScheduledAt.IsZero())
+	l.AllowAcquirePaused(l.store.Failover.Forces(l.self.Name))
 	v := PolicyView(l.Lease, l.SessionID(), now, l.IsNewCluster())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)

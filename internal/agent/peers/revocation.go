@@ -222,16 +222,22 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
 	// disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
+	if r.DisconnectedFrom != record.Stamp() || v.Server.Streaming && r.server.ObservedSince(r.disconnectedAt) {
+		r.DisconnectedFrom = lease.Stamp{}
+	}
+	if ok {
+		hasFinalPosition := r.server.Responding && r.server.ObservedSince(r.disconnectedAt) || v.Server.Process == policy.ProcessNone
+		v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && hasFinalPosition
+		for i := range v.Peers {
+			p := &v.Peers[i]
+			p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()
+		}
+	}
 	if !r.monitoring {
 		r.lease.SetRevoked(false)
 		return
 	}
 	v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()
-	v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
-	for i := range v.Peers {
-		p := &v.Peers[i]
-		p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()
-	}
 	revoked := policy.LeaseRevoked(*v, c)
 	r.lease.SetRevoked(revoked)
 	if revoked {
