@@ -26,6 +26,7 @@ const (
 	TLSFilesInvalid      Code = "tls_files_invalid"
 	CertificateExpired   Code = "certificate_expired"
 	DataDirIncomplete    Code = "data_dir_incomplete"
+	RelationFilesMissing Code = "relation_files_missing"
 	DataDirUnusable      Code = "data_dir_unusable"
 	SystemIDMismatch     Code = "system_id_mismatch"
 	MajorVersionMismatch Code = "major_version_mismatch"

@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
@@ -15,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -54,6 +56,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := datadir.CheckRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
 	}
+	if err := s.checkPages(ctx, control, conf.Upstream()); err != nil {
+		return postgres.Command{}, err
+	}
 	env, err := s.commandEnv()
 	if err != nil {
 		return postgres.Command{}, err
@@ -72,6 +77,26 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	return postgres.Command{Path: s.programs.Paths()["postgres"],
 		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
 		Log: s.cfg.ServerLog}, nil
+}
+
+// upstreamHistoryTimeout limits how long the start of a crashed primary waits for the history of its new upstream.
+const upstreamHistoryTimeout = 2 * time.Second
+
+// checkPages refuses the start of a crashed primary whose data files are newer than its WAL. That includes a start as a
+// standby without an upstream, because such a server can later follow a leader or be promoted without a restart.
+func (s *Server) checkPages(ctx context.Context, control datadir.Control, up postgres.Upstream) error {
+	var upstream postgres.TimelineInfo
+	if up.Host != "" && pgwal.IsCrashedPrimary(control) {
+		call, cancel := context.WithTimeout(ctx, upstreamHistoryTimeout)
+		defer cancel()
+		// Without a response, the flush position that this member has recorded is the only evidence.
+		upstream, _ = s.remote.Identify(call, postgres.Source{Name: up.Name, Host: up.Host, Port: up.Port})
+	}
+	err := s.wal.CheckPages(ctx, control, upstream.History)
+	if errors.Is(err, pgwal.ErrPagesAhead) {
+		return &postgres.StartError{Err: err, Damaged: true}
+	}
+	return err
 }
 
 // SetStandbySignal implements postgres.StandbySignaler.

@@ -101,6 +101,9 @@ func (s *Server) PrepareCluster(ctx context.Context) error {
 // the old data. That requires a data directory without links or tablespaces, free space for twice the source's data,
 // and no option that throttles pg_basebackup. A failed backup leaves the directory unchanged.
 //
+// Rewind keeps the server's logs. Files that it deletes or truncates although the WAL does not explain that are preserved
+// in StateDir. It returns ErrRewindImpossible if the data files are newer than the WAL.
+//
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if err := s.cloner.KillScripts(); err != nil {

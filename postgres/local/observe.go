@@ -93,7 +93,10 @@ func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
 func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
-		st.Problems = s.problems()
+		st.Problems = slices.Concat(s.problems(), st.Problems)
+	}
+	if st.Responding && st.Role == postgres.RolePrimary {
+		s.wal.RecordFlushed(st.Position())
 	}
 	s.addConnectionProblems(&st)
 	for i, slot := range st.Slots {
@@ -146,10 +149,11 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	}
 	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.dataProblem, seen.control.Control, seen.disks
 	st.Incomplete = seen.missingParts
+	st.Problems = seen.problems
 	st.InstalledVersion = seen.installedVersion
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts}
+			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems}
 		st.Recovering = s.crashRecoveryPosition(ctx, st)
 		s.trackLockout(&st, s.isReady(context.WithoutCancel(ctx)))
 		s.trackStreaming(ctx, st)

@@ -10,6 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // dataDirState is one observation of the data directory and the marker files.
@@ -22,6 +24,7 @@ type dataDirState struct {
 	disks            []postgres.Disk
 	missingParts     string // see postgres.Status.Incomplete
 	installedVersion int    // see postgres.Status.InstalledVersion
+	problems         []problem.Problem
 }
 
 // dataDirObserver reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The
@@ -61,6 +64,7 @@ func (s *Server) observeDataDir() dataDirState {
 	if seen.data == postgres.DataReady && seen.missingParts == "" {
 		s.recordExternalLinks()
 	}
+	seen.problems = rewind.Problems(s.dir)
 	seen.pidFile, _ = pgproc.ReadPIDFile(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pidFile.PID
 	seen.disks = s.dir.Disks(seen.control.SegmentSize)

@@ -110,6 +110,7 @@ func Open(cfg Config) (*Server, error) {
 // Close closes the persistent connections and leaves the server running. It may be called more than once.
 func (s *Server) Close() error {
 	s.observer.close()
+	s.wal.AwaitRecorded()
 	return nil
 }
 

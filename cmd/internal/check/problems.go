@@ -39,7 +39,8 @@ func severityOf(code problem.Code) Severity {
 	switch code {
 	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
 		problem.DiskFull, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
-		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired:
+		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired,
+		problem.RelationFilesMissing:
 		return Critical
 	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
 		return OK

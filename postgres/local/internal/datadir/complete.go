@@ -49,7 +49,7 @@ func DescribeMissingParts(dir string, c Control) string {
 // missingTablespaces describes each tablespace link that does not lead to this cluster's version directory.
 func missingTablespaces(dir string, c Control) []string {
 	var missing []string
-	version := fmt.Sprintf("PG_%d_%d", c.CatalogMajor, c.catalogVersion)
+	version := c.versionDir()
 	for _, oid := range fsutil.SymlinksIn(filepath.Join(dir, "pg_tblspc")) {
 		link := filepath.Join(dir, "pg_tblspc", oid)
 		location, ok := fsutil.LinkTarget(link)

@@ -36,3 +36,9 @@ func (d *Dir) Disks(segment uint64) []postgres.Disk {
 	data.Need, wal.Need = min(data.Need, 16<<20), data.Need
 	return []postgres.Disk{data, wal}
 }
+
+// FreeSpace returns the bytes that are available on the file system of path, or 0 if that is unknown.
+func FreeSpace(path string) uint64 {
+	disk, _ := diskOf("", path)
+	return disk.Free
+}

@@ -1,4 +1,5 @@
-// Package pgwal finds the end of the WAL in pg_wal, and preserves diverged WAL before a rewind or clone removes it.
+// Package pgwal finds the end of the WAL in pg_wal, detects data files that are newer than it, and preserves diverged
+// WAL before a rewind or clone removes it.
 package pgwal
 
 import (
@@ -30,6 +31,8 @@ type Files struct {
 	dir      *datadir.Dir
 	programs *programs.Runner
 	log      *slog.Logger
+
+	flushed flushedSaver
 }
 
 // New returns the Files of dir. It does no I/O.
@@ -39,6 +42,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 		dir:      dir,
 		programs: runner,
 		log:      log,
+		flushed:  flushedSaver{sem: make(chan struct{}, 1)},
 	}
 }
 

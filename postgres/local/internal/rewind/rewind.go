@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -101,6 +102,12 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 			"fork", fork.LSN.String())
 		return nil
 	}
+	// pg_rewind finds the changed pages in the WAL, and crash recovery would hide that some of it is lost.
+	if err := r.wal.CheckPages(ctx, c, line.History); errors.Is(err, pgwal.ErrPagesAhead) {
+		return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
+	} else if err != nil {
+		return err
+	}
 	if err := r.awaitCheckpoint(ctx, from, line.Position.Timeline); err != nil {
 		return err
 	}
@@ -109,10 +116,28 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		return err
 	}
 	r.archiver.ArchiveUpToFork(ctx, c, fork)
+	logDir := r.findLogDir(ctx)
 	if r.prefersBaseBackup(ctx, from) {
-		return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
+		losses, err := r.findLosses(ctx, from, c, fork.LSN, logDir)
+		if err != nil {
+			return err
+		}
+		// A relation file is complete only after the crash recovery that precedes pg_rewind.
+		if !slices.ContainsFunc(losses, func(l loss) bool { return l.isRelation }) {
+			r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
+			return r.preserveDuring(ctx, losses, logDir, func() error {
+				return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
+			})
+		}
 	}
-	return r.runRewind(ctx, from, c, end, progress)
+	if err := r.recoverFromCrash(ctx, c, end, progress); err != nil {
+		return err
+	}
+	losses, err := r.findLosses(ctx, from, c, fork.LSN, logDir)
+	if err != nil {
+		return err
+	}
+	return r.preserveDuring(ctx, losses, logDir, func() error { return r.runRewind(ctx, from, c, progress) })
 }
 
 // findWALEnd finds the end of the local WAL. For a crashed primary it reads only the last part, because crash recovery
@@ -124,7 +149,7 @@ func (r *Rewinder) findWALEnd(ctx context.Context, c datadir.Control) (wal.Posit
 	return r.wal.FindEndFromControl(ctx, c)
 }
 
-// prefersBaseBackup reports whether a base backup is allowed and possible in place of pg_rewind, and logs the choice.
+// prefersBaseBackup reports whether a base backup is allowed and possible in place of pg_rewind, and logs why not.
 func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) bool {
 	if from.MaxBackupSize == 0 {
 		return false
@@ -133,7 +158,6 @@ func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) 
 		r.log.InfoContext(ctx, "running pg_rewind instead of taking a base backup", "source", from.Name, "cause", err)
 		return false
 	}
-	r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
 	return true
 }
 
@@ -229,8 +253,29 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	return fork, fork != end, nil
 }
 
-// runRewind brings the directory to a clean state and runs pg_rewind. end is the result of findWALEnd.
-func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control, end wal.Position,
+// recoverFromCrash brings the directory to the clean state that pg_rewind needs. end is the result of findWALEnd.
+func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end wal.Position,
+	progress func(postgres.Progress)) error {
+	if c.State == postgres.ControlShutDown || c.State == postgres.ControlShutDownInRecovery {
+		return nil
+	}
+	// Single-user mode refuses to run with standby.signal.
+	if err := r.dir.SetStandbySignal(false); err != nil {
+		return err
+	}
+	startStep("crash recovery", progress)
+	err := r.recoverSingleUser(ctx)
+	if err == nil && c.State == postgres.ControlInProduction {
+		if err = r.checkRecoveredTo(end); err != nil {
+			// The marker ensures that this data is never started.
+			err = errors.Join(err, r.dir.WriteMarker(datadir.RewindMarker, "crash recovery ended early"))
+		}
+	}
+	return errors.Join(err, r.dir.SetStandbySignal(true))
+}
+
+// runRewind runs pg_rewind on a directory that was shut down cleanly.
+func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control,
 	progress func(postgres.Progress)) error {
 	env, remove, err := r.client.CreateToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
 	if err != nil {
@@ -238,23 +283,8 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	}
 	defer remove()
 	env = append(env, "PGOPTIONS=-c statement_timeout=0")
-	// pg_rewind and single-user mode refuse to run with standby.signal.
-	if err := r.dir.SetStandbySignal(false); err != nil {
-		return err
-	}
-	if c.State != postgres.ControlShutDown && c.State != postgres.ControlShutDownInRecovery {
-		startStep("crash recovery", progress)
-		if err := r.recoverSingleUser(ctx); err != nil {
-			return errors.Join(err, r.dir.SetStandbySignal(true))
-		}
-	}
 	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
-	}
-	if c.State == postgres.ControlInProduction {
-		if err := r.checkRecoveredTo(end); err != nil {
-			return err // The marker stays, so that this data is never started.
-		}
 	}
 	args := []string{"--target-pgdata=" + r.dir.Path,
 		"--source-server=" + r.client.ConnInfo(r.client.Credentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}

@@ -1,0 +1,77 @@
+package pgwal
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// flushedFile is the file in the state directory that holds a position which the server has flushed as a primary. WAL
+// that ends before it has gone backwards. It only tells CheckPages when to scan, so a value that is too high costs
+// time, but condemns no data.
+const flushedFile = "wal-flushed.json"
+
+// flushedSaveInterval is the least time between two writes of flushedFile.
+const flushedSaveInterval = time.Second
+
+// flushedSaver is the state of RecordFlushed.
+type flushedSaver struct {
+	sem     chan struct{} // semaphore, held during a write; it guards the other fields
+	saved   wal.Position
+	savedAt time.Time
+}
+
+// RecordFlushed saves the flush position of the running primary for CheckPages. It never waits for the disk, and skips
+// positions that arrive in quick succession. It is safe for concurrent use.
+func (w *Files) RecordFlushed(at wal.Position) {
+	s := &w.flushed
+	select {
+	case s.sem <- struct{}{}:
+	default:
+		return
+	}
+	if at == s.saved || time.Since(s.savedAt) < flushedSaveInterval {
+		<-s.sem
+		return
+	}
+	go func() {
+		defer func() { <-s.sem }()
+		s.savedAt = time.Now()
+		if err := w.saveFlushed(at); err != nil {
+			w.log.Debug("failed to record the flush position", "error", err)
+			return
+		}
+		s.saved = at
+	}()
+}
+
+// AwaitRecorded waits up to a second for a write that RecordFlushed has begun.
+func (w *Files) AwaitRecorded() {
+	select {
+	case w.flushed.sem <- struct{}{}:
+		<-w.flushed.sem
+	case <-time.After(time.Second):
+	}
+}
+
+func (w *Files) flushedPath() string { return filepath.Join(w.dir.StateDir, flushedFile) }
+
+func (w *Files) saveFlushed(at wal.Position) error {
+	content, err := json.Marshal(at)
+	if err == nil {
+		_, err = fsutil.WriteFile(w.flushedPath(), content, 0o600)
+	}
+	return err
+}
+
+// loadFlushed returns the saved position, or the zero Position if there is none.
+func (w *Files) loadFlushed() wal.Position {
+	var at wal.Position
+	if text, _ := w.dir.ReadMarker(flushedFile); json.Unmarshal([]byte(text), &at) != nil {
+		return wal.Position{}
+	}
+	return at
+}

@@ -1,0 +1,132 @@
+package rewind
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// These directories in the state directory have a subdirectory for each rewind, with the layout of a data directory.
+const (
+	missingDir = "missing-on-leader" // relation files that the source should have had
+	removedDir = "rewound"           // all other losses
+	logsDir    = "rewound-logs"      // the server's logs, until the rewind ends
+)
+
+// Problems reports relation files that the source of a rewind lacked, until an operator removes their copies.
+func Problems(dir *datadir.Dir) []problem.Problem {
+	path := filepath.Join(dir.StateDir, missingDir)
+	if !fsutil.Exists(path) || fsutil.HasNoContent(path) {
+		return nil
+	}
+	return []problem.Problem{{
+		Code: problem.RelationFilesMissing,
+		Cause: "the leader that this member was rewound to lacks relation files, so their tables or indexes are damaged " +
+			"on both; this member's copies are preserved in " + path,
+		Remedy: "switch over to a member that has the files and reinitialize the others, or restore the relations; " +
+			"then remove that directory",
+	}}
+}
+
+// findLogDir returns log_directory relative to the data directory, or "" unless it is a subdirectory of it.
+func (r *Rewinder) findLogDir(ctx context.Context) string {
+	dir, err := r.conf.ReadParameter(ctx, r.dir.ConfigFile(), "log_directory")
+	if err != nil {
+		dir = "log" // Logs elsewhere are still preserved, like any file that the source lacks.
+	}
+	dir = strings.TrimPrefix(filepath.Clean(dir), r.dir.Path+"/")
+	if dir == "." || !filepath.IsLocal(dir) {
+		return ""
+	}
+	return dir
+}
+
+// preserveDuring saves the losses, and then calls replace with the server's logs moved out of the way. The logs return
+// to logDir afterwards, where whatever rotates them finds them. If the agent dies first, they remain in logsDir.
+func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
+	stamp := time.Now().UTC().Format("20060102T150405.000Z")
+	counts := map[string]int{}
+	for _, l := range losses {
+		root := filepath.Join(r.dir.StateDir, removedDir, stamp)
+		if l.missing {
+			root = filepath.Join(r.dir.StateDir, missingDir, stamp)
+		}
+		// pg_rewind truncates a file in place, which would also truncate a hard link to it.
+		if err := duplicate(ctx, r.dir.Join(l.path), filepath.Join(root, l.path), !l.truncated); err != nil {
+			return fmt.Errorf("preserve %s: %w", l.path, err)
+		}
+		counts[root]++
+	}
+	for root, n := range counts {
+		r.log.WarnContext(ctx, "preserved files that the rewind deletes or truncates", "directory", root, "files", n)
+	}
+	if logDir == "" {
+		return replace()
+	}
+	logs, parked := r.dir.Join(logDir), filepath.Join(r.dir.StateDir, logsDir, stamp)
+	defer func() {
+		if err := moveFiles(context.WithoutCancel(ctx), parked, logs); err != nil {
+			r.log.WarnContext(ctx, "failed to move the server's logs back after the rewind", "directory", parked, "error", err)
+			return
+		}
+		_ = os.RemoveAll(parked) // Only empty directories are left.
+		_ = os.Remove(filepath.Dir(parked))
+	}()
+	if err := moveFiles(ctx, logs, parked); err != nil {
+		return fmt.Errorf("preserve the server's logs: %w", err)
+	}
+	return replace()
+}
+
+// moveFiles moves the regular files under from to the same paths under to, and replaces files that exist there.
+func moveFiles(ctx context.Context, from, to string) error {
+	return filepath.WalkDir(from, func(path string, e fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		if err := duplicate(ctx, path, to+strings.TrimPrefix(path, from), true); err != nil {
+			return err
+		}
+		return os.Remove(path)
+	})
+}
+
+// duplicate durably makes to a hard link to from, if that is allowed and possible, and a copy otherwise.
+func duplicate(ctx context.Context, from, to string, mayLink bool) error {
+	info, err := os.Stat(from)
+	if err := errors.Join(err, ctx.Err()); err != nil {
+		return err
+	}
+	existing := fsutil.NearestExistingDir(filepath.Dir(to))
+	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), fsutil.RemoveFile(to)); err != nil {
+		return err
+	}
+	if !mayLink || os.Link(from, to) != nil {
+		// The agent and the embedded DCS cannot work without space in the state directory.
+		if need := 2 * uint64(info.Size()); datadir.FreeSpace(existing) < need {
+			return fmt.Errorf("a copy needs %d MB of free space in %s", need>>20+1, existing)
+		}
+		err := errors.Join(fsutil.CopyFile(to, from), os.Chmod(to, info.Mode()), os.Chtimes(to, time.Time{}, info.ModTime()))
+		if err != nil {
+			return errors.Join(err, fsutil.RemoveFile(to))
+		}
+	}
+	for path := to; path != existing; path = filepath.Dir(path) {
+		if err := fsutil.Sync(path); err != nil {
+			return err
+		}
+	}
+	return fsutil.Sync(existing)
+}
