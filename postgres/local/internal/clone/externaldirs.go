@@ -89,7 +89,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 			return nil, err
 		}
 		// An interrupted clone may have left its own directory inside.
-		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir)
+		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir, innerMovingDir)
 		if unlinked && !cl.isLeftover(d.path, systemID) {
 			return nil, fmt.Errorf(
 				"clone target %s is not empty and does not belong to %s: move its contents elsewhere, or choose another directory with the "+
@@ -194,46 +194,55 @@ func (o ExternalDirs) RemoveStaging() error {
 // replaces. The caller must have set a marker.
 func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 	for _, d := range o {
-		err := d.swap(cl)
-		if err == nil && d.holdsLeftovers {
+		if err := cl.preserveExternalDir(d, dir != cl.dir.Path); err != nil {
+			return fmt.Errorf("cannot move the previous contents of %s aside: %w", d.path, err)
+		}
+		if d.holdsLeftovers {
 			cl.log.Warn("preserved leftover files of an earlier data directory", "directory", d.path, "moved_to", d.preservedPath)
 		}
-		if err == nil && dir != cl.dir.Path {
-			err = datadir.RetargetLinks(cl.dir.Path, d.path, d.preservedPath)
+		if err := d.install(); err != nil {
+			return fmt.Errorf("cannot move the cloned files into %s: %w", d.path, err)
 		}
-		if err == nil {
-			err = datadir.RetargetLinks(dir, d.stagingPath, d.path)
-		}
-		if err != nil {
+		if err := datadir.RetargetLinks(dir, d.stagingPath, d.path); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// swap installs the staged directory and preserves the old one.
-func (d externalDir) swap(cl *Cloner) error {
-	preserved := cl.linkTargets()[d.preservedPath] // an interrupted swap has already moved the original directory
-	if isInnerStagingDir(d.stagingPath) {          // it cannot be renamed
-		if preserved {
-			return overwriteContents(d.path)
-		}
-		return swapContents(d.path, func() error { return nil })
-	}
-	gone := d.preservedPath
-	if preserved {
-		gone = d.path
-	}
-	if err := os.RemoveAll(gone); err != nil {
-		return err
-	}
-	if fsutil.Exists(d.path) {
-		if err := os.Rename(d.path, d.preservedPath); err != nil {
-			return fmt.Errorf("cannot move the previous contents of %s aside: %w", d.path, err)
+// preserveExternalDir moves the contents of d to its preservedPath, and continues such a move after a crash. hasOldData
+// is false if the new data directory was built in place.
+//
+// The link in the old data directory records the progress. It is changed after the copy of an earlier clone is gone and
+// before anything moves. From then on, preservedPath exists only if it holds all of the original contents.
+func (cl *Cloner) preserveExternalDir(d externalDir, hasOldData bool) error {
+	if begun := cl.linkTargets()[d.preservedPath]; !begun && fsutil.Exists(d.preservedPath) {
+		if err := errors.Join(os.RemoveAll(d.preservedPath), fsutil.Sync(filepath.Dir(d.preservedPath))); err != nil {
+			return err
 		}
 	}
-	if err := os.Rename(d.stagingPath, d.path); err != nil {
-		return fmt.Errorf("cannot move the cloned files into %s: %w", d.path, err)
+	if hasOldData {
+		if err := datadir.RetargetLinks(cl.dir.Path, d.path, d.preservedPath); err != nil {
+			return err
+		}
 	}
-	return fsutil.Sync(filepath.Dir(d.path))
+	if fsutil.Exists(d.preservedPath) || !fsutil.Exists(d.path) {
+		return nil
+	}
+	original := d.path
+	if isInnerStagingDir(d.stagingPath) { // d.path itself cannot be renamed.
+		original = filepath.Join(d.path, innerMovingDir)
+		if err := errors.Join(os.MkdirAll(original, 0o700), moveContents(d.path, original)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(os.Rename(original, d.preservedPath), fsutil.Sync(filepath.Dir(d.preservedPath)))
+}
+
+// install moves the staged directory into place. It deletes what an interrupted clone has installed there.
+func (d externalDir) install() error {
+	if isInnerStagingDir(d.stagingPath) {
+		return overwriteContents(d.path)
+	}
+	return errors.Join(os.RemoveAll(d.path), os.Rename(d.stagingPath, d.path), fsutil.Sync(filepath.Dir(d.path)))
 }

@@ -79,6 +79,40 @@ func TestRepeatedSwapKeepsOriginal(t *testing.T) {
 	}
 }
 
+// A swap can stop at any step. The next one must preserve all of the original, and nothing of an earlier clone's copy.
+func TestInterruptedSwapKeepsOriginal(t *testing.T) {
+	const inner = "/" + InnerStagingDir
+	for name, c := range map[string]struct {
+		staging, preserved string
+		undo               [][2]string // renames that lead back to an earlier point of interruption
+	}{
+		"after the rename":  {".new", ".old", nil},
+		"before the rename": {".new", ".old", [][2]string{{".old", ""}}},
+		"after the move":    {inner, "/" + InnerOldDir, nil},
+		"during the move": {inner, "/" + InnerOldDir,
+			[][2]string{{"/" + InnerOldDir + "/two", "/two"}, {"/" + InnerOldDir, "/" + innerMovingDir}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cl, at := clonerWithLink(t, "pg_wal")
+			d := externalDir{path: at, stagingPath: at + c.staging, preservedPath: at + c.preserved}
+			touch(t, at, "one")
+			touch(t, at, "two")
+			touch(t, d.preservedPath, "earlier")
+			require.NoError(t, cl.dir.WriteMarker(datadir.CloneMarker, "swap"))
+			require.Error(t, cl.SwapExternalDirs(ExternalDirs{d}, t.TempDir()), "nothing is staged")
+			for _, rename := range c.undo {
+				require.NoError(t, os.Rename(at+rename[0], at+rename[1]))
+			}
+
+			touch(t, d.stagingPath, "cloned")
+			require.NoError(t, cl.SwapExternalDirs(ExternalDirs{d}, t.TempDir()))
+			kept, _ := filepath.Glob(cl.dir.Join("pg_wal", "*"))
+			require.Equal(t, []string{cl.dir.Join("pg_wal", "one"), cl.dir.Join("pg_wal", "two")}, kept)
+			require.FileExists(t, filepath.Join(at, "cloned"))
+		})
+	}
+}
+
 // After a failed script, a dangling link still dangles: it leads neither to an earlier copy nor to the script's output.
 func TestScriptRollbackWithDanglingLink(t *testing.T) {
 	for _, name := range []string{"pg_wal", "pg_tblspc/16384"} {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -17,6 +18,7 @@ import (
 const (
 	InnerStagingDir = "pgsql_tmp.pgregent-new"
 	InnerOldDir     = "pgsql_tmp.pgregent-old"
+	innerMovingDir  = "pgsql_tmp.pgregent-moving" // InnerOldDir of an external directory until it is complete
 )
 
 // Marker texts for the two phases of swapping the data directory's contents.
@@ -35,7 +37,7 @@ func stagingPaths(dir string) (fresh, old string) {
 
 // isReservedName reports whether a directory entry is a staging directory or lost+found, which a swap leaves in place.
 func isReservedName(name string) bool {
-	return name == InnerStagingDir || name == InnerOldDir || name == "lost+found"
+	return slices.Contains([]string{InnerStagingDir, InnerOldDir, innerMovingDir, "lost+found"}, name)
 }
 
 // moveContents moves a directory's contents within one file system, except the staging directories and lost+found.
