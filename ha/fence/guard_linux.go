@@ -61,8 +61,9 @@ func lockMainThread() error {
 //
 // The main goroutine never blocks on disk I/O while a primary runs (invariant I21); it opens what it needs beforehand.
 type guard struct {
-	dataDir              string // the data directory
-	stateDir             string // Config.Dir
+	dataDir              string          // the data directory
+	stateDir             string          // Config.Dir
+	serverLogDone        <-chan struct{} // see startLogRelay; nil before the first start
 	rules                *fencerules.Machine
 	state                State // excludes the fields that the rules hold; see currentState
 	options              Options
@@ -149,6 +150,7 @@ func runGuard(dir string) error {
 	}
 	go g.acceptAgents(l)
 	g.loop()
+	g.awaitServerLog()
 	g.cgroup.remove()
 	_ = withSocketPath(dir, os.Remove)
 	return nil

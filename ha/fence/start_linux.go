@@ -92,14 +92,10 @@ func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 	defer func() { _ = null.Close() }()
 	out := os.Stderr
 	if req.Log != "" {
-		log, err := os.OpenFile(req.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-		if err != nil {
-			// A full disk, for example, must not prevent the start. Use the guard's log, which is already open.
-			fmt.Fprintln(os.Stderr, "failed to open the server log; writing PostgreSQL's output to the guard's log:", err)
-		} else {
-			defer func() { _ = log.Close() }()
-			out = log
+		if out, g.serverLogDone, err = startLogRelay(req.Log); err != nil {
+			return 0, err
 		}
+		defer func() { _ = out.Close() }()
 	}
 	attr := &syscall.ProcAttr{
 		Dir: req.Dir, Env: req.Env, Files: []uintptr{null.Fd(), out.Fd(), out.Fd()},

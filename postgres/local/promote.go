@@ -138,6 +138,20 @@ func (s *Server) recordSuccessfulStart(ctx context.Context) {
 	}
 }
 
+// exitReasonTimeout is how long the last output of a server may take to pass through the guard to its log.
+const exitReasonTimeout = 250 * time.Millisecond
+
+// awaitExitReason returns why a server has exited during its start, or "" if it logged no reason.
+func (s *Server) awaitExitReason(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, exitReasonTimeout)
+	defer cancel()
+	for {
+		if why := s.serverLog.ExitReason(); why != "" || op.Sleep(ctx, acceptPollInterval) != nil {
+			return why
+		}
+	}
+}
+
 // WaitAccepting implements postgres.Controller. It polls the status in postmaster.pid and connects only when the server
 // is ready, to keep rejected connections out of the server log. On success it makes .backup copies of the configuration
 // files, as Patroni does.
@@ -149,7 +163,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 		alive := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 		seen = seen || alive
 		if !alive && (seen || time.Since(begin) > acceptGrace) {
-			why := s.serverLog.ExitReason()
+			why := s.awaitExitReason(ctx)
 			if ctx.Err() == nil && !fsutil.Exists(s.dir.Join("postmaster.pid")) { // a killed postmaster leaves the file behind
 				s.conf.RecordStartFailure(why)
 			}
