@@ -61,6 +61,9 @@ type Config struct {
 	Bootstrap map[string]any
 	// NoBootstrap prevents the node from creating a cluster. It waits for another member to do so.
 	NoBootstrap bool
+	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
+	// does so as soon as the cluster's keys are removed. Otherwise it waits until no other member can have data.
+	BootstrapFromBackup bool
 	// AllowInvalidBootstrap makes New accept an invalid Bootstrap. The node then joins an existing cluster but does not
 	// create one.
 	AllowInvalidBootstrap bool
@@ -177,6 +180,7 @@ func (c Config) agentConfig() agent.Config {
 		Local:                 c.Local,
 		ForbidDCSCommands:     c.ForbidDCSCommands,
 		Bootstrap:             c.Bootstrap,
+		BootstrapFromBackup:   c.BootstrapFromBackup,
 		NoBootstrap:           c.NoBootstrap,
 		AllowInvalidBootstrap: c.AllowInvalidBootstrap,
 		Fence:                 c.Fence,

@@ -195,8 +195,9 @@ func (d *daemon) run(ctx context.Context) error {
 		Peers:   &d.peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: c.Tags,
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
-		OnReload: d.reload,
-		Ready:    func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
+		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
+		OnReload:            d.reload,
+		Ready:               func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
 	})

@@ -35,7 +35,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 		return err
 	}
 	// This precedes the commit, which may take effect without a response.
-	if a.Bootstrap && !n.lineage.BootstrapIncomplete && n.lineage.RecoveredManually(n.store.Tracker.LeaseMetadata) {
+	if a.Bootstrap && !n.lineage.BootstrapIncomplete && n.lineage.RecoveredManually(string(n.store.Tracker.Lease.Metadata)) {
 		if err := n.lineage.RecordManualPromotion(cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())); err != nil {
 			return err
 		}

@@ -58,6 +58,7 @@ var noLeaderRemedies = map[policy.Reason]string{
 		"`pgregent failover --candidate NAME` promotes a member and gives up the commits that it lacks",
 	policy.ReasonWaitTarget: "start the member that has all WAL; if it is lost, " +
 		"`pgregent failover --candidate NAME` promotes another member and gives up the commits that it lacks",
+	policy.ReasonWaitMembers:       remedyOtherMembers,
 	policy.ReasonWaitVotes:         remedyOtherMembers,
 	policy.ReasonWaitLease:         "check that the DCS accepts writes, and start the members that are down",
 	policy.ReasonNotBest:           "read that member's log to find out why it does not take over, or stop its agent",
@@ -128,7 +129,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 		if i := strings.LastIndex(d.Detail, "; "); i >= 0 {
 			cause, remedy = d.Detail[:i], d.Detail[i+2:]
 		}
-	case policy.ReasonForeignData, policy.ReasonRestored, policy.ReasonRolledBack, policy.ReasonOldVersion:
+	case policy.ReasonForeignData, policy.ReasonRestored, policy.ReasonRolledBack, policy.ReasonOldVersion, policy.ReasonWaitMembers:
 		var specific string
 		cause, specific = component.SplitRemedy(d.Detail)
 		remedy = cmp.Or(specific, remedy)

@@ -97,6 +97,9 @@ type Config struct {
 
 	// NoBootstrap keeps this node from creating a new cluster.
 	NoBootstrap bool
+	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
+	// does so as soon as the cluster's keys are removed. Otherwise it waits until no other member can have data.
+	BootstrapFromBackup bool
 	// Bootstrap is the dynamic configuration of a new cluster. Durations are whole seconds. ttl, loop_wait and
 	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
 	// values.

@@ -223,7 +223,7 @@ func TestStoreRefusesHalf(t *testing.T) {
 	}
 }
 
-// The lease record is deleted and all agents restart, so only the voters know the last epoch.
+// The lease record is deleted and all agents restart, so only their saved copies have the last epoch.
 func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")

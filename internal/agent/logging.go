@@ -59,6 +59,7 @@ var decisionMessages = map[policy.Reason]string{
 	policy.ReasonUpgrading:         "major upgrade in progress",
 	policy.ReasonOldVersion:        "keeping PostgreSQL of the old version stopped",
 	policy.ReasonNoLeader:          "no leader: evaluating candidates",
+	policy.ReasonWaitMembers:       "no leader: waiting for members to confirm the lease record",
 	policy.ReasonWaitLease:         "no leader: waiting for lease to expire",
 	policy.ReasonWaitTarget:        "no leader: waiting for the designated candidate or a member with all WAL",
 	policy.ReasonNotEligible:       "no leader: this member is not eligible",

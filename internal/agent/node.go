@@ -89,7 +89,8 @@ type Node struct {
 	scripts       *scripts
 	overviewCache *overviewCache
 
-	bootstrap bootstrap
+	bootstrap    bootstrap
+	dataReplaced bool // see observeReplacedData
 
 	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
 

@@ -142,7 +142,7 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
 		Pgregent: &rest.PgregentStatus{Instance: r.Instance, DCSAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
 			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Ineligible: r.Ineligible, Slots: r.Slots, Archived: r.Archived,
-			Replayed: r.Replayed},
+			Replayed: r.Replayed, LeaseRevision: r.LeaseRevision, DisconnectedFrom: r.DisconnectedFrom, Failsafe: r.Failsafe},
 	}, nil
 }
 

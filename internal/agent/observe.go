@@ -6,8 +6,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -62,31 +62,38 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 		n.lineage.ClearRestartDue()
 	}
 	metadata, _ := n.lease.Metadata()
-	if n.lease.MissingStamp() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
-		metadata, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.LeaseMetadata))
-	}
 	if n.store.HasRead {
-		n.lineage.ObserveEpoch(max(n.lease.StoredRecord().Epoch, n.store.Tracker.Stamp.Epoch))
+		n.lineage.ObserveEpoch(n.store.Tracker.Lease.Epoch)
 	}
 	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
 	n.rollback.Observe()
 	n.upgrade.Observe()
-	n.observeRestoredData()
+	n.observeReplacedData()
 	return n.buildPolicyView()
 }
 
-// observeRestoredData determines whether the local data is a restored backup, which may initialize an empty DCS without
-// failsafe votes (rule R4d).
+// observeReplacedData determines whether an operator has restored or upgraded the local data. Such a member begins a new
+// incarnation in an empty DCS, instead of writing its copy back and waiting for the other members (rules R16, R17).
 //
 // A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
 // running as the leader. Such data counts only if this member's last lease was released or could not expire.
-func (n *Node) observeRestoredData() {
-	known := n.store.Tracker
-	backup, recovered := n.lineage.RestoreView().Present, n.lineage.RecoveredManually(known.LeaseMetadata)
-	duringPause := n.lease.ResumedPausedEpoch() && (backup || recovered)
-	afterStop := known.StoppedAsLastLeader() && recovered
-	n.lease.SetRestoredDuringPause(duringPause)
-	n.lease.CheckSavedFailsafeList(n.server.Control.SystemID, backup || duringPause || afterStop)
+func (n *Node) observeReplacedData() {
+	known, control := n.store.Tracker, n.server.Control
+	hasData := n.server.Data == postgres.DataReady
+	isSameSystem := known.MatchesSystemID(control.SystemID)
+	switch {
+	case !hasData:
+		n.dataReplaced = n.cfg.BootstrapFromBackup
+	case n.lineage.RestoreView().Present:
+		n.dataReplaced = true
+	case !isSameSystem:
+		previous := known.LeaseMetadata().Flushed.Major
+		n.dataReplaced = previous != 0 && control.CatalogMajor > previous
+	default:
+		recovered := n.lineage.RecoveredManually(string(known.Lease.Metadata))
+		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.ResumedPausedEpoch())
+	}
+	known.SetHasClusterData(hasData && isSameSystem && !n.dataReplaced)
 }
 
 // refreshGuardState refreshes the guard's state. A new guard gives this node a new lease identity.
@@ -134,7 +141,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.server.ResumePolling()
 	}
 	n.store.Tracker.DiscardFormerScope(&n.store.Cluster, n.config.Dynamic)
-	n.lease.ApplySnapshot(snap, sent, n.failsafe.Voter().SavedState().State().Known, n.lineage.Promotions)
+	n.lease.ApplySnapshot(snap, n.lineage.Promotions)
 	me, _ := n.store.Member(n.cfg.Name)
 	n.publisher.detectDuplicate(me, n.lease.SessionID())
 	if was := n.config.Remote; n.config.ApplyFromDCS() {
@@ -145,11 +152,12 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.lease.SetConfiguredTTL(n.config.TTL)
 		n.scripts.configureScripts()
 	}
+	record, _, _, _ := n.lease.Record()
 	confirmed := n.lease.ConfirmRecordCurrent(snap)
-	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(n.lease.StoredRecord()))
-	if n.store.Tracker.HasNewerRepair(snap) {
+	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(record))
+	if record.Epoch != 0 && record.RestoredAt != n.store.Tracker.Lease.RestoredAt {
 		n.publisher.forgetWrittenKeys() // The restore has reverted what this member had published.
 	}
-	n.store.Tracker.Observe(snap, &n.store.Cluster, n.lease.StoredRecord(), confirmed)
+	n.store.Tracker.Observe(snap, &n.store.Cluster, record, confirmed)
 	n.failsafe.UpdateFromDCS()
 }

@@ -284,7 +284,6 @@ func (n *Node) localMember() cluster.Member {
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
 		Stopping:             n.stopping && !isLeader && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
-		LeaseSeen:            n.lease.MissingStamp(),
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.PromotionCheckpointDone || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
@@ -373,11 +372,16 @@ func (n *Node) stateAndRole() (state, role string) {
 	return cluster.StateStopped, role
 }
 
-// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease.
+// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease. It advances the lease
+// record too, because a backup of the DCS with an older sync key must be recognizable as older (rule R16).
 func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
-	record, _ := n.store.Snapshot.Item(lease.KeyLease)
-	txn := dcs.Txn{Then: []dcs.Op{op}, If: []dcs.Cond{{Key: lease.KeyLease, Version: record.Version},
-		{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)}}}
+	txn, err := n.lease.AdvanceTxn()
+	if err != nil {
+		n.syncRep.RecordSyncKeyWrite(err)
+		return
+	}
+	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
+	txn.Then = append(txn.Then, op)
 	sent := n.host.Now()
 	res, err := n.lease.CommitWithResult(ctx, txn)
 	n.syncRep.RecordSyncKeyWrite(err)

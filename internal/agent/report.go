@@ -90,7 +90,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.Positions()
 	problems := n.problems.All()
-	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyNotInFailsafeList(v))
+	ineligible := v.Self.Ineligible
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
@@ -119,6 +119,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.AbandonedPromotions = v.Server.AbandonedPromotions
 	r.ReceiveRate = n.server.ReceiveRate()
 	r.Warmth = n.pageLoader.Warmth()
+	r.LeaseRevision = n.store.Tracker.Lease.Revision()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom
 	}

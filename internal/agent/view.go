@@ -45,9 +45,7 @@ func (n *Node) buildPolicyView() policy.View {
 	n.requests.addToView(&v)
 	v.RollingRestart = n.rollingRestartView()
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
-		v.Store.LastHolder = n.store.Tracker.LeaseHolder
-		crashed := v.Server.Process == policy.ProcessNone && !v.Server.CleanStop
-		v.Store.PossibleSuccessors = n.store.Tracker.PossibleSuccessors(v.Server.WasPrimary, crashed)
+		v.Store.LastHolder = n.store.Tracker.Lease.Holder
 	}
 	if v.LastTask.Kind != policy.TaskNone {
 		v.LastTask.Ago = now - n.tasks.LastOutcome.finishedAt
@@ -69,9 +67,11 @@ func (n *Node) buildPolicyView() policy.View {
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
+	v.Doubt = n.lease.Confirm(&v, n.dataReplaced)
+	v.Lease = n.lease.View(now)
+	v.Failsafe = n.failsafe.View(now)
 	n.revocation.ApplyToView(&v, policy.Config{Dynamic: n.config.Dynamic})
 	n.preferredSite.addToView(&v, policy.Config{Dynamic: n.config.Dynamic})
-	v.Lease.Unconfirmed = n.lease.UnconfirmedView(now, v.Server.SystemID)
 	return v
 }
 

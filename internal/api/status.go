@@ -72,6 +72,8 @@ type PgregentStatus struct {
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.
 	Superseded bool `json:"superseded,omitempty"`
+	// LeaseRevision identifies the newest lease record that the member has read.
+	LeaseRevision lease.Revision `json:"lease_revision,omitzero"`
 	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
 	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.
 	DisconnectedFrom  lease.Stamp         `json:"disconnected_from,omitzero"`
@@ -212,6 +214,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.Superseded = g.Superseded
 	p.AbandonedPromotions = g.AbandonedPromotions
 	p.HoldsLease = g.LeaseLeft > 0
+	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.GivesVotes()
 	p.Granting = g.Failsafe != nil && g.Failsafe.GrantedTo != ""
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End

@@ -26,7 +26,6 @@ const (
 	KeyOptime       = "optime/leader"
 	KeyHistory      = "history"
 	KeyFailsafe     = "failsafe"
-	KeyRestored     = "restored" // written by pgregent after the DCS was restored from a backup
 	MembersPrefix   = "members/"
 	ProtocolVersion = "4.1.0" // the Patroni version that a member reports as `version`
 )
@@ -92,6 +91,12 @@ func (c *Cluster) KnownMembers(failsafe bool) []Member {
 // HasPatroniMember reports whether a member that runs Patroni has a member key.
 func (c *Cluster) HasPatroniMember() bool {
 	return slices.ContainsFunc(c.Members, func(m Member) bool { return m.RunsPatroni() })
+}
+
+// HasPatroniLeader reports whether a member that runs Patroni holds the leader key.
+func (c *Cluster) HasPatroniLeader() bool {
+	m, _ := c.Member(c.Leader.Name)
+	return m.RunsPatroni()
 }
 
 // RunsPatroni reports whether Patroni has written the member's key.
@@ -162,10 +167,7 @@ type Member struct {
 	DiskUnwritable bool
 	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
 	AheadOfEpoch uint64
-	// LeaseSeen is the newest version of the lease record that the member has seen, as epoch.counter. It is set only
-	// while the DCS holds an older version. Patroni does not set it.
-	LeaseSeen string
-	Problems  []string // conditions that need an operator's attention, one sentence each; pgregent only
+	Problems     []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.
 	Preparing string

@@ -259,7 +259,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	o := m.decodeObject(MembersPrefix+name, value)
 	m.ConnURL, m.APIURL, m.ProxyURL = asString(o["conn_url"]), asString(o["api_url"]), asString(o["proxy_url"])
 	m.State, m.Role, m.Version, m.Pgregent = asString(o["state"]), asString(o["role"]), asString(o["version"]), asString(o["pgregent"])
-	m.NoVote, m.AsyncCommit, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, asString(o["lease_seen"])
+	m.NoVote, m.AsyncCommit = o["no_vote"] == true, o["unwaited"] == true
 	m.Site = asString(o["site"])
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true

@@ -115,7 +115,6 @@ type memberJSON struct {
 	DiskFull             bool                     `json:"disk_full,omitempty"`
 	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
-	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
 	Recovering           bool                     `json:"recovering,omitempty"`
@@ -146,7 +145,7 @@ type memberJSON struct {
 func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
-		NoVote: m.NoVote, AsyncCommit: m.AsyncCommit, LeaseSeen: m.LeaseSeen,
+		NoVote: m.NoVote, AsyncCommit: m.AsyncCommit,
 		Site:           m.Site,
 		Incomplete:     m.Incomplete,
 		DiskFull:       m.DiskFull,

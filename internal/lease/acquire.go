@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -17,7 +16,7 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 	if t := l.CheckAcquire(now, fresh); !t.Allowed {
 		return Step{}, fmt.Errorf("%w: %s", ErrMayNotAcquire, t.Why)
 	}
-	last := max(l.record.Stamp().Epoch, l.newestStamp.Epoch)
+	last := l.highestEpoch()
 	if last == math.MaxUint64 {
 		// The epoch must not wrap around.
 		return Step{}, fmt.Errorf("%w: epoch %d is the highest possible", ErrMayNotAcquire, uint64(math.MaxUint64))
@@ -26,10 +25,37 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 		Epoch: last + 1, Holder: l.id.Name, Instance: l.id.Instance, Nonce: l.id.Nonce,
 		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: StateHeld,
 		Members: l.record.Members, Unanimous: l.record.Unanimous, Metadata: l.record.Metadata,
+		Incarnations: l.record.Incarnations, RestoredAt: l.record.RestoredAt,
+	}
+	if l.record.Epoch == 0 {
+		r.Incarnations = l.predecessor.Incarnations
+	}
+	if len(l.record.Incarnations) == 0 || l.evidence == EvidenceNone {
+		r = r.WithNewIncarnation()
 	}
 	step := Step{Sent: sent, kind: stepAcquire, record: r, session: session, writesLeaderKey: true}
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
+
+// highestEpoch returns the highest epoch that this member knows to have been used.
+func (l *Lease) highestEpoch() uint64 { return max(l.record.Epoch, l.epoch, l.predecessor.Stamp.Epoch) }
+
+// Evidence is what a process knows about whether the DCS has the newest lease record (rule R17).
+type Evidence int
+
+// Evidence values.
+const (
+	// EvidenceObserved means that the process has seen a member write the record.
+	EvidenceObserved Evidence = iota
+	// EvidenceUnanimous means that every member has read the record, and none has an open epoch or an active grant. No
+	// holder can be running, so no failsafe votes are needed.
+	EvidenceUnanimous
+	// EvidenceNone means that the record may come from a backup, so its acquisition begins a new incarnation.
+	EvidenceNone
+)
+
+// SetEvidence sets the Evidence for the last observed record.
+func (l *Lease) SetEvidence(e Evidence) { l.evidence = e }
 
 // AcquireCheck is the result of evaluating rule R4.
 type AcquireCheck struct {
@@ -48,14 +74,11 @@ type AcquireCheck struct {
 
 // CheckAcquire evaluates whether rule R4 allows an acquisition now. See Acquire for fresh.
 func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
-	fresh = l.isNewCluster(fresh)
 	switch {
 	case !l.hasObserved:
 		return AcquireCheck{Why: "the DCS has not been read yet"}
 	case l.epochOpen:
 		return AcquireCheck{Why: "this node already holds the lease"}
-	case l.reportedStamp.Compare(l.newestStamp) > 0:
-		return AcquireCheck{Why: "another member has seen a newer lease record than this node"}
 	case l.leaderItem.Version != dcs.Absent && !l.leaderKeyRemovable():
 		return AcquireCheck{Why: fmt.Sprintf("%q holds the leader key", l.leaderItem.Value)}
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
@@ -63,13 +86,10 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 			return AcquireCheck{Allowed: true, Why: "the cluster is new"}
 		}
 		why := "the lease record is missing or unreadable"
-		if errors.Is(l.recordErr, errStaleRecord) {
-			why = l.recordErr.Error()
-		}
-		if l.ttls.longest() == 0 {
+		if l.configuredTTL == 0 {
 			return AcquireCheck{Why: why + ", and the ttl is unknown"}
 		}
-		return l.applyVoteRule(l.checkTTLElapsed(now, l.ttls.longest(), why), fresh)
+		return l.applyVoteRule(l.checkTTLElapsed(now, l.configuredTTL, why), fresh)
 	case l.record.State == StateReleased:
 		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
@@ -99,14 +119,6 @@ func (l *Lease) SetRevoked(on bool) {
 	}
 }
 
-// isNewCluster reports whether the cluster is really new. A DCS that has lost all keys also looks new. A process that
-// has seen a record knows that its holder may serve until its deadline, or longer on failsafe grants. Another member's
-// knowledge of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to
-// vote with. An epoch in a surviving guard counts like a record, except as SetRestoredDuringPause describes.
-func (l *Lease) isNewCluster(fresh bool) bool {
-	return fresh && !l.recordSeen && (!l.resumedEpoch || l.pausedRestore)
-}
-
 func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.versionFirstSeenAt + ttl - now
 	if left > 0 {
@@ -119,6 +131,6 @@ func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireChec
 // leaderKeyRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to
 // the session in that holder's record.
 func (l *Lease) leaderKeyRemovable() bool {
-	r := l.StoredRecord() // a restore brings back the key together with a stale record
+	r := l.record
 	return r.Epoch != 0 && l.leaderItem.Session != "" && string(l.leaderItem.Value) == r.Holder && l.leaderItem.Session == r.Session
 }

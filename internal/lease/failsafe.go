@@ -305,68 +305,48 @@ type Ballot struct {
 	Request VoteRequest
 	Members []string // the members to ask, including this node
 	Have    []string // the members that voted for this version, sorted
-	Need    int      // votes required; the maximum if there are several lists
+	Need    int      // votes required
 	Missing string   // why the votes are insufficient; empty if they suffice
 }
 
-// Ballot returns the ballot and whether the acquisition requires one. It does not if the record is released or held
-// under this node's guard, the cluster is new, there is no list, or failsafe mode is off.
+// Ballot returns the ballot and whether the acquisition requires one. It does not if the holder is known to have stopped,
+// the cluster is new, there is no list, or failsafe mode is off.
 func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
-	fresh = l.isNewCluster(fresh)
 	b := Ballot{Version: l.recordItem.Version,
 		Request: VoteRequest{Candidate: l.id.Name, Stamp: l.record.Stamp(), TTL: l.record.TTL}}
-	lists := []FailsafeList{l.record.FailsafeList()}
+	list := l.record.FailsafeList()
+	isNewCluster := fresh && l.recordItem.Version == dcs.Absent
 	switch {
-	case !l.failsafeEnabled || !l.hasObserved || fresh && l.recordItem.Version == dcs.Absent:
+	case !l.failsafeEnabled, !l.hasObserved, isNewCluster, l.evidence == EvidenceUnanimous:
 		return Ballot{}, false
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
-		// R4d with R13. The list in effect is unknown, so every possible list needs a quorum. The non-unanimous quorum
-		// is used, because it is the larger one. The stamp closes every known epoch; a member that knows a later one
-		// refuses.
-		b.Request.Stamp = Stamp{l.newestStamp.Epoch, math.MaxUint64}
-		b.Request.TTL = Seconds(l.ttls.longest())
-		lists = nil
-		for _, members := range [][]string{l.listCopy, l.lastList.Members} {
-			if len(members) > 0 {
-				lists = append(lists, FailsafeList{Members: members})
-			}
-		}
-		if len(lists) == 0 && l.listKnown {
-			return Ballot{}, false // the last record that this node read had no list
-		}
-	case l.record.State == StateReleased || l.record.Nonce == l.id.Nonce || len(l.record.Members) == 0:
+		// R4d with R13. The copy does not say whether the list is unanimous, so the larger quorum applies. The stamp closes
+		// every known epoch; a member that knows a later one refuses.
+		b.Request.Stamp = Stamp{l.highestEpoch(), math.MaxUint64}
+		b.Request.TTL = Seconds(l.configuredTTL)
+		list = FailsafeList{Members: l.listCopy}
+	case l.record.State == StateReleased, l.record.Nonce == l.id.Nonce, len(list.Members) == 0:
 		return Ballot{}, false
 	}
-	l.tallyVotes(&b, lists)
+	l.tallyVotes(&b, list)
 	return b, true
 }
 
-func (l *Lease) tallyVotes(b *Ballot, lists []FailsafeList) {
-	for m := range l.votes {
-		b.Have = append(b.Have, m)
+func (l *Lease) tallyVotes(b *Ballot, list FailsafeList) {
+	b.Members = slices.Clone(list.Members)
+	b.Need = list.VoteQuorum()
+	for _, m := range list.Members {
+		if l.votes[m] {
+			b.Have = append(b.Have, m)
+		}
 	}
-	slices.Sort(b.Have)
-	if len(lists) == 0 {
+	switch {
+	case len(list.Members) == 0:
 		b.Missing = "the failsafe member list is unknown"
-	}
-	for _, list := range lists {
-		have := 0
-		for _, m := range list.Members {
-			if l.votes[m] {
-				have++
-			}
-			if !slices.Contains(b.Members, m) {
-				b.Members = append(b.Members, m)
-			}
-		}
-		b.Need = max(b.Need, list.VoteQuorum())
-		if have < list.VoteQuorum() || list.Has(l.id.Name) && !l.votes[l.id.Name] {
-			b.Missing = fmt.Sprintf("only %d of %d required votes from %v", have, list.VoteQuorum(), list)
-		}
-	}
-	slices.Sort(b.Members)
-	if len(lists) > 0 && !slices.Contains(b.Members, l.id.Name) {
+	case !list.Has(l.id.Name):
 		b.Missing = fmt.Sprintf("this node is not in the failsafe member list (%s)", strings.Join(b.Members, ", "))
+	case len(b.Have) < b.Need || !l.votes[l.id.Name]:
+		b.Missing = fmt.Sprintf("only %d of %d required votes from %v", len(b.Have), b.Need, list)
 	}
 }
 

@@ -254,10 +254,10 @@ func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 	require.True(t, k.lease.CheckAcquire(0, false).Allowed, "R4a")
 }
 
-// R4d with R13: for an absent record, both the copy of the list and the last read list vote, and the votes close every
-// epoch.
+// R4d with R13: for an absent record, the copy of the list votes, and the votes close every epoch.
 func TestVotesForAnAbsentRecord(t *testing.T) {
 	clock, h, k := holding(t, "c", "h", "k")
+	k.lease.SetPredecessor(k.record().Revision())
 	_, err := h.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),
 		dcs.Delete(lease.KeyLeader)}})
 	require.NoError(t, err)
@@ -271,7 +271,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	require.False(t, v.Grant(0, true, ask("nonce-h", 1, 1<<60)).Yes)
 	k.lease.SetListCopy([]string{"k", "d", "e"})
 	k.lease.AddVotes(b.Version, "c", "k")
-	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "both lists")
+	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "c is not in the copy")
 	k.lease.AddVotes(b.Version, "e")
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 

@@ -50,23 +50,17 @@ type Lease struct {
 	paused           bool // the value of Record.Paused in the next renewal
 	mayAcquirePaused bool
 
-	ttls            knownTTLs // the ttls under which a holder may be serving (R4d)
-	newestStamp     Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
-	reportedStamp   Stamp     // the newest write that another member has reported; see ReportStamp
-	stampReportedAt time.Duration
-	recordSeen      bool // this process has read or written a record, so the cluster is not new (R4d)
-	resumedEpoch    bool // the guard had an epoch when this process connected, which shows the same
-	pausedRestore   bool // see SetRestoredDuringPause
+	configuredTTL time.Duration
+	predecessor   Revision // see SetPredecessor
+	evidence      Evidence
 
 	// Failsafe mode (R12, R13); see failsafe.go.
 	desiredList     *FailsafeList    // the desired list; nil leaves the list unchanged
 	pendingRenewals []pendingRenewal // renewals with an unknown outcome that change the list or ttl
 	failsafeEnabled bool             // failsafe mode is on, as last read
-	lastList        FailsafeList     // from the last readable record
-	listKnown       bool
-	listCopy        []string        // the copy of the list in the failsafe key
-	votes           map[string]bool // for the version last read
-	mayRunPatroni   []string        // see SetMayRunPatroni
+	listCopy        []string         // the copy of the list in the failsafe key
+	votes           map[string]bool  // for the version last read
+	mayRunPatroni   []string         // see SetMayRunPatroni
 }
 
 // Identity identifies the node that a Lease acts for.
@@ -85,16 +79,11 @@ func NewLease(id Identity) *Lease { return &Lease{id: id} }
 // come from the guard, never from the record. open must be false if the deadline has passed.
 func (l *Lease) ResumeEpoch(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.epochOpen, l.deadline = epoch, open, deadline
-	l.newestStamp.Epoch = max(l.newestStamp.Epoch, epoch)
-	l.resumedEpoch = l.resumedEpoch || epoch != 0
 	l.ownLeaderKeyVersion, l.ownLeaderKeySession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
-// SetConfiguredTTL records the currently configured ttl, which any holder might use (R4d).
-func (l *Lease) SetConfiguredTTL(ttl time.Duration) {
-	l.ttls.configured = ttl
-	l.ttls.markInUse(ttl)
-}
+// SetConfiguredTTL records the configured ttl, for which a candidate waits if there is no record (R4d).
+func (l *Lease) SetConfiguredTTL(ttl time.Duration) { l.configuredTTL = min(ttl, MaxTTL) }
 
 // SetPaused sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
 //
@@ -108,17 +97,9 @@ func (l *Lease) SetPaused(on bool) { l.paused = on }
 // that the holder is gone, has named this node.
 func (l *Lease) AllowAcquirePaused(on bool) { l.mayAcquirePaused = on }
 
-// SetRestoredDuringPause sets whether the local data was replaced by a backup after this node's last record,
-// which was paused. The guard outlives a pause, so its epoch is then no sign of a holder that is still serving (R4d).
-func (l *Lease) SetRestoredDuringPause(on bool) { l.pausedRestore = on }
-
-// InheritFrom copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
-// ttls. A new guard is a new identity (R11), but that knowledge remains valid.
-func (l *Lease) InheritFrom(last *Lease) {
-	l.newestStamp = maxStamp(l.newestStamp, last.newestStamp)
-	l.recordSeen, l.resumedEpoch = last.recordSeen, last.resumedEpoch
-	l.ttls.merge(last.ttls)
-}
+// SetPredecessor records the newest revision that this member knows from its own disk. The next acquisition has a higher
+// epoch, and supersedes it even if the DCS has no record.
+func (l *Lease) SetPredecessor(r Revision) { l.predecessor = r }
 
 // Observe records the result of a DCS read and the time of its arrival. Reads must not overlap, and snapshots must be
 // passed in the order in which their reads began.
@@ -132,7 +113,6 @@ func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 	l.pendingRenewals = slices.DeleteFunc(l.pendingRenewals, func(s pendingRenewal) bool { return s.replacedVersion != item.Version })
 	before := l.record.Epoch
 	l.setRecord(item)
-	l.ttls.updateAfterRead(time.Duration(l.record.TTL), arrived)
 	if !l.hasObserved || l.record.Epoch != before {
 		l.epochFirstSeenAt = arrived
 	}
@@ -145,7 +125,9 @@ func (l *Lease) setRecord(item dcs.Item) {
 		return
 	}
 	l.recordItem, l.record, l.recordErr = item, Record{}, nil
-	l.evaluateRecord()
+	if item.Version != dcs.Absent {
+		l.record, l.recordErr = ParseRecord(item.Value)
+	}
 }
 
 // Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
@@ -210,7 +192,6 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 		next.Members = nil // matches the decoded form
 	}
 	r.Members, r.Unanimous = next.Members, next.Unanimous
-	r = r.withStampAbove(l.newestStamp)
 	step := Step{Sent: sent, kind: stepRenew, record: r, session: session}
 	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
@@ -223,6 +204,18 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	}
 	l.trackPendingRenewal(r)
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
+}
+
+// AdvanceTxn returns a transaction that gives the holder's record the next stamp, and so dates the writes that the caller
+// adds to it. It does not extend the deadline.
+func (l *Lease) AdvanceTxn() (dcs.Txn, error) {
+	if !l.epochOpen || !l.holdsRecord() {
+		return dcs.Txn{}, ErrNotHeld
+	}
+	step := Step{record: l.record}
+	step.record.Counter++
+	err := step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
+	return step.Txn, err
 }
 
 // FailsafeMembers returns the failsafe list that the step writes, so that the caller can update its copy in the same
@@ -290,7 +283,9 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if meta != nil {
 		r.Metadata = meta
 	}
-	r = r.withStampAbove(l.newestStamp)
+	if l.record.IsRestored() { // The end of this epoch does not show that it was the last one.
+		r.RestoredAt = r.Stamp()
+	}
 	step := Step{kind: stepRelease, record: r}
 	value, err := r.Encode()
 	if err != nil {
@@ -339,9 +334,6 @@ func (l *Lease) RecordOutcome(step Step, result dcs.Result, err error) (deadline
 	value, _ := step.record.Encode()
 	l.recordItem = dcs.Item{Key: KeyLease, Value: value, Version: result.Versions[KeyLease]}
 	l.record, l.recordErr = step.record, nil
-	l.newestStamp, l.recordSeen = maxStamp(l.newestStamp, step.record.Stamp()), true
-	l.ttls.markInUse(time.Duration(step.record.TTL))
-	l.lastList, l.listKnown = step.record.FailsafeList(), true
 	l.pendingRenewals, l.votes = nil, nil // both refer to the version that was just replaced
 	if step.writesLeaderKey {
 		l.ownLeaderKeyVersion, l.ownLeaderKeySession = result.Versions[KeyLeader], step.session

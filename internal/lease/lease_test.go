@@ -3,7 +3,6 @@ package lease_test
 import (
 	"context"
 	"encoding/json"
-	"math"
 	"strings"
 	"testing"
 	"time"
@@ -41,11 +40,9 @@ func (m *member) open() {
 }
 
 func (m *member) observe() {
-	sent := m.clock.Now()
 	snap, err := m.store.Read(context.Background())
 	require.NoError(m.t, err)
 	m.lease.Observe(snap, m.clock.Now())
-	m.lease.CheckStale(sent, m.clock.Now())
 }
 
 func (m *member) take(fresh bool) error {
@@ -110,75 +107,6 @@ func pair(t *testing.T) (*memory.ManualClock, *memory.Server, *member, *member) 
 	return clock, srv, newMember(t, clock, srv, "a", "nonce-a"), newMember(t, clock, srv, "b", "nonce-b")
 }
 
-// A process that has seen a record does not treat an emptied DCS as a new cluster: the holder may serve until its
-// deadline.
-func TestStoreThatLostItsKeys(t *testing.T) {
-	clock, _, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	b.observe()
-	clock.Advance(time.Second)
-	a.delete(lease.KeyLease)
-	a.delete(lease.KeyLeader)
-	require.ErrorIs(t, b.take(true), lease.ErrMayNotAcquire)
-	require.Less(t, clock.Now(), a.lease.Deadline(), "the holder may still serve")
-	clock.Advance(ttl - time.Millisecond)
-	require.ErrorIs(t, b.take(true), lease.ErrMayNotAcquire)
-	clock.Advance(time.Millisecond)
-	require.Greater(t, clock.Now(), a.lease.Deadline())
-	require.NoError(t, b.take(true))
-	r, _, ok, err := b.lease.Record()
-	require.NoError(t, err)
-	require.True(t, ok)
-	require.EqualValues(t, 2, r.Epoch, "epochs only grow")
-}
-
-// A DCS that was restored from a backup has an older record than one already seen. That record's holder may release it,
-// or acquire it again at once by R4c, while the actual holder may serve until its deadline.
-func TestStoreThatWasRestored(t *testing.T) {
-	clock, _, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	old := a.value(lease.KeyLease)
-	a.release()
-	b.observe()
-	require.NoError(t, b.take(false))
-	a.observe()
-	a.put(lease.KeyLease, old)
-	a.delete(lease.KeyLeader)
-	clock.Advance(time.Second)
-	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
-	_, err := a.lease.Release(lease.ProofEmpty, nil)
-	require.ErrorIs(t, err, lease.ErrNotHeld)
-	require.Less(t, clock.Now(), b.lease.Deadline(), "the last holder may still serve")
-	clock.Advance(ttl)
-	require.Greater(t, clock.Now(), b.lease.Deadline())
-	require.NoError(t, a.take(false))
-	r, _, _, err := a.lease.Record()
-	require.NoError(t, err)
-	require.EqualValues(t, 3, r.Epoch, "the epoch must exceed all known epochs")
-}
-
-// A restore also brings back the leader key, which may long outlive its holder. The acquisition replaces it (R5).
-func TestLeaderOfABackupIsReplaced(t *testing.T) {
-	clock, srv, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	old := a.value(lease.KeyLease)
-	a.release()
-	require.NoError(t, b.take(false))
-	c := newMember(t, clock, srv, "c", "nonce-c")
-	c.observe()
-	_, err := c.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, []byte(old)),
-		dcs.PutSession(lease.KeyLeader, []byte("a"), a.session.ID())}})
-	require.NoError(t, err)
-	c.observe()
-	for range 2 {
-		require.ErrorIs(t, c.take(false), lease.ErrMayNotAcquire)
-		clock.Advance(ttl / 2)
-		require.NoError(t, a.session.Renew(t.Context()))
-	}
-	require.Greater(t, clock.Now(), b.lease.Deadline())
-	require.NoError(t, c.take(false))
-}
-
 // The epoch does not wrap around to 0, which no member could parse.
 func TestNoEpochAfterTheLast(t *testing.T) {
 	clock, _, a, b := pair(t)
@@ -189,22 +117,6 @@ func TestNoEpochAfterTheLast(t *testing.T) {
 	b.observe()
 	clock.Advance(ttl)
 	require.ErrorContains(t, b.take(false), "epoch 18446744073709551615 is the highest possible")
-}
-
-// A stamp that another member reports is accepted unless it is implausible.
-func TestKnownEpochs(t *testing.T) {
-	clock, _, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	b.observe()
-	b.lease.ReportStamp(lease.Stamp{Epoch: 7}, clock.Now())
-	b.lease.ReportStamp(lease.Stamp{Epoch: math.MaxUint64}, clock.Now())
-	b.lease.ReportStamp(lease.Stamp{Epoch: 3}, clock.Now())
-	clock.Advance(time.Second)
-	b.observe()
-	clock.Advance(ttl)
-	require.NoError(t, b.take(false))
-	epoch, _ := b.lease.LatestEpoch()
-	require.EqualValues(t, 8, epoch)
 }
 
 func TestAcquireAndRenew(t *testing.T) {
@@ -252,7 +164,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.observe()
+	b.lease.SetPredecessor(b.record().Revision())
 	b.delete(lease.KeyLease)
 	b.delete(lease.KeyLeader)
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
@@ -260,25 +172,6 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	require.NoError(t, b.take(false))
 	epoch, _ := b.lease.LatestEpoch()
 	require.EqualValues(t, 2, epoch, "the epoch must be the highest known one plus one")
-}
-
-// After its guard is replaced, a process has a new identity but keeps the known epoch and ttl.
-func TestRememberAcrossGuards(t *testing.T) {
-	clock, _, a, _ := pair(t)
-	a.lease.SetConfiguredTTL(20 * time.Second)
-	require.NoError(t, a.take(true))
-	last := a.lease
-	a.lease = lease.NewLease(lease.Identity{Name: "a", Nonce: "another"})
-	a.lease.InheritFrom(last)
-	a.delete(lease.KeyLease)
-	a.delete(lease.KeyLeader)
-	a.observe()
-	clock.Advance(ttl)
-	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
-	clock.Advance(12 * time.Second)
-	require.NoError(t, a.take(false))
-	epoch, _ := a.lease.LatestEpoch()
-	require.EqualValues(t, 2, epoch)
 }
 
 // An invalid record is waited for like an absent one, and is never fatal.
@@ -485,44 +378,6 @@ func TestSnapshotAfter(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, after, before.Apply(txn, res))
 	require.Len(t, before.Items, 3, "the original must be unchanged")
-}
-
-// A past ttl is not waited for forever, whether it is the longest ever configured or one that no guard accepts.
-func TestLongTTLIsForgotten(t *testing.T) {
-	clock, _, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	_, err := a.renew(time.Minute)
-	require.NoError(t, err)
-	b.observe()
-	for range 200 { // more than three times the old ttl of a minute
-		clock.Advance(time.Second)
-		_, err := a.renew(ttl)
-		require.NoError(t, err)
-		b.observe()
-	}
-	a.delete(lease.KeyLease)
-	a.delete(lease.KeyLeader)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
-	clock.Advance(ttl)
-	require.Greater(t, clock.Now(), a.lease.Deadline())
-	require.NoError(t, b.take(false))
-}
-
-// The ttl that was in effect at the last read is waited for in full, however long ago that was (R4d).
-func TestLongTTLBeforeOutage(t *testing.T) {
-	clock, _, a, b := pair(t)
-	require.NoError(t, a.take(true))
-	_, err := a.renew(time.Minute)
-	require.NoError(t, err)
-	b.observe()
-	clock.Advance(time.Hour)
-	a.delete(lease.KeyLease)
-	a.delete(lease.KeyLeader)
-	b.observe()
-	clock.Advance(time.Minute - time.Second)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
-	clock.Advance(time.Second)
-	require.NoError(t, b.take(false))
 }
 
 // A ttl above MaxTTL is neither written nor waited for.

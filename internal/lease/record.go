@@ -28,6 +28,13 @@ const (
 	ProofShutdown = "shutdown" // pg_control reads "shut down", written after the last client backend was gone
 )
 
+// MaxTTL is the maximum ttl of a lease, and so the longest wait for a failed holder. It applies to the configuration,
+// the lease record, failsafe grants and the guard.
+//
+// Safety: the guard rejects a longer ttl, so no deadline is ever based on one. A record with a longer ttl, for example
+// one written by hand, expires after MaxTTL.
+const MaxTTL = time.Hour
+
 // Seconds is a duration that is encoded in JSON as a number of seconds.
 type Seconds time.Duration
 
@@ -63,9 +70,10 @@ type Record struct {
 	Counter  uint64  `json:"counter"`            // incremented by every renewal within the epoch
 	TTL      Seconds `json:"ttl"`                // how long a candidate waits, on its own clock
 	Session  string  `json:"session"`            // the session that this write bound the leader key to
-	// Rank, if not 0, replaces Epoch in the record's stamp. The holder sets it when it learns of a newer epoch, which
-	// means that the DCS was restored from a backup before it acquired the lease.
-	Rank uint64 `json:"rank,omitempty"`
+	// Incarnations holds the IDs of the cluster's most recent incarnations. The last one is current; see Revision.
+	Incarnations []string `json:"incarnations,omitempty"`
+	// RestoredAt is the stamp at which the record was last written back from a member's copy (rule R16).
+	RestoredAt Stamp `json:"restored_at,omitzero"`
 	// Paused indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
 	// expire.
 	Paused  bool     `json:"endless,omitempty"`

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"errors"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -95,14 +94,4 @@ func (l *Lease) EpochFirstSeenAt() time.Duration { return l.epochFirstSeenAt }
 // or unreadable; in the latter case err is the reason.
 func (l *Lease) Record() (r Record, since time.Duration, ok bool, err error) {
 	return l.record, l.versionFirstSeenAt, l.recordItem.Version != dcs.Absent && l.recordErr == nil, l.recordErr
-}
-
-// StoredRecord returns the record as last read, even if it is stale (R4d). It returns the zero Record if the record is
-// absent or unreadable.
-func (l *Lease) StoredRecord() Record {
-	if errors.Is(l.recordErr, errStaleRecord) {
-		r, _ := ParseRecord(l.recordItem.Value)
-		return r
-	}
-	return l.record
 }

@@ -199,6 +199,23 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 	return VoterResponse{Yes: true, Known: v.state.Known}
 }
 
+// NewestStamp returns the newest stamp for which this voter has given a vote or a grant.
+func (v *Voter) NewestStamp() Stamp { return maxStamp(v.state.Closed, v.state.Known) }
+
+// ForgetAfter forgets the stamps above that of the current record. They were forged or belong to an abandoned incarnation,
+// and this voter would refuse the current holder because of them. An active grant stays in effect.
+//
+// Safety: the caller has seen a holder write the current record after those votes were given, so the DCS rejects every
+// acquisition that they were given for.
+func (v *Voter) ForgetAfter(current Stamp) {
+	if v.state.Closed.Compare(current) > 0 {
+		v.state.Closed = current
+	}
+	if v.state.Known.Compare(current) > 0 {
+		v.state.Known = current
+	}
+}
+
 // MarkDisconnected records that this member must not stream from the holder of the record with this stamp until the
 // record changes (R15). The caller must persist State and then stop the WAL receiver before reporting this to other
 // members. The holder gets no more grants either, because a candidate that relies on this member does not wait for its

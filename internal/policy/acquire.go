@@ -15,10 +15,10 @@ type obstacle int
 const (
 	noObstacle          obstacle = iota
 	obstacleLeaseHeld            // the holder may still accept writes (rule R4)
+	obstacleUnconfirmed          // the DCS may have forgotten a later leader (rule R17)
 	obstacleNoQuorum             // this member may lack an acknowledged commit (rule R15)
 	obstacleVotes                // the holder may be running on failsafe grants (rule R13)
 	obstacleOldVersion           // the cluster may have been upgraded without this member (invariant I24)
-	obstacleUnconfirmed          // the DCS may have forgotten a later leader (rule R17)
 	obstacleBackoff              // recent attempts have failed
 )
 
@@ -26,6 +26,9 @@ const (
 func whyNotAcquire(v View, c Config, a Acquire) (obstacle, string) {
 	if !v.Lease.mayAcquire() {
 		return obstacleLeaseHeld, v.Lease.AcquireDetail
+	}
+	if why := whyRecordMayBeOutdated(v); why != "" {
+		return obstacleUnconfirmed, why
 	}
 	if why := whyNoQuorum(v, c); why != "" && needsEveryCommit(v, c, a) {
 		return obstacleNoQuorum, why
@@ -37,9 +40,6 @@ func whyNotAcquire(v View, c Config, a Acquire) (obstacle, string) {
 	acceptsOldVersion := a.RevertUpgrade || failoverRequestedAfterRestore(v)
 	if why := whyVersionMayBeOld(v); why != "" && !acceptsOldVersion {
 		return obstacleOldVersion, why
-	}
-	if why := whyHiddenLeaderPossible(v); why != "" {
-		return obstacleUnconfirmed, why
 	}
 	if v.Lease.AcquireBackoff > 0 { // Each attempt costs DCS requests and an epoch.
 		return obstacleBackoff, fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",

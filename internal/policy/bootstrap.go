@@ -58,6 +58,11 @@ func decideUninitialized(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
 	}
+	if v.Doubt.StateLost {
+		return awaitConfirmation(v, fmt.Sprintf("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+			"start that member, or, to create a new cluster, stop this agent and delete dcs-state.json in its state directory",
+			v.Doubt.Why))
+	}
 	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
 		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
 	}
@@ -152,9 +157,6 @@ func adoptExistingData(v View, c Config) Decision {
 			v.Store.LastHolder, v.Self.Name)}
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
-		if why == v.Failsafe.whyNoVote(v.Self.Name) {
-			why += "; " + emptyDCSRemedy
-		}
 		return Decision{Reason: ReasonNotEligible,
 			Detail: "the initialize key is missing from the DCS, and this node cannot become the leader: " + why, Wake: time.Second}
 	}

@@ -140,6 +140,9 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 	case v.Lease.Verdict == VerdictLost && (!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
 		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
 			v.Lease.Holder, v.Lease.Epoch)
+	case v.Lease.Open && memberWithRecord(v, RecordLaterLeader) != "":
+		return fence(ReasonLeaseLost, "lost the lease: %s reports a later leader (local epoch %d)",
+			memberWithRecord(v, RecordLaterLeader), v.Lease.Epoch)
 	case v.Lease.Verdict == VerdictLeaderForeign && !pause:
 		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
 			v.Cluster.Leader.Name, v.Lease.Epoch)
@@ -253,8 +256,8 @@ func cleanUpLease(v View, c Config) (Decision, bool) {
 		if demotionFailed(v) {
 			return reacquireInPlace(v, c), true
 		}
-		if why := whyHiddenLeaderPossible(v); why != "" { // The others would take the release for a confirmation.
-			return awaitConfirmation(v, why), true
+		if !mayRelease(v) {
+			return awaitConfirmation(v, whyRecordMayBeOutdated(v)), true
 		}
 		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
 		if r.Target != "" {

@@ -40,11 +40,6 @@ type Failsafe struct {
 // Refusal is a member's reason for refusing a vote or a grant.
 type Refusal struct{ Member, Why string }
 
-// emptyDCSRemedy is the remedy for missing votes while the DCS has no configuration in which to turn failsafe mode off.
-const emptyDCSRemedy = "start the other members, or, only if you are certain that none of them is running as " +
-	"primary, stop this agent, delete dcs-state.json in its state directory and start it again (this discards any " +
-	"commits that this node lacks)"
-
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
 
@@ -56,16 +51,6 @@ func (f Failsafe) whyNoVote(member string) string {
 	}
 	return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
 		"in failsafe mode", strings.Join(f.Voters, ", "))
-}
-
-// WhyNotInFailsafeList returns why the failsafe list excludes this node from an election without a usable lease record,
-// or "" if it does not. Each member then uses the last list that it has read, and the lists can differ. The node
-// therefore reports that it is ineligible, or the others could wait for it indefinitely.
-func WhyNotInFailsafeList(v View) string {
-	if v.Lease.Present {
-		return ""
-	}
-	return v.Failsafe.whyNoVote(v.Self.Name)
 }
 
 // FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
@@ -179,10 +164,6 @@ func requestVotes(v View) Decision {
 	}
 	if len(no) > 0 {
 		d.Detail += fmt.Sprintf(" (%s)", strings.Join(no, "; "))
-	}
-	if !v.Cluster.Initialize.Present && !v.Cluster.Config.Present {
-		d.Detail += "; " + emptyDCSRemedy
-		return d
 	}
 	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s (otherwise there will be two primaries)", condition)
 	return d

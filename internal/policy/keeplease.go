@@ -34,6 +34,11 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		d.Wake = minWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
 	if unreachable || RenewalOverdue(v) {
+		// This node may have been replaced before its deadline (rule R15). Its commits then hang, and a client that gives up
+		// waiting is told that they succeeded. The other members can tell it what the DCS cannot.
+		isReplaceable := WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name) == ""
+		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
+		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
 		return requestGrants(v, c, d)
 	}
 	return d
@@ -63,7 +68,7 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 func renewalDue(v View, c Config) bool {
 	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
 		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
-			primaryStartUnpublished(v) || v.Failsafe.ListPending)
+			primaryStartUnpublished(v) || v.Failsafe.ListPending || v.Lease.Restored)
 }
 
 // RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the

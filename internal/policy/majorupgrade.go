@@ -15,7 +15,7 @@ import (
 func hasReplacedData(v View) bool {
 	previous := v.Lease.Metadata.Flushed.SystemID
 	differs := v.Server.Data == DataReady && previous != "" && previous != v.Server.SystemID
-	return differs && v.Lease.Present && !v.Cluster.Initialize.Present && !v.Server.Restore.Present
+	return differs && v.Lease.Present && !v.Cluster.Initialize.Valid() && !v.Server.Restore.Present
 }
 
 // isUpgradedPrimary reports whether this node was the last leader and now has a primary's data of a newer major version.
@@ -86,18 +86,6 @@ func whyVersionMayBeOld(v View) string {
 	if deleted && v.Lease.Present && !v.Lease.Held && !notUpgraded {
 		return fmt.Sprintf("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
 			"have been upgraded to another major version", holder)
-	}
-	if !deleted || v.Lease.Present || v.Server.Restore.Present {
-		return ""
-	}
-	// All keys were deleted, so any member may have been the last leader.
-	for _, name := range v.Store.PossibleSuccessors {
-		m, present := v.Cluster.Member(name)
-		p, _ := peerByName(v, name)
-		if isKnown := m.DataMajor != 0 || present && (m.Pgregent == "" || p.Reachable && peerHasNoData(v, p)); !isKnown {
-			return fmt.Sprintf("the DCS is empty, and %s may have newer data or a newer version; start that member, or "+
-				"accept the loss of its commits with pgregent failover --candidate %s --force", name, v.Self.Name)
-		}
 	}
 	return ""
 }

@@ -35,9 +35,8 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 	failover := func(v *View) { v.Cluster.Failover.Candidate = v.Self.Name }
 	leaderFailed := func(v *View) { v.Lease.Held = true }
 	removeAll := func(v *View) { v.Lease, v.Server.WasPrimary = Lease{Acquirable: true}, true }
-	wasDown := func(v *View) { v.Store.PossibleSuccessors = []string{"a"} }
+	wasDown := func(v *View) { v.Doubt = Doubt{Why: "a has not responded", StateLost: true} }
 	sameVersion := member(cluster.Member{Name: "a", DataMajor: 15})
-	starting := member(cluster.Member{Name: "a", Pgregent: "1"})
 	upgradedLeader := member(cluster.Member{Name: "a", DataMajor: 18})
 	upgradedOther := member(cluster.Member{Name: "c", DataMajor: 18})
 	for name, tc := range map[string]struct {
@@ -64,10 +63,9 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 		"another member has a stray version":  {"b", 15, []func(*View){upgradedOther, keepKey}, true},
 		"a former primary without other keys": {"b", 15, []func(*View){removeAll}, true},
 
-		"it was down, and a member is absent":     {"b", 15, []func(*View){removeAll, wasDown}, false},
-		"it was down, and a member is starting":   {"b", 15, []func(*View){removeAll, wasDown, starting}, false},
-		"it was down, and no member was upgraded": {"b", 15, []func(*View){removeAll, wasDown, sameVersion}, true},
-		"it was down, on request":                 {"b", 15, []func(*View){removeAll, wasDown, failover}, true},
+		"it was down, and a member is absent":       {"b", 15, []func(*View){removeAll, wasDown}, false},
+		"all have responded, and none was upgraded": {"b", 15, []func(*View){removeAll, sameVersion}, true},
+		"it was down, on request":                   {"b", 15, []func(*View){removeAll, wasDown, failover}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := afterUpgrade(tc.member, tc.major)

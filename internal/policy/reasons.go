@@ -65,6 +65,7 @@ const (
 	ReasonDCSUnreachable    Reason = "dcs-unreachable"
 	ReasonFailsafe          Reason = "failsafe-active"
 	ReasonFailsafeGranted   Reason = "failsafe-granted"
+	ReasonWaitMembers       Reason = "wait-members"
 	ReasonWaitVotes         Reason = "wait-votes"
 	ReasonStopping          Reason = "stopping"
 	ReasonStopped           Reason = "stopped"
@@ -192,6 +193,8 @@ func ReasonExplanations() []ReasonExplanation {
 			"grant. It remains the leader as long as they renew their grants."},
 		{ReasonFailsafeGranted, "This node has given a failsafe grant to a leader that cannot reach the DCS. It " +
 			"follows that leader, and neither acquires the lease nor votes until the grant expires."},
+		{ReasonWaitMembers, "The DCS may have forgotten a later leader, so this node waits for the other members to confirm " +
+			"the lease record. If the DCS is known to have lost state, the wait has no end, and the detail gives the remedy."},
 		{ReasonWaitVotes, "This node is the best candidate and the lease has expired, but the previous leader may " +
 			"still be running in failsafe mode. Failover needs votes from more members. The detail lists the missing " +
 			"votes and the remedy."},

@@ -14,6 +14,7 @@ func decideShutdown(v View, c Config) Decision {
 		done.Detail = "shutting down; PostgreSQL and the lease are left unchanged because the cluster is paused"
 		return done
 	}
+	mustRelease := v.Lease.Open || v.Lease.Unreleased && mayRelease(v)
 	running := v.Server.Process == ProcessRunning
 	switch {
 	case v.Lease.Open && running && (v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary):
@@ -27,7 +28,7 @@ func decideShutdown(v View, c Config) Decision {
 	case running:
 		return Decision{Reason: ReasonStopping, Detail: "shutting down; stopping PostgreSQL", Actions: []Action{Stop{}},
 			Wake: leaderlessCycleInterval}
-	case (v.Lease.Open || v.Lease.Unreleased) && !v.Store.Failed && v.Store.Known:
+	case mustRelease && !v.Store.Failed && v.Store.Known:
 		r := releaseAction(v)
 		return Decision{Reason: ReasonReleasing, Detail: "shutting down; releasing the lease to " + nameOrAnyMember(r.Target),
 			Actions: []Action{r}, Wake: leaderlessCycleInterval}

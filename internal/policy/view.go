@@ -19,6 +19,7 @@ type View struct {
 	Store     Store
 	Cluster   cluster.Cluster // as last read; empty if the DCS has never responded
 	Lease     Lease
+	Doubt     Doubt
 	Failsafe  Failsafe
 	Server    Server
 	Timeline  TimelineInfo // the result of the last probe of the leader's WAL
@@ -80,9 +81,6 @@ type Store struct {
 	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
 	// even if the DCS has lost that record since. It is empty if unknown.
 	LastHolder string
-	// PossibleSuccessors lists the members that may have been the leader while this agent was down. It is set only if the
-	// agent has not seen the cluster in the DCS since it started.
-	PossibleSuccessors []string
 }
 
 // Verdict is the state of this node's open epoch according to the lease record.
@@ -119,6 +117,7 @@ type Lease struct {
 	Present    bool
 	Holder     string
 	Held       bool // false if released
+	Restored   bool // written back from a member's copy, and not renewed since
 	Metadata   cluster.LeaseMetadata
 	VersionAge time.Duration // time since this node first saw this version of the record
 	EpochAge   time.Duration // time since this node first saw the record's epoch
@@ -141,8 +140,6 @@ type Lease struct {
 	AcquireError   string
 	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
 	NeedVotes bool
-	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
-	Unconfirmed Unconfirmed
 	// NoDeadline reports whether the open epoch was renewed during a pause, so that the guard has no deadline.
 	NoDeadline bool
 }
@@ -316,6 +313,8 @@ type Peer struct {
 	Granting          bool          // it has an active failsafe grant
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
+	Record            KnownRecord
+	MayBeReplacement  bool // it has neither failsafe voter state nor data of its own
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool
 	LeaderUnreachable bool

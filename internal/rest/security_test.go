@@ -91,7 +91,6 @@ func TestOnlyAdministratorsSeeSecrets(t *testing.T) {
 	n.report.Snapshot.Items = []dcs.Item{
 		{Key: cluster.KeyConfig, Value: n.config},
 		{Key: cluster.KeyConfigAuthor, Value: []byte(`{"author":"canary"}`)},
-		{Key: cluster.KeyRestored, Value: []byte(`{"config_sum":"canary"}`)},
 		{Key: "members/old", Value: []byte(`{"conn_url":"postgres://replicator:canary@old/postgres"}`)},
 	}
 	for _, e := range readEndpoints() {

@@ -55,7 +55,7 @@ func serveSnapshot(_ *API, x *exchange) *textResponse {
 		case it.Key == lease.KeyLease:
 			value = redactNonce(value)
 		case x.maySeeSecrets():
-		case it.Key == cluster.KeyConfigAuthor, it.Key == cluster.KeyRestored: // user names, and digests of the unredacted configuration
+		case it.Key == cluster.KeyConfigAuthor: // user names, and digests of the unredacted configuration
 			continue
 		case it.Key == cluster.KeyConfig:
 			value = []byte(cluster.Redacted) // secrets cannot be located in invalid JSON

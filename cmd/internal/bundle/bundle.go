@@ -113,7 +113,7 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 		decoded, _ := decodeJSON(item.Value)
 		object, isObject := decoded.(map[string]any)
 		switch {
-		case item.Key == cluster.KeyConfigAuthor, item.Key == cluster.KeyRestored: // digests of the unredacted configuration
+		case item.Key == cluster.KeyConfigAuthor: // digests of the unredacted configuration
 		case isObject:
 			redacted := cluster.Redact(object)
 			if item.Key == lease.KeyLease {

@@ -177,15 +177,17 @@ func (s *session) agentSnapshot(ctx context.Context) (rest.DCSSnapshot, error) {
 	return s.client.DCSSnapshot(ctx, s.config.RestAPI.URL())
 }
 
-// supersedeLostMembers keeps a returning member from overwriting the DCS with what it remembers (rule R16). It comes
-// after the failover, because a member accepts no forced failover while the lease record looks outdated.
+// supersedeLostMembers keeps a returning member from overwriting the DCS with what it remembers (rule R16).
 func (s *session) supersedeLostMembers(ctx context.Context) error {
 	if err := s.readCluster(ctx); err != nil {
 		return err
 	}
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	_, err := s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcsstate.SupersedeOp(s.snap, s.config.Name)}})
+	txn, err := dcsstate.SupersedeTxn(s.snap)
+	if err == nil {
+		_, err = s.store.Commit(call, txn)
+	}
 	return err
 }
 

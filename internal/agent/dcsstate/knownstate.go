@@ -1,12 +1,14 @@
 package dcsstate
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -23,35 +25,35 @@ const KnownStateFile = "dcs-state.json"
 // memberRetention is how long a member's key must be absent before the member is dropped from knownState.Members.
 const memberRetention = time.Hour
 
-// trackedKeys are the keys that a knownState holds.
-var trackedKeys = append([]string{cluster.KeyRestored}, keysToRepair...)
+// trackedKeys are the permanent keys that decide durability and elections.
+var trackedKeys = []string{
+	cluster.KeyConfig, cluster.KeySync, cluster.KeyHistory, cluster.KeyFailsafe, cluster.KeyStatus, cluster.KeyFailover,
+	cluster.KeyUpgrade,
+}
 
-// knownState is the newest DCS content that this member has read. The stamp of the lease record dates it: a DCS with
-// an older record was restored from a backup.
+// knownState is this member's copy of the newest DCS content that it has read. The lease record dates it.
 type knownState struct {
-	Scope         string            `json:"scope,omitempty"` // earlier versions left it empty
-	SystemID      string            `json:"system_id"`
-	Stamp         lease.Stamp       `json:"stamp"`
-	LeaseHolder   string            `json:"holder,omitempty"`  // of the record with that stamp
-	LeaseMetadata string            `json:"note,omitempty"`    // of the same record: the lineage of the leader's WAL
-	Keys          map[string]string `json:"keys"`              // the values of trackedKeys; an absent key has no entry
-	Members       []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
-
-	// MetadataStamp is the stamp of the record that LeaseMetadata was read from. Stamp is greater if it came from another
-	// member.
-	MetadataStamp lease.Stamp `json:"note_stamp,omitzero"`
+	Scope    string            `json:"scope"`
+	SystemID string            `json:"system_id"`
+	Lease    lease.Record      `json:"lease,omitzero"`
+	Keys     map[string]string `json:"keys"`              // the values of trackedKeys; an absent key has no entry
+	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
 	// MembersComplete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that
 	// may have been restored.
-	MembersComplete bool `json:"complete,omitempty"`
+	MembersComplete bool `json:"members_complete,omitempty"`
 }
 
 // SavedSnapshot returns the keys in the contents of a KnownStateFile. It is empty if they are unreadable.
-func SavedSnapshot(contents []byte) (snap dcs.Snapshot) {
+func SavedSnapshot(contents []byte) dcs.Snapshot {
 	var state knownState
 	_ = json.Unmarshal(contents, &state)
-	for _, key := range slices.Sorted(maps.Keys(state.Keys)) {
-		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: []byte(state.Keys[key]), Version: 1})
+	return state.snapshot()
+}
+
+func (s *knownState) snapshot() (snap dcs.Snapshot) {
+	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
+		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: []byte(s.Keys[key]), Version: 1})
 	}
 	return snap
 }
@@ -71,7 +73,7 @@ type Tracker struct {
 	memberLastSeenAt map[string]time.Duration // by member: when its key was last present
 	lastChangeStamp  lease.Stamp              // the stamp of the last change, until a greater one has been saved
 	logLimiter       component.LogLimiter
-	observed         bool // this process has seen the cluster in the DCS
+	hasClusterData   bool // see SetHasClusterData
 	dirty            bool
 	saving           bool
 }
@@ -109,48 +111,57 @@ func (t *Tracker) Load() {
 // Observe records what the DCS holds. c is the decoded snap, and record is its lease record, or zero if there is none.
 // confirmed reports whether that record is known to be current. The caller has made sure that snap needs no repair.
 func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Record, confirmed bool) {
-	if !c.Initialize.Valid() {
+	if record.Void {
+		t.Forget()
+		return
+	}
+	if !c.Initialize.Valid() && record.Epoch == 0 {
 		return // The DCS is empty or the cluster is being created. The last state remains the newest.
 	}
-	t.observed = true
-	if c.Initialize.SystemID != t.SystemID {
+	if c.Initialize.Valid() && c.Initialize.SystemID != t.SystemID {
 		t.knownState = knownState{SystemID: c.Initialize.SystemID}
 	}
 	changed := t.Scope != t.self.Scope
 	t.Scope = t.self.Scope
 	changed = t.observeKeys(snap, c) || changed
-	changed = t.observeMembers(c.Members) || changed
+	changed = t.observeMembers(c.Members, confirmed && c.Leader.Name != "") || changed
 	if confirmed && !t.MembersComplete {
 		t.MembersComplete = true
 		changed = true
 	}
-	if marker := parseRestoreMarker(t.Keys[cluster.KeyRestored]); marker.Stamp.Compare(t.Stamp) > 0 {
-		if marker.Stamp.Epoch != t.Stamp.Epoch { // An epoch has only one holder.
-			t.LeaseHolder = ""
-		}
-		t.Stamp = marker.Stamp
-	}
-	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
-		changed = changed || t.lineageChanged(record)
-		t.LeaseMetadata = string(record.Metadata)
-		t.MetadataStamp = stamp
-		t.Stamp = stamp
-		t.LeaseHolder = record.Holder
-	}
+	t.Lease.Counter = record.Counter
+	changed = changed || !reflect.DeepEqual(t.Lease, record)
+	t.Lease = record
 	switch {
 	case changed:
-		t.lastChangeStamp = t.Stamp
+		t.lastChangeStamp = record.Stamp()
 		t.dirty = true
-	case t.lastChangeStamp != lease.Stamp{} && t.lastChangeStamp != t.Stamp:
+	case t.lastChangeStamp != lease.Stamp{} && t.lastChangeStamp != record.Stamp():
 		t.lastChangeStamp = lease.Stamp{}
 		t.dirty = true
 	}
 }
 
-// lineageChanged reports whether record is newer than the known one and has another epoch or another lineage.
+// Forget discards the copy because the cluster is being created again. Only the incarnations remain, so that the new
+// cluster supersedes the copies of the other members.
+func (t *Tracker) Forget() {
+	t.dirty = t.dirty || t.SystemID != ""
+	t.knownState = knownState{Lease: lease.Record{Incarnations: t.Lease.Incarnations}}
+}
+
+// SetHasClusterData sets whether the local data directory is still that of the cluster in the copy. Only then does this
+// member write the copy into an empty DCS. Tools that restore or upgrade a cluster replace the data and delete the keys.
+func (t *Tracker) SetHasClusterData(has bool) { t.hasClusterData = has }
+
+// LeaseMetadata returns the metadata of the lease record in the copy.
+func (t *Tracker) LeaseMetadata() cluster.LeaseMetadata {
+	metadata, _ := cluster.ParseLeaseMetadata(t.Lease.Metadata)
+	return metadata
+}
+
+// lineageChanged reports whether record has another epoch or another lineage than the known one.
 func (t *Tracker) lineageChanged(record lease.Record) bool {
-	stamp := record.Stamp()
-	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.LeaseMetadata)
+	return record.Epoch != 0 && (record.Epoch != t.Lease.Epoch || !bytes.Equal(record.Metadata, t.Lease.Metadata))
 }
 
 // WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
@@ -159,9 +170,9 @@ func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 	if t.SystemID == "" || !t.lineageChanged(record) {
 		return false
 	}
-	before, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
+	before := t.LeaseMetadata()
 	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
-	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
+	skippedEpoch := record.Epoch > t.Lease.Epoch+1
 	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)
 	// A second rewind to the same remote timeline leaves RemoteData as it was, but removes the promotion from the
 	// lineage.
@@ -206,13 +217,17 @@ func (t *Tracker) warnIfAsynchronous(next cluster.Dynamic) {
 	}
 }
 
-// observeMembers updates Members and reports whether the list changed.
-func (t *Tracker) observeMembers(members []cluster.Member) (changed bool) {
+// observeMembers updates Members and reports whether the list changed. An absent member is dropped only while the
+// cluster has a leader, because it may otherwise be the one that knows the newest state.
+func (t *Tracker) observeMembers(members []cluster.Member, hasLeader bool) (changed bool) {
 	now := t.host.Now()
 	if t.memberLastSeenAt == nil {
 		t.memberLastSeenAt = make(map[string]time.Duration)
 	}
 	for i := range members {
+		if members[i].APIURL == "" {
+			continue
+		}
 		name := members[i].Name
 		t.memberLastSeenAt[name] = now
 		if at, found := slices.BinarySearch(t.Members, name); !found {
@@ -225,38 +240,18 @@ func (t *Tracker) observeMembers(members []cluster.Member) (changed bool) {
 		if _, ok := t.memberLastSeenAt[name]; !ok {
 			t.memberLastSeenAt[name] = now // It was loaded from the file.
 		}
-		return now-t.memberLastSeenAt[name] > memberRetention
+		return hasLeader && now-t.memberLastSeenAt[name] > memberRetention
 	})
 	return changed || len(t.Members) != count
-}
-
-// FailsafeMembers returns the last known failsafe list in ascending order.
-func (t *Tracker) FailsafeMembers() []string {
-	return slices.Sorted(maps.Keys(jsonObject(t.Keys[cluster.KeyFailsafe])))
-}
-
-// PossibleSuccessors returns the members that may have been the leader while this agent was down, if the DCS has been
-// empty since it started. That needs a sign that the cluster went on: the local server has crashed, or it was a primary
-// and has handed the lease to another. Tools that restore a backup stop the cluster cleanly, and then start only its
-// primary.
-func (t *Tracker) PossibleSuccessors(wasPrimary, crashed bool) []string {
-	if t.observed {
-		return nil
-	}
-	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
-	sawSuccessor := wasPrimary && t.LeaseHolder != "" && t.LeaseHolder != t.self.Name
-	namedSuccessor := t.LeaseHolder == t.self.Name && release.Target != ""
-	if !sawSuccessor && !namedSuccessor && !crashed {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(t.Members), func(name string) bool { return name == t.self.Name })
 }
 
 // StoppedAsLastLeader reports whether the last known lease record is this member's release after a clean shutdown, with
 // no successor named.
 func (t *Tracker) StoppedAsLastLeader() bool {
-	release, _ := cluster.ParseLeaseMetadata([]byte(t.LeaseMetadata))
-	return t.LeaseHolder == t.self.Name && release.End.LSN != 0 && release.Target == "" && !release.Crashed
+	release := t.LeaseMetadata()
+	wasLastHolder := t.Lease.Holder == t.self.Name && !t.Lease.IsRestored()
+	stoppedCleanly := release.End.LSN != 0 && !release.Crashed
+	return wasLastHolder && stoppedCleanly && release.Target == ""
 }
 
 // MatchesSystemID reports whether the state is that of the cluster with the given system identifier.

@@ -2,8 +2,6 @@ package dcsstate
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,59 +13,34 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// A restore of the DCS from a backup reverts the configuration, the synchronous standbys and pending requests along
-// with the lease record. A member that has read newer content writes that content back before it uses anything that it
-// has read (rule R16).
+// A DCS that is restored from a backup or loses its keys forgets the lease, the synchronous standbys and the configuration.
+// A member whose copy is newer writes that copy back before it uses anything that it has read (rule R16), so all other rules
+// can assume that the DCS never goes backwards.
 
-// keysToRepair are the permanent keys that decide durability and elections.
-var keysToRepair = []string{
-	cluster.KeyConfig, cluster.KeySync, cluster.KeyHistory, cluster.KeyFailsafe, cluster.KeyStatus, cluster.KeyFailover,
-}
-
-// restoreMarker is the value of cluster.KeyRestored. It says how recent the content is that was last written back, so
-// that a member with older knowledge does not overwrite it.
-type restoreMarker struct {
-	Stamp            lease.Stamp `json:"stamp"`
-	FirstRepairStamp lease.Stamp `json:"first"` // the Stamp of the first repair after the restore; identifies the restore
-	RepairedBy       string      `json:"by"`
-	ConfigChecksum   string      `json:"config_sum"` // identifies the configuration that was written
-}
-
-// parseRestoreMarker returns the zero marker for a key that is absent or unreadable.
-func parseRestoreMarker(text string) restoreMarker {
-	var marker restoreMarker
-	if text == "" || json.Unmarshal([]byte(text), &marker) != nil {
-		return restoreMarker{}
+// SupersedeTxn returns the transaction that begins a new incarnation with the lease record in snap. Members of an
+// abandoned majority then accept this DCS, however many leaders they have had since. The holder keeps its lease.
+func SupersedeTxn(snap dcs.Snapshot) (dcs.Txn, error) {
+	record, err := storedRecord(snap)
+	if err != nil {
+		return dcs.Txn{}, err
 	}
-	return marker
+	return replaceRecordTxn(snap, record.WithNewIncarnation())
 }
 
-// RepairedStamp returns the stamp of the content that was last written back after a restore, or zero if none was.
-func RepairedStamp(snap dcs.Snapshot) lease.Stamp {
-	return parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp
+func storedRecord(snap dcs.Snapshot) (lease.Record, error) {
+	item, _ := snap.Item(lease.KeyLease)
+	return lease.ParseRecord(item.Value)
 }
 
-// forkEpochLead is more than the number of leader changes that an abandoned majority can plausibly make.
-const forkEpochLead = 10000
-
-// SupersedeOp returns the operation that declares snap newer than anything that members of an abandoned majority know
-// or will know. They would otherwise mistake it for a restored DCS and write their own keys back. The holder of the
-// lease keeps it, and raises the rank of its record (rule R4d).
-func SupersedeOp(snap dcs.Snapshot, by string) dcs.Op {
-	record, _ := lease.ParseRecord([]byte(keyValue(snap, lease.KeyLease))) // zero if there is none
-	stamp := lease.Stamp{Epoch: max(record.Stamp().Epoch, RepairedStamp(snap).Epoch) + forkEpochLead}
-	marker, _ := json.Marshal(restoreMarker{Stamp: stamp, FirstRepairStamp: stamp, RepairedBy: by}) // cannot fail
-	return dcs.Put(cluster.KeyRestored, marker)
+func replaceRecordTxn(snap dcs.Snapshot, record lease.Record) (dcs.Txn, error) {
+	value, err := record.Encode()
+	return dcs.Txn{If: []dcs.Cond{unchanged(snap, lease.KeyLease)}, Then: []dcs.Op{dcs.Put(lease.KeyLease, value)}}, err
 }
 
-// HasNewerRepair reports whether snap shows a repair after a restore that the known state does not include.
-func (t *Tracker) HasNewerRepair(snap dcs.Snapshot) bool {
-	return keyValue(snap, cluster.KeyRestored) != t.Keys[cluster.KeyRestored]
-}
-
-func configChecksum(config string) string {
-	sum := sha256.Sum256([]byte(config))
-	return fmt.Sprintf("%x", sum[:8])
+// unchanged returns the condition that a key is as in snap.
+func unchanged(snap dcs.Snapshot, key string) dcs.Cond {
+	item, _ := snap.Item(key)
+	return dcs.Cond{Key: key, Version: item.Version}
 }
 
 // keyValue returns the value of a key, or "" if it is absent.
@@ -76,134 +49,118 @@ func keyValue(snap dcs.Snapshot, key string) string {
 	return string(item.Value)
 }
 
-// repairPlan says how to repair the DCS.
-type repairPlan struct {
-	keysToRestore    []string    // to be written back where they differ
-	firstRepairStamp lease.Stamp // see restoreMarker.FirstRepairStamp
+// needsRepair reports whether this member has to write its copy into a DCS that holds snap.
+func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
+	if t.Lease.Epoch == 0 || t.isFromAnotherScope() {
+		return false
+	}
+	if record, err := storedRecord(snap); err == nil {
+		return t.Lease.Revision().Supersedes(record.Revision())
+	}
+	switch c := Decode(snap); {
+	case c.HasPatroniLeader(): // It needs no record, and may have created the cluster again.
+		return false
+	case c.Initialize.Valid():
+		return t.MatchesSystemID(c.Initialize.SystemID)
+	}
+	return t.hasClusterData
 }
 
-// planRepair compares snap with the known state. It returns nil if the DCS is up to date.
-func (t *Tracker) planRepair(snap dcs.Snapshot) *repairPlan {
-	// A standby cluster has the system identifier of its remote cluster, and usually a lower epoch. Writing the remote
-	// cluster's configuration into it would promote it.
-	if t.isFromAnotherScope() || !t.MatchesSystemID(keyValue(snap, cluster.KeyInitialize)) {
-		return nil
+// repairTxn returns the transaction that writes the copy back, provided that the DCS still holds snap.
+func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
+	record := t.Lease
+	record.RestoredAt = record.Stamp()
+	txn, err := replaceRecordTxn(snap, record)
+	ops := t.missingKeyOps(snap)
+	if stored, err := storedRecord(snap); err == nil {
+		ops = append(ops, t.outdatedKeyOps(snap, stored)...)
 	}
-	item, _ := snap.Item(lease.KeyLease)
-	record, err := lease.ParseRecord(item.Value)
-	if err != nil {
-		return nil // Nothing dates the other keys.
-	}
-	marker := parseRestoreMarker(keyValue(snap, cluster.KeyRestored))
-	knownMarker := parseRestoreMarker(t.Keys[cluster.KeyRestored])
-
-	// The holder changes the sync key between two renewals, so at an equal stamp its knowledge wins.
-	winsTie := t.LeaseHolder == t.self.Name && marker != knownMarker && marker.RepairedBy != t.self.Name
-	order := t.Stamp.Compare(marker.Stamp)
-	if order < 0 || order == 0 && !winsTie {
-		return nil
-	}
-
-	missedRepair := marker.FirstRepairStamp.Compare(knownMarker.FirstRepairStamp) > 0
-	leaderSinceRepair := record.Stamp().Compare(marker.Stamp) > 0
-	switch {
-	case missedRepair && leaderSinceRepair:
-		// A member with older knowledge has repaired the DCS, and a leader has maintained the keys since. Only the
-		// configuration is still outdated, unless it has been edited since.
-		plan := &repairPlan{firstRepairStamp: marker.FirstRepairStamp}
-		if marker.ConfigChecksum == configChecksum(keyValue(snap, cluster.KeyConfig)) {
-			plan.keysToRestore = []string{cluster.KeyConfig}
-		}
-		return plan
-	case record.Stamp().Compare(t.Stamp) >= 0:
-		return nil
-	case missedRepair:
-		return &repairPlan{keysToRestore: keysToRepair, firstRepairStamp: marker.FirstRepairStamp}
-	}
-	return &repairPlan{keysToRestore: keysToRepair, firstRepairStamp: t.Stamp}
-}
-
-// repairTxn returns the transaction that carries out plan, provided that the DCS still holds snap.
-func (t *Tracker) repairTxn(snap dcs.Snapshot, plan *repairPlan) (dcs.Txn, error) {
-	marker, err := json.Marshal(restoreMarker{
-		Stamp:            t.Stamp,
-		FirstRepairStamp: plan.firstRepairStamp,
-		RepairedBy:       t.self.Name,
-		ConfigChecksum:   configChecksum(t.Keys[cluster.KeyConfig]),
-	})
-	if err != nil {
-		return dcs.Txn{}, err
-	}
-	unchanged := func(key string) dcs.Cond {
-		item, _ := snap.Item(key)
-		return dcs.Cond{Key: key, Version: item.Version}
-	}
-	txn := dcs.Txn{
-		If:   []dcs.Cond{unchanged(lease.KeyLease), unchanged(cluster.KeyRestored)},
-		Then: []dcs.Op{dcs.Put(cluster.KeyRestored, marker)},
-	}
-	if keyValue(snap, cluster.KeyRemoveMember) != "" { // The member may have rejoined since the backup.
-		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRemoveMember))
-	}
-	if u := Decode(snap).Upgrade; u.Cancelable() { // It may have been canceled since the backup.
-		txn.If = append(txn.If, unchanged(cluster.KeyUpgrade))
-		txn.Then = append(txn.Then, dcs.Put(cluster.KeyUpgrade, cluster.EncodeUpgrade(u.Fail("the DCS was restored from a backup"))))
-	}
-	if Decode(snap).RollingRestart.Active() { // It may have been completed or canceled since the backup.
-		txn.Then = append(txn.Then, dcs.Delete(cluster.KeyRollingRestart))
-	}
-	for _, key := range plan.keysToRestore {
-		var op dcs.Op
-		switch known := t.Keys[key]; {
-		case known == keyValue(snap, key):
-			continue
-		case key == cluster.KeyFailover:
-			// A request is never written back: it may have been carried out or withdrawn since it was read.
-			if !Decode(snap).Failover.Requested() {
-				continue
-			}
-			op = dcs.Put(key, cluster.EncodeFailover(cluster.Failover{
-				Refused: "the DCS was restored from a backup; repeat the request if it is still needed",
-			}))
-		case known != "":
-			op = dcs.Put(key, []byte(known))
-		case key == cluster.KeyConfig:
-			continue // This member has never read a usable configuration.
-		default:
-			op = dcs.Delete(key)
-		}
-		txn.If = append(txn.If, unchanged(key))
+	for _, op := range ops {
+		txn.If = append(txn.If, unchanged(snap, op.Key))
 		txn.Then = append(txn.Then, op)
 	}
-	return txn, nil
+	return txn, err
 }
 
-// readAndRepair reads the DCS, and repairs it first if it was restored from a backup. It never returns content that is
-// older than the known state: if the repair fails, so does the read.
+// missingKeyOps returns the writes of the keys that snap lacks. A request is never written back, because it may have been
+// carried out or withdrawn since. The initialize key is left to the next leader, because tools delete it to announce
+// an upgrade.
+func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
+	for _, key := range trackedKeys {
+		isMissing := t.Keys[key] != "" && keyValue(snap, key) == ""
+		if isMissing && !t.isRequest(key) {
+			ops = append(ops, dcs.Put(key, []byte(t.Keys[key])))
+		}
+	}
+	return ops
+}
+
+// isRequest reports whether the copy of a key is something that an operator can withdraw.
+func (t *Tracker) isRequest(key string) bool {
+	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && Decode(t.snapshot()).Upgrade.Cancelable()
+}
+
+// outdatedKeyOps returns the changes to the keys in snap, which are as old as its lease record, stored.
+func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []dcs.Op) {
+	const cause = "the DCS was restored from a backup"
+	c := Decode(snap)
+	for _, key := range trackedKeys {
+		switch known, found := t.Keys[key], keyValue(snap, key); {
+		case found == "", found == known, t.isRequest(key):
+		case known != "":
+			ops = append(ops, dcs.Put(key, []byte(known)))
+		case key != cluster.KeyConfig: // Any configuration is better than none.
+			ops = append(ops, dcs.Delete(key))
+		}
+	}
+	if wasUpgraded := t.SystemID != "" && t.SystemID != c.Initialize.SystemID; wasUpgraded && c.Initialize.Valid() {
+		ops = append(ops, dcs.Put(cluster.KeyInitialize, []byte(t.SystemID)))
+	}
+	// A restore brings back the leader key of a former holder, which would make the current one step down. A Patroni member
+	// would acquire a free key at once.
+	isFormerLeaderKey := c.Leader.Session == stored.Session && stored.Session != t.Lease.Session
+	if c.Leader.Present && isFormerLeaderKey && !c.HasPatroniMember() {
+		ops = append(ops, dcs.Delete(cluster.KeyLeader))
+	}
+
+	// The requests in a backup may have been carried out or withdrawn since.
+	if c.Failover.Requested() && keyValue(snap, cluster.KeyFailover) != t.Keys[cluster.KeyFailover] {
+		refusal := cluster.Failover{Refused: cause + "; repeat the request if it is still needed"}
+		ops = append(ops, dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(refusal)))
+	}
+	if c.Upgrade.Cancelable() && t.isRequest(cluster.KeyUpgrade) {
+		ops = append(ops, dcs.Put(cluster.KeyUpgrade, cluster.EncodeUpgrade(c.Upgrade.Fail(cause))))
+	}
+	if keyValue(snap, cluster.KeyRemoveMember) != "" {
+		ops = append(ops, dcs.Delete(cluster.KeyRemoveMember))
+	}
+	if c.RollingRestart.Active() {
+		ops = append(ops, dcs.Delete(cluster.KeyRollingRestart))
+	}
+	return ops
+}
+
+// readAndRepair reads the DCS, and repairs it first if it is behind the copy. If the repair fails, so does the read.
 func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	for {
 		snap, err := s.Client.Read(ctx)
-		if err != nil {
-			return dcs.Snapshot{}, err
+		if err != nil || !s.Tracker.needsRepair(snap) {
+			return snap, err
 		}
-		plan := s.Tracker.planRepair(snap)
-		if plan == nil {
-			return snap, nil
-		}
-		repaired, err := s.repair(ctx, snap, plan)
+		repaired, err := s.repair(ctx, snap)
 		if errors.Is(err, dcs.ErrConflict) && ctx.Err() == nil {
 			continue // Another member was faster.
 		}
 		if err != nil {
-			return dcs.Snapshot{}, fmt.Errorf("rewrite newer keys after the DCS was restored from a backup: %w", err)
+			return dcs.Snapshot{}, fmt.Errorf("write back the keys that the DCS has lost: %w", err)
 		}
 		return repaired, nil
 	}
 }
 
-// repair carries out plan and returns what the DCS holds afterwards.
-func (s *Store) repair(ctx context.Context, snap dcs.Snapshot, plan *repairPlan) (dcs.Snapshot, error) {
-	txn, err := s.Tracker.repairTxn(snap, plan)
+// repair writes the copy back and returns what the DCS holds afterwards.
+func (s *Store) repair(ctx context.Context, snap dcs.Snapshot) (dcs.Snapshot, error) {
+	txn, err := s.Tracker.repairTxn(snap)
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -212,14 +169,14 @@ func (s *Store) repair(ctx context.Context, snap dcs.Snapshot, plan *repairPlan)
 		return dcs.Snapshot{}, err
 	}
 	var written []string
-	for _, op := range txn.Then[1:] {
+	for _, op := range txn.Then {
 		written = append(written, op.Key)
 	}
 	repaired := snap.Apply(txn, result)
-	s.log.Warn("DCS was restored from a backup; rewrote newer keys",
+	s.log.Warn("DCS was restored from a backup or has lost keys; rewrote newer keys",
 		"keys", written,
 		"settings", changedSettings(keyValue(snap, cluster.KeyConfig), keyValue(repaired, cluster.KeyConfig)),
-		"lease_version", s.Tracker.Stamp.String())
+		"lease_version", s.Tracker.Lease.Stamp().String())
 	return repaired, nil
 }
 

@@ -126,7 +126,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	if s.cacheAllowed && s.HasRead && s.ReadErr == nil {
 		// Only passive decisions are based on the cache; see agent.Node.runCycle. If the lease is not renewed in time, the
 		// DCS is read.
-		if shown, age, up := s.Client.Cached(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
+		if shown, age, up := s.Client.Cached(); up && age < fresh && !s.Tracker.needsRepair(shown) {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}

@@ -53,6 +53,11 @@ type Mode struct {
 
 	software memberSoftware
 
+	// stampAhead is a stamp of the voter that is above the lease record's. recordBehind is the record of the first read that
+	// was sent after stampAheadSince, or zero until then.
+	stampAhead, recordBehind lease.Stamp
+	stampAheadSince          time.Duration
+
 	grantRound     *lease.GrantRound // the last round of grant requests
 	roundStartedAt time.Duration     // when it began
 	roundActive    bool
@@ -142,20 +147,22 @@ func (f *Mode) requestFilter() *requestFilter { return f.filter.Load() }
 // UpdateFromDCS updates the failsafe state from the last DCS read.
 func (f *Mode) UpdateFromDCS() {
 	now, on := f.host.Now(), f.config.FailsafeMode
-	f.lease.SetFailsafe(on, now)
+	r, _, ok, _ := f.lease.Record()
+	// Setting failsafe_mode to false declares that the holder is down. A configuration that merely lacks the setting does
+	// not, so the list in the record stays in effect until the holder has removed it.
+	_, isSet := f.config.RawDynamic()["failsafe_mode"]
+	inEffect := on || !isSet && len(r.Members) > 0
+	f.lease.SetFailsafe(inEffect, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
 		f.lease.SetListCopy(slices.Sorted(maps.Keys(m)))
-	} else if on && !f.store.Initialize.Valid() { // The DCS has lost its keys.
-		f.lease.SetListCopy(f.store.Tracker.FailsafeMembers())
 	}
-	r, _, ok, _ := f.lease.Record()
 	v := f.Voter()
-	if on {
+	if inEffect {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
-		f.notifyHolderOfLaterVote()
+		f.forgetUnreachableStamp(r)
 	}
-	v.failsafeEnabled.Store(on)
+	v.failsafeEnabled.Store(inEffect)
 	v.patroniLeaderTTL.Store(int64(f.config.TTL))
 	if ok {
 		id := f.store.Initialize
@@ -171,6 +178,26 @@ func (f *Mode) UpdateFromDCS() {
 		f.lease.SetDesiredList(lease.FailsafeList{Members: members, Unanimous: unanimous})
 		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
 		f.lease.SetMayRunPatroni(f.software.mayRunPatroni(f.self.Name, r.Members, f.store.Failsafe.Members))
+	}
+}
+
+// forgetUnreachableStamp makes the voter forget a stamp that the lease record has not reached, once a holder has written
+// the record after the voter learned of that stamp.
+func (f *Mode) forgetUnreachableStamp(record lease.Record) {
+	newest := f.Voter().SavedState().NewestStamp()
+	switch isUsable := record.Epoch != 0 && !record.IsRestored(); {
+	case !isUsable || newest.Compare(record.Stamp()) <= 0:
+		f.stampAhead = lease.Stamp{}
+	case newest != f.stampAhead:
+		f.stampAhead = newest
+		f.stampAheadSince = f.host.Now()
+		f.recordBehind = lease.Stamp{}
+	case f.store.ReadSentAt < f.stampAheadSince:
+	case f.recordBehind == lease.Stamp{}:
+		f.recordBehind = record.Stamp()
+	case f.recordBehind != record.Stamp():
+		f.Voter().forgetAfter(record.Stamp(), newest)
+		f.stampAhead = lease.Stamp{}
 	}
 }
 
@@ -382,7 +409,6 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 	left := len(b.Members)
 	var refused []policy.Refusal
 	got := func(m string, a lease.VoterResponse) {
-		f.lease.ReportStamp(a.Known, f.host.Now())
 		if a.Yes {
 			f.lease.AddVotes(b.Version, m)
 		} else {

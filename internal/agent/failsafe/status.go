@@ -25,10 +25,10 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 		VotesWithoutState: v.VoterStateLost && f.Voter().votesWithoutState(),
 	}
-	if stored := f.lease.StoredRecord(); len(stored.Members) > 0 {
+	if len(record.Members) > 0 {
 		voter := f.Voter().savedState.Load().State()
-		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != stored.Nonce
-		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
+		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != record.Nonce
+		status.RefusesHolder = grantedToOther || voter.Closed.Compare(record.Stamp()) > 0
 	}
 	return status
 }
@@ -40,7 +40,7 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		f.problems.Clear(problem.UnexpectedFailsafeGrant)
 		return
 	}
-	record := f.lease.StoredRecord()
+	record, _, _, _ := f.lease.Record()
 	grant := f.Voter().savedState.Load().State().Grant
 	leader := f.store.Leader.Name
 	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce
@@ -59,17 +59,4 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
 			time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")),
 		"wait; this is normal after a change of leader; at other times, restrict access to the REST API")
-}
-
-// notifyHolderOfLaterVote tells the lease holder about a vote for a later stamp than the record's, which would make
-// this member refuse its grant requests. The holder then renews with a higher rank (R4d).
-//
-// Safety: the vote still binds. The renewal changes the record's version, so the acquisition that the vote was given
-// for fails its compare-and-swap.
-func (f *Mode) notifyHolderOfLaterVote() {
-	record, _, usable, _ := f.lease.Record()
-	voted := f.Voter().savedState.Load().State().Closed
-	if usable && voted.Compare(record.Stamp()) > 0 {
-		f.lease.ReportStamp(voted, f.host.Now())
-	}
 }

@@ -234,6 +234,18 @@ func (v *Voter) MustNotStream(stamp lease.Stamp) bool {
 	return v.savedState.Load().MustNotStream(stamp)
 }
 
+// forgetAfter calls lease.Voter.ForgetAfter in the background, unless the voter's newest stamp has changed meanwhile.
+func (v *Voter) forgetAfter(current, newest lease.Stamp) {
+	v.runInBackground(func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if v.voter.NewestStamp() == newest {
+			v.voter.ForgetAfter(current)
+			_ = v.save() // The error is logged, and the old state on disk only causes refusals.
+		}
+	})
+}
+
 // BeginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
 func (v *Voter) BeginAcquire() error {
 	v.acquiring.Store(true)

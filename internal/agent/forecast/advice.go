@@ -147,7 +147,7 @@ func describePhase(phase string, o events.Outage) string {
 		return "while the cluster was paused"
 	case events.PhaseStore:
 		return "while the DCS was unreachable"
-	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing,
+	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonWaitMembers, policy.ReasonNotBest, policy.ReasonRepointing,
 		policy.ReasonFailsafeGranted:
 		return fmt.Sprintf("waiting for the lease of %s to expire", o.From)
 	case policy.ReasonRevoking, policy.Reason(policy.TaskDisconnect):

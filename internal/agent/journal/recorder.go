@@ -305,7 +305,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		}
 		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)
-	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitTarget, policy.ReasonNotEligible,
+	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitMembers, policy.ReasonWaitTarget, policy.ReasonNotEligible,
 		policy.ReasonNotBest, policy.ReasonWaitVotes:
 		if last := r.previousLeader(m); !r.noLeaderRecorded && last.Member != "" {
 			r.noLeaderRecorded = true

@@ -9,17 +9,18 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// confirmation tracks whether this process knows that the lease record is current and not from a backup of the DCS
-// (rule R17). It knows that once it has seen a member write the record, or if its own epoch is open.
+// confirmation tracks whether this process knows that the DCS has the newest lease record (rule R17).
 type confirmation struct {
-	hasRead        bool
-	confirmed      bool
-	readsStartedAt time.Duration // when the current uninterrupted series of reads began
-	lastReadAt     time.Duration // when the last read arrived
-	recordVersion  dcs.Version   // of the record in the last read
+	hasRead       bool
+	observed      bool          // this process has seen a member write the record
+	agreed        bool          // every member has confirmed this version of the record
+	holderStopped bool          // their responses also show that its holder is not running on failsafe grants
+	doubtSince    time.Duration // the DCS may have been set back until this time
+	lastReadAt    time.Duration // when the last read arrived
+	recordVersion dcs.Version   // of the record in the last read
 }
 
-// ConfirmRecordCurrent takes in the record that was just observed, and reports whether it is known to be current.
+// ConfirmRecordCurrent takes in the record that was just observed, and reports whether a member was seen to write it.
 //
 // A process that has not read the DCS for a ttl may have missed a change of leader and a restore, so it starts over.
 // It does not if no other member has written the record and failsafe mode is off: an ordinary DCS outage ends so.
@@ -31,40 +32,59 @@ func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	changed := item.Version != c.recordVersion
 	changedByOther := changed && record.Nonce != l.guard.Nonce
 	interrupted := now-c.lastReadAt > l.config.TTL && (changedByOther || l.config.FailsafeMode)
+	wasLost := !valid || record.IsRestored()
+	isEmpty := !valid && !l.store.Initialize.Valid()
 	switch {
-	case !c.hasRead || interrupted:
-		c.hasRead = true
-		c.confirmed = false
-		c.readsStartedAt = now
-	case changed && valid:
-		c.confirmed = true
+	case l.HoldsLease() && !wasLost, l.store.HasPatroniLeader(): // A Patroni leader never writes the record.
+		*c = confirmation{observed: true}
+	case !c.hasRead, interrupted, changed && wasLost, c.observed && isEmpty:
+		*c = confirmation{doubtSince: now}
+	case changed:
+		*c = confirmation{observed: true}
 	}
-	c.confirmed = c.confirmed || l.HoldsLease()
+	c.hasRead = true
 	c.lastReadAt = now
 	c.recordVersion = item.Version
-	return c.confirmed
+	return c.observed
 }
 
-// UnconfirmedView returns what rule R17 asks of an acquisition now. systemID is that of the local data directory.
-func (l *Holder) UnconfirmedView(now time.Duration, systemID string) policy.Unconfirmed {
-	c := &l.confirmation
-	known := l.store.Tracker
-	record, since, valid, _ := l.Record()
-	left := c.readsStartedAt + max(l.config.TTL, time.Duration(record.TTL)) - now
-	if c.confirmed || left <= 0 {
-		return policy.Unconfirmed{}
+// Confirm evaluates rule R17 with the members' responses in v, and passes the result to the lease. v.Lease and v.Failsafe
+// are outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data, and has
+// thereby chosen it over that of the other members.
+func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
+	c, known := &l.confirmation, l.store.Tracker
+	record, _, _, _ := l.Record()
+	isEmpty := !v.Lease.Present && !v.Cluster.Initialize.Valid()
+	isNewSystem := dataReplaced && !known.MatchesSystemID(v.Server.SystemID)
+	doubt := policy.Doubt{Why: "this node has no saved state", StateLost: isEmpty && !dataReplaced}
+	if record.IsRestored() { // Members of the old version write their copy back when an upgrade deletes the keys.
+		doubt.StateLost = !isNewSystem
 	}
-	heldByOther := valid && record.State == lease.StateHeld && record.Nonce != l.guard.Nonce
-	if heldByOther && now-since >= time.Duration(record.TTL) {
-		return policy.Unconfirmed{} // Rule R4b has waited, and rule R13 asks for votes.
+	objections, members := policy.Objections(v, slices.Concat(known.Members, record.Members), v.Now-c.doubtSince)
+	if len(objections) > 0 {
+		doubt.Why = objections[0]
+	} else if known.MembersComplete || record.IsRestored() {
+		c.agreed = true
+		c.holderStopped = c.holderStopped || policy.HolderHasNoGrants(v)
 	}
-	noCluster := !valid && l.IsNewCluster() || record.Void
-	if noCluster && !(known.MembersComplete && known.MatchesSystemID(systemID)) {
-		return policy.Unconfirmed{} // As far as this member can tell, the cluster is new (rule R4d).
+	releasedByOther := record.State == lease.StateReleased && record.Holder != l.self.Name
+	if l.config.FailsafeMode && releasedByOther && !dataReplaced {
+		doubt.InMinority = 2*len(objections) > members
 	}
-	u := policy.Unconfirmed{Remaining: left}
-	if known.MembersComplete {
-		u.Members = slices.Clone(known.Members)
+
+	hasExpired := v.Lease.Held && !v.Lease.Unreleased && v.Lease.VersionAge >= v.Lease.TTL
+	if !hasExpired { // Otherwise rule R4b has waited already.
+		doubt.Remaining = max(c.doubtSince+max(l.config.TTL, v.Lease.TTL)-v.Now, 0)
 	}
-	return u
+	isNewCluster := isEmpty && (!known.MembersComplete || isNewSystem)
+	switch {
+	case c.holderStopped:
+		l.SetEvidence(lease.EvidenceUnanimous)
+		return policy.Doubt{}
+	case c.observed, c.agreed, isNewCluster:
+		l.SetEvidence(lease.EvidenceObserved)
+		return policy.Doubt{}
+	}
+	l.SetEvidence(lease.EvidenceNone)
+	return doubt
 }

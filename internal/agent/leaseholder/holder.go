@@ -43,9 +43,8 @@ type Holder struct {
 	acquireBackoff     backoff
 	dcsWrites          dcsWrites
 
-	confirmation              confirmation
-	savedFailsafeListMustVote bool // see CheckSavedFailsafeList
-	resumedWithoutDeadline    bool // see ResumedPausedEpoch
+	confirmation           confirmation
+	resumedWithoutDeadline bool // see ResumedPausedEpoch
 }
 
 // New returns a Holder without a session. Call Reset once the guard is connected.
@@ -67,15 +66,11 @@ const _ = -uint64(lease.MaxTTL ^ cluster.MaxTTL)
 // Reset creates the lease state under the guard's nonce. A new guard is a new identity (rule R11).
 func (l *Holder) Reset() {
 	st := l.guard.State
-	last := l.Lease
 	l.Lease = lease.NewLease(lease.Identity{
 		Name: l.self.Name, Nonce: st.Nonce,
 		Instance: fmt.Sprintf("%s/%d", st.BootID, l.self.PID), PreviousNonces: st.PreviousNonces,
 	})
 	l.SetConfiguredTTL(l.config.TTL)
-	if last != nil {
-		l.InheritFrom(last)
-	}
 	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
 	l.resumedWithoutDeadline = l.guardHasNoDeadline()
 }
@@ -89,34 +84,15 @@ func (l *Holder) guardHasNoDeadline() bool {
 	return l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
-// ApplySnapshot processes a DCS read that was sent at the given time. It also passes on every other known stamp: from
-// the other members, and from this member's persistent grants and promotions.
-func (l *Holder) ApplySnapshot(snap dcs.Snapshot, sent time.Duration, grantedStamp lease.Stamp, promotions []cluster.Promotion) {
-	now := l.host.Now()
-	l.Observe(snap, now)
-	l.CheckStale(sent, now) // It may parse the record again, so it comes first.
-	l.RestoreMetadata(l.store.Tracker.MetadataStamp, l.store.Tracker.LeaseMetadata)
-	l.ReportStamp(grantedStamp, now)
+// ApplySnapshot processes a DCS read. The next epoch has to be above those of the given promotions, which the local WAL
+// contains.
+func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion) {
+	l.Observe(snap, l.host.Now())
+	known := l.store.Tracker.Lease.Revision()
 	for _, p := range promotions {
-		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
+		known.Stamp.Epoch = max(known.Stamp.Epoch, p.Epoch())
 	}
-	l.ReportStamp(dcsstate.RepairedStamp(snap), now)
-	if l.StoredRecord().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
-		l.ReportStamp(l.store.Tracker.Stamp, now)
-	}
-	for _, m := range l.store.Members {
-		if s, err := lease.ParseStamp(m.LeaseSeen); err == nil {
-			l.ReportStamp(s, now)
-		}
-	}
-}
-
-// MissingStamp returns the newest known stamp if the DCS holds an older record, or "".
-func (l *Holder) MissingStamp() string {
-	if s := l.NewerKnownStamp(); s != (lease.Stamp{}) {
-		return s.String()
-	}
-	return ""
+	l.SetPredecessor(known)
 }
 
 // RecordAcquireResult records the result of an attempt to acquire the lease.
@@ -152,20 +128,9 @@ func (l *Holder) Metadata() (cluster.LeaseMetadata, bool) {
 func (l *Holder) IsNewCluster() bool {
 	i := l.store.Initialize
 	if !i.Present {
-		return l.store.HasRead && !l.savedFailsafeListMustVote
+		return l.store.HasRead
 	}
 	return l.store.HasRead && i.SystemID == "" && i.Session != "" && i.Session == l.SessionID()
-}
-
-// CheckSavedFailsafeList determines whether the saved failsafe list has to vote before an empty DCS is initialized
-// (rule R4d). It has to if the saved state belongs to the local data directory, because a leader of that cluster may
-// still be serving on grants. A restored backup is exempt: it is started alone, and the operator has stopped the other
-// members.
-func (l *Holder) CheckSavedFailsafeList(systemID string, restored bool) {
-	known := l.store.Tracker
-	sameCluster := known.MembersComplete && known.MatchesSystemID(systemID)
-	l.savedFailsafeListMustVote = !l.store.Initialize.Present && l.config.FailsafeMode && sameCluster && !restored &&
-		len(known.FailsafeMembers()) > 0
 }
 
 // HasNoDeadline reports whether the guard has no deadline and the record says so (lease.Record.Paused), so that the
@@ -418,6 +383,7 @@ func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) p
 	}
 	if r, since, ok, _ := l.Record(); ok && !r.Void {
 		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld
+		v.Restored = r.IsRestored()
 		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochFirstSeenAt()
 	}
 	t := l.CheckAcquire(now, fresh)
@@ -455,6 +421,7 @@ func (l *Holder) ClaimInitializeKey(ctx context.Context) error {
 	if err := l.RenewSession(ctx); err != nil {
 		return err
 	}
+	l.store.Tracker.Forget()
 	return l.Commit(ctx, dcs.Txn{
 		If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Absent},
 			{Key: cluster.KeyLeader, Version: dcs.Absent}},

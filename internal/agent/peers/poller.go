@@ -157,9 +157,6 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done f
 				if p.responses[a.Member].requestedAt <= sent { // A later round may have finished first.
 					p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
 				}
-				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
-					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
-				}
 			}
 		})
 	})
@@ -206,6 +203,23 @@ func (p *Poller) disconnectedFrom(member string) lease.Stamp {
 	return lease.Stamp{}
 }
 
+// compareRecord compares the lease record in a response with the one that this member has last read.
+func (p *Poller) compareRecord(a response) policy.KnownRecord {
+	record, _, ok, _ := p.lease.Record()
+	if hasStatus := a.err == nil && a.status.Pgregent != nil; !ok || !hasStatus {
+		return policy.RecordOlder
+	}
+	switch ours, theirs := record.Revision(), a.status.Pgregent.LeaseRevision; {
+	case theirs.Equal(ours):
+		return policy.RecordSame
+	case !theirs.Supersedes(ours):
+		return policy.RecordOlder
+	case theirs.Nonce == ours.Nonce:
+		return policy.RecordRenewed
+	}
+	return policy.RecordLaterLeader
+}
+
 // View returns the policy's view of the other members.
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
@@ -221,6 +235,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
+			one.Record = p.compareRecord(a)
 		}
 		peers = append(peers, one)
 	}

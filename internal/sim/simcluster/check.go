@@ -55,6 +55,10 @@ type oracle struct {
 	acquisitionOrder map[acquisition]int
 	acquisitionCount int
 
+	// writeOrder numbers the writes of the lease record, except those that bring back an earlier one.
+	writeOrder map[recordID]int
+	writeCount int
+
 	holderByEpoch        map[uint64]epochHolder
 	highestEpoch         uint64               // the highest epoch that was ever in the record
 	releasedNonceByEpoch map[uint64]string    // the nonce of each epoch that was released with a proof
@@ -79,6 +83,15 @@ type acquisition struct {
 	epoch uint64
 }
 
+// recordID identifies a write of the lease record.
+type recordID struct {
+	stamp lease.Stamp
+	nonce string
+	state string
+}
+
+func identify(r lease.Record) recordID { return recordID{r.Stamp(), r.Nonce, r.State} }
+
 // epochHolder is the guard that acquired an epoch last, and when.
 type epochHolder struct {
 	nonce string
@@ -95,6 +108,7 @@ type inFlightLeaseStep struct {
 	sender         *Node
 	sentAt         time.Duration // when the first request of the sequence was sent, on the sender's clock
 	record         lease.Record
+	isWriteBack    bool          // record is a copy of an earlier write (rule R16), and entitles the sender to nothing
 	hadNoOpenEpoch bool          // the sender's guard had no open epoch
 	senderClock    time.Duration // the sender's clock at the simulated time at
 	simTime        time.Duration
@@ -268,6 +282,7 @@ func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 			r, _ := w.parseLeaseRecord(op.Value)
 			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(),
 				simTime: w.now, record: r, observation: a.store.leaseObservation, crashedWALTip: a.crashedWALTip(),
+				isWriteBack:    r.IsRestored() && w.oracle.writeOrder[identify(r)] != 0,
 				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
@@ -327,6 +342,14 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	}
 	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
+	if s.isWriteBack {
+		if known && t.writeOrder[identify(rec)] < t.writeOrder[identify(old)] {
+			w.reportViolation("I4", "%s replaced the record %v with its older copy %v", s.sender.host, old.Stamp(), rec.Stamp())
+		}
+		return
+	}
+	t.writeCount++
+	t.writeOrder[identify(rec)] = t.writeCount
 	if known && rec.Epoch < old.Epoch {
 		w.reportViolation("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
 	}
@@ -481,7 +504,7 @@ func (w *World) isNewCluster(n *Node, before dcs.Snapshot) bool {
 
 // onLeaseStepConfirmed records that the sender of a lease write has received the response, and may now rely on it.
 func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
-	if s.record.State != lease.StateHeld {
+	if s.record.State != lease.StateHeld || s.isWriteBack {
 		return
 	}
 	until := s.sentAt + lease.Validity(time.Duration(s.record.TTL))

@@ -117,6 +117,7 @@ func NewWorld(opt Options) *World {
 	w := &World{opt: opt, eventHash: 14695981039346656037, appliedExemptions: map[Exemption]bool{}}
 	w.store = newStore(w)
 	w.oracle.releasedNonceByEpoch, w.oracle.revoked = map[uint64]string{}, map[acquisition]bool{}
+	w.oracle.writeOrder = map[recordID]int{}
 	w.oracle.holderByEpoch, w.oracle.acquisitionOrder = map[uint64]epochHolder{}, map[acquisition]int{}
 	return w
 }

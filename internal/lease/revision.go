@@ -1,0 +1,73 @@
+package lease
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+)
+
+// Revision places a write of the lease record in the history of the cluster.
+//
+// Stamps order the writes only as long as the DCS forgets nothing. An acquisition that cannot rule that out begins a new
+// incarnation, which has a random ID. A member can therefore tell a DCS that was set back, which it repairs, from one in
+// which the cluster has gone on without it, whatever their epochs are (rule R16).
+type Revision struct {
+	Incarnations []string `json:"incarnations,omitempty"` // see Record.Incarnations
+	Stamp        Stamp    `json:"stamp"`
+	Nonce        string   `json:"nonce"`
+}
+
+// maxIncarnations is the number of incarnations that a record lists. A backup from an earlier one looks like the DCS of
+// another cluster.
+const maxIncarnations = 16
+
+// Stamp returns the record's stamp.
+func (r Record) Stamp() Stamp { return Stamp{r.Epoch, r.Counter} }
+
+// Revision returns the record's revision.
+func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), r.Nonce} }
+
+// IsRestored reports whether the record was written back from a member's copy, and no holder has renewed or acquired it
+// since. Another member may have a newer one.
+func (r Record) IsRestored() bool { return r.Epoch != 0 && r.RestoredAt == r.Stamp() }
+
+// WithNewIncarnation returns r as the beginning of an incarnation. It supersedes every write of the earlier ones.
+func (r Record) WithNewIncarnation() Record {
+	sum := sha256.Sum256(fmt.Append(nil, r.Nonce, r.Session, r.Stamp())) // The nonce is random.
+	kept := r.Incarnations[max(len(r.Incarnations)-maxIncarnations+1, 0):]
+	r.Incarnations = append(slices.Clip(kept), fmt.Sprintf("%x", sum[:6]))
+	return r
+}
+
+func (r Revision) incarnation() string {
+	if len(r.Incarnations) == 0 {
+		return ""
+	}
+	return r.Incarnations[len(r.Incarnations)-1]
+}
+
+// Equal reports whether r and o are the same write.
+func (r Revision) Equal(o Revision) bool {
+	sameHolder := r.incarnation() == o.incarnation() && r.Nonce == o.Nonce
+	return sameHolder && r.Stamp == o.Stamp
+}
+
+// Supersedes reports whether r comes after o. Of two unrelated revisions, neither supersedes the other.
+func (r Revision) Supersedes(o Revision) bool {
+	switch {
+	case r.incarnation() != o.incarnation():
+		return slices.Contains(r.Incarnations, o.incarnation())
+	case r.Stamp.Epoch != o.Stamp.Epoch:
+		return r.Stamp.Epoch > o.Stamp.Epoch
+	}
+	return r.Nonce == o.Nonce && r.Stamp.Counter > o.Stamp.Counter
+}
+
+// ParseStamp parses the output of Stamp.String.
+func ParseStamp(s string) (Stamp, error) {
+	var out Stamp
+	if _, err := fmt.Sscanf(s, "%d.%d", &out.Epoch, &out.Counter); err != nil {
+		return Stamp{}, fmt.Errorf("lease: invalid stamp %q, expected epoch.counter: %w", s, err)
+	}
+	return out, nil
+}

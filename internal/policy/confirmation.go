@@ -1,0 +1,119 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A DCS that was restored from a backup may have forgotten a leader, and with it the members that have its commits. The
+// members remember, so they are asked (rule R17).
+
+// Doubt says why the lease record may not be the newest one. The zero value means that it is confirmed.
+type Doubt struct {
+	Why string
+	// StateLost indicates that the DCS is known to have lost state. Only all members together, or an operator, can then
+	// confirm the record.
+	StateLost bool
+	// InMinority indicates that the record is released, and that most members have not confirmed it. They may be running a
+	// forgotten leader on failsafe grants, which no waiting ends.
+	InMinority bool
+	// Remaining is the time until a forgotten leader would have stopped or written its record back.
+	Remaining time.Duration
+}
+
+// KnownRecord compares the newest lease record that another member has read with the one that this node has.
+type KnownRecord int
+
+// KnownRecord values.
+const (
+	RecordOlder       KnownRecord = iota // or unrelated, or the member reports none
+	RecordSame                           // the same write
+	RecordRenewed                        // a later write of the same holder
+	RecordLaterLeader                    // a write of a later holder
+)
+
+// Objections describes each member that has not confirmed the lease record, and returns the number of all members. A member
+// confirms it by responding that it has read the same record and is not the leader. remembered lists members that may have
+// no key. Responses that are older than maxAge do not count.
+func Objections(v *View, remembered []string, maxAge time.Duration) (objections []string, members int) {
+	if v.Lease.Open {
+		return []string{"this node is the leader"}, 1
+	}
+	names := append([]string{v.Self.Name, cmp.Or(v.Lease.Holder, v.Self.Name)}, remembered...)
+	for i := range v.Cluster.Members {
+		if m := &v.Cluster.Members[i]; m.APIURL != "" {
+			names = append(names, m.Name)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	for _, name := range names {
+		if name == v.Self.Name {
+			continue
+		}
+		p, _ := peerByName(*v, name)
+		readsRecord := v.Lease.Present && !p.Patroni
+		switch {
+		case !p.Reachable || p.Age > min(maxAge, maxPeerAge):
+			objections = append(objections, name+" has not responded")
+		case p.HoldsLease, p.Running && !p.InRecovery:
+			objections = append(objections, name+" reports that it is the leader")
+		case readsRecord && p.Record != RecordSame:
+			objections = append(objections, name+" has not read the same lease record")
+		}
+	}
+	return objections, len(names)
+}
+
+// HolderHasNoGrants reports whether the responses of all members exclude a holder that runs on failsafe grants. A member
+// with the holder's name but neither its data nor its state may be a replacement, and cannot speak for it.
+func HolderHasNoGrants(v *View) bool {
+	if v.Failsafe.GrantedTo != "" || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Granting }) {
+		return false
+	}
+	holder, _ := peerByName(*v, v.Lease.Holder)
+	return !holder.MayBeReplacement
+}
+
+// whyRecordMayBeOutdated returns why the lease record must not be replaced yet, or "" if it may.
+func whyRecordMayBeOutdated(v View) string {
+	const remedy = "or, if it is off and you accept the loss of commits that only it has, run " +
+		"pgregent failover --candidate %s --force"
+	doubt, forced := v.Doubt, failoverRequestedAfterRestore(v)
+	newer := memberWithRecord(v, RecordRenewed)
+	switch {
+	case newer != "" && !forced:
+		return fmt.Sprintf("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
+	case doubt.StateLost && !forced:
+		return fmt.Sprintf("the DCS was restored or has lost its keys, and %s; start that member, "+remedy, doubt.Why, v.Self.Name)
+	case doubt.Remaining > 0:
+		return fmt.Sprintf("waiting up to %v in case the DCS was restored from a backup (%s)", roundForDisplay(doubt.Remaining),
+			doubt.Why)
+	case doubt.InMinority && !forced:
+		return fmt.Sprintf("most members have not confirmed that the lease is free (%s); start that member, "+remedy, doubt.Why,
+			v.Self.Name)
+	}
+	return ""
+}
+
+// memberWithRecord returns a member whose newest lease record is at least as new as given, or "" if there is none.
+func memberWithRecord(v View, least KnownRecord) string {
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.Record >= least {
+			return p.Name
+		}
+	}
+	return ""
+}
+
+// awaitConfirmation polls the members until they have confirmed the lease record.
+func awaitConfirmation(v View, why string) Decision {
+	return Decision{Reason: ReasonWaitMembers, Detail: "no leader: " + why, PollPeers: true,
+		Wake: minWakeInterval(v.Doubt.Remaining, leaderlessCycleInterval)}
+}
+
+// mayRelease reports whether this node may release the record of its closed epoch. The other members take any write for a
+// confirmation, unless the record is marked as restored.
+func mayRelease(v View) bool { return v.Doubt.Remaining == 0 || v.Lease.Restored }
