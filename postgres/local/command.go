@@ -111,7 +111,8 @@ func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
 // tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
 // a container's init process may be slow to reap.
 func (s *Server) commandEnv() ([]string, error) {
-	env := programs.ServerEnv(os.Environ())
+	// If a variable is repeated, getenv returns the first value.
+	env := append(s.client.ReceiverEnv(), programs.ServerEnv(os.Environ())...)
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}

@@ -41,6 +41,8 @@ func (s *Server) createComponents() {
 		PeerPort:        s.peerPort,
 		Accounts:        cfg.accounts(),
 		SocketDirs:      s.socketDirs,
+
+		HideReceiverIdentity: cfg.HideReceiverIdentity,
 	}, s.dir, s.programs, s.log)
 	s.conf = settings.New(settings.Config{
 		Name:             cfg.Name,

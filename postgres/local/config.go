@@ -57,6 +57,11 @@ type Config struct {
 	// PGPass is the absolute path of the WAL receiver's password file; optional, by default pgpass in StateDir, which
 	// no other server shares (`postgresql.pgpass`). It is overwritten, with mode 0600.
 	PGPass string
+	// HideReceiverIdentity keeps the WAL receiver's application_name and PGPass out of the data directory; optional
+	// (implied by `pki.dir`). Only a server that was started with the environment from Command can then stream, so a copy
+	// of the data directory cannot acknowledge commits in this member's place. That environment sets PGSYSCONFDIR, which
+	// hides the system-wide pg_service.conf from the server. Turning the option on requires a restart of the server.
+	HideReceiverIdentity bool
 
 	// InitdbOptions are options of initdb as "name" or "name=value", without dashes (`bootstrap.initdb`). Not allowed:
 	// pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help. If neither InitdbOptions nor

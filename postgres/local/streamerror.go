@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -86,6 +87,8 @@ func (e *streamTracker) problem() problem.Problem {
 		}
 	case e.lastLoggedError == "", strings.Contains(e.lastLoggedError, "has already been removed"): // the HA loop reports missing WAL
 		return problem.Problem{}
+	case strings.Contains(e.lastLoggedError, pgclient.ReceiverService):
+		remedy = "a server that was started manually cannot stream; run `pgregent restart`"
 	case strings.Contains(e.lastLoggedError, "pg_hba.conf"), strings.Contains(e.lastLoggedError, "authentication failed"):
 		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
 	case strings.Contains(e.lastLoggedError, "is not permitted to log in"):

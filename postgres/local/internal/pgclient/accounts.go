@@ -251,7 +251,8 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	return failed
 }
 
-// WriteReceiverPassFile writes the WAL receiver's password file. The receiver reads it on each connection, without a reload.
+// WriteReceiverPassFile writes the WAL receiver's password file, and its service file if it has one. The receiver reads
+// them on each connection, without a reload.
 func (cl *Client) WriteReceiverPassFile() error {
 	cl.passFileMu.Lock()
 	defer cl.passFileMu.Unlock()
@@ -260,6 +261,9 @@ func (cl *Client) WriteReceiverPassFile() error {
 	cl.accounts.mu.Unlock()
 	if up.Host == "" {
 		return nil
+	}
+	if err := cl.writeServiceFile(); err != nil {
+		return err
 	}
 	lines := passFileLines(cl.Credentials(Replication), up.Port, up.Host)
 	if len(lines) == 0 {

@@ -35,6 +35,8 @@ type Config struct {
 	UseUnixSocket   bool
 	Now             func() time.Duration
 
+	HideReceiverIdentity bool
+
 	ListenHosts []string // the hosts of local.Config.Listen
 	Port        int      // its port
 	PeerHost    string   // the host of local.Config.Connect

@@ -104,11 +104,12 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 	passfile := ""
 	if m.client.Credentials(pgclient.Replication).Password != "" {
 		passfile = m.cfg.PGPass
-		if err := m.client.WriteReceiverPassFile(); err != nil {
-			return nil, err
-		}
+	}
+	if err := m.client.WriteReceiverPassFile(); err != nil {
+		return nil, err
 	}
 	login := m.client.ConnInfo(m.client.Credentials(pgclient.Replication), up.Host, up.Port, passfile)
+	login = m.client.WithoutReceiverIdentity(login)
 	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = login.With("application_name", m.cfg.Scope+"/"+m.cfg.Name)
 	}
