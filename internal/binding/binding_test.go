@@ -1,0 +1,44 @@
+package binding
+
+import (
+	"testing"
+	"testing/fstest"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestCheck(t *testing.T) {
+	on := func(id string, addresses ...string) Binding { return Binding{"pg1", "/data", Machine{id, addresses}} }
+	bound := on("m", "a", "b")
+	for name, test := range map[string]struct {
+		here Binding
+		want error
+	}{
+		"unchanged":            {bound, nil},
+		"one adapter replaced": {on("m", "b", "c"), nil},
+		"nothing readable":     {on(""), nil},
+		"cloned root disk":     {on("m", "c"), ErrMismatch},
+		"another container":    {on("n"), ErrMismatch},
+		"another directory":    {Binding{"pg1", "/copy", bound.Machine}, ErrMismatch},
+		"another name":         {Binding{"pg2", "/data", bound.Machine}, ErrMismatch},
+	} {
+		require.ErrorIs(t, bound.Check(test.here), test.want, name)
+		require.ErrorIs(t, test.here.Check(bound), test.want, name)
+	}
+}
+
+func TestReadMachine(t *testing.T) {
+	root := fstest.MapFS{}
+	require.Zero(t, ReadMachine(root))
+	root["etc/machine-id"] = &fstest.MapFile{Data: []byte("1\n")}
+	for name, text := range map[string]string{
+		"eth0/address": "permanent", "eth0/addr_assign_type": "0", "eth0/device": "",
+		"eth1/address": "random", "eth1/addr_assign_type": "1", "eth1/device": "",
+		"lo/address": "virtual", "lo/addr_assign_type": "0",
+	} {
+		root["sys/class/net/"+name] = &fstest.MapFile{Data: []byte(text + "\n")}
+	}
+	m := ReadMachine(root)
+	require.Len(t, m.ID, 32)
+	require.Equal(t, []string{"permanent"}, m.HardwareAddresses)
+}

@@ -1,0 +1,34 @@
+package binding
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"path"
+	"strings"
+)
+
+// permanentAddress is NET_ADDR_PERM of Linux: the address was neither generated nor set by software.
+const permanentAddress = "0"
+
+// ReadMachine identifies the Linux machine with the given root file system. It omits what it cannot read. The firmware's
+// UUID is not used, because only root can read it.
+func ReadMachine(root fs.FS) (m Machine) {
+	read := func(elements ...string) string {
+		text, _ := fs.ReadFile(root, path.Join(elements...))
+		return strings.TrimSpace(string(text))
+	}
+	if id := read("etc/machine-id"); id != "" {
+		// machine-id(5) asks applications not to store the ID itself.
+		m.ID = fmt.Sprintf("%.16x", sha256.Sum256([]byte("pgregent "+id)))
+	}
+	// Bridges, tunnels and the interfaces of containers have no device, and their addresses do not last.
+	devices, _ := fs.Glob(root, "sys/class/net/*/device")
+	for _, device := range devices {
+		adapter := path.Dir(device)
+		if address := read(adapter, "address"); address != "" && read(adapter, "addr_assign_type") == permanentAddress {
+			m.HardwareAddresses = append(m.HardwareAddresses, address)
+		}
+	}
+	return m
+}
