@@ -29,6 +29,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -78,6 +79,9 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
+	if err := d.checkBinding(); err != nil {
+		return d.logFatal(err)
+	}
 	d.renewBeforeStart(ctx)
 	d.announce(ctx, out)
 	run := d.run
@@ -91,9 +95,9 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	return err
 }
 
-// exitRemoved is the exit status of a member that was removed from the embedded DCS. The systemd unit does not restart
+// exitNotMember is the exit status of a removed member and of a copy of a member. The systemd unit does not restart
 // after it. The value is EX_CONFIG of sysexits.h.
-const exitRemoved = ctl.ExitStatus(78)
+const exitNotMember = ctl.ExitStatus(78)
 
 // logFatal logs the error that stops the daemon and returns the error for Main. It does nothing if err is nil.
 func (d *daemon) logFatal(err error) error {
@@ -105,8 +109,8 @@ func (d *daemon) logFatal(err error) error {
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
 	d.log.Log(context.Background(), logging.LevelCritical, message, "error", err)
-	if errors.Is(err, embedded.ErrRemoved) {
-		return exitRemoved
+	if errors.Is(err, embedded.ErrRemoved) || errors.Is(err, binding.ErrMismatch) {
+		return exitNotMember
 	}
 	if d.config.Log.Dir == "" {
 		return ctl.ExitStatus(1) // the log is standard error, so do not print it twice

@@ -152,6 +152,9 @@ pgregent member list`,
 	"pgregent member rejoin": `
 pgregent member rejoin --server 10.0.0.1:2379`,
 
+	"pgregent member claim": `
+pgregent member claim`,
+
 	"pgregent member set-address": `
 pgregent member set-address 10.0.1.3`,
 

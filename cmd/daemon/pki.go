@@ -43,6 +43,20 @@ func (d *daemon) newRenewer() *pki.Renewer {
 	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
 }
 
+// checkBinding refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and the REST API, through
+// which the copy would vote, acknowledge commits and give grants under the member's name.
+func (d *daemon) checkBinding() error {
+	c := d.config
+	if c.PKI.Dir == "" {
+		return nil
+	}
+	if err := pki.Dir(c.PKI.Dir).CheckBinding(c.Name, c.PostgreSQL.DataDir); err != nil {
+		return fmt.Errorf("%w; add a copy with pgregent join under another name, or, if %s itself was moved or its "+
+			"hardware was replaced, run pgregent member claim", err, c.Name)
+	}
+	return nil
+}
+
 // renewBeforeStart lets a data member start even if its certificate expired while it was stopped.
 func (d *daemon) renewBeforeStart(ctx context.Context) {
 	if r := d.newRenewer(); r != nil && !d.config.IsWitness() {
@@ -75,7 +89,21 @@ func (d *daemon) joinHandler() http.Handler {
 	if _, err := os.Stat(dir.CAKey()); dir == "" || err != nil {
 		return nil
 	}
-	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Log: d.log})
+	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Admit: d.admit, Log: d.log})
+}
+
+// admit gives a new member access to the embedded DCS.
+func (d *daemon) admit(ctx context.Context, id pki.Identity) error {
+	c := d.config.Embedded
+	if c == nil {
+		return errors.New("this member is moving to another DCS; join when that is complete")
+	}
+	client, err := embedded.Dial(ctx, *c)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	return client.Admit(ctx, id)
 }
 
 // describeCluster returns what a new member copies from this one.

@@ -53,7 +53,8 @@ func TestInitAndJoin(t *testing.T) {
 	checkAccessControl(t, pg2, witness)
 	held, err := filepath.Glob(witness.PKIFile("*"))
 	require.NoError(t, err)
-	require.Equal(t, []string{witness.PKIFile("ca.crt"), witness.PKIFile("member.crt"), witness.PKIFile("member.key")}, held)
+	require.Equal(t, []string{witness.PKIFile("binding.json"), witness.PKIFile("ca.crt"),
+		witness.PKIFile("member.crt"), witness.PKIFile("member.key")}, held)
 	for _, m := range []*initrig.Member{pg1, pg2, witness} {
 		files, err := filepath.Glob(m.PKIFile("*"))
 		require.NoError(t, err)

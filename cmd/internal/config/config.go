@@ -304,6 +304,7 @@ func buildConfig(tree map[string]any, custom []CustomSection) (*Config, []error)
 	r.checkAddress("restapi.listen", c.RestAPI.Listen)
 	r.checkAddress("restapi.connect_address", c.RestAPI.ConnectAddress)
 	c.PKI = buildPKI(r)
+	c.PostgreSQL.HideReceiverIdentity = c.PKI.Dir != ""
 	c.Fence = buildFence(r)
 	c.VIP = buildVIPs(r)
 	c.Poolers = buildPoolers(r)

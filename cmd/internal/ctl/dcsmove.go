@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -181,7 +182,8 @@ func (s *session) prepareMove(ctx context.Context, to *session, force bool) erro
 	})
 }
 
-// openDestination is like open, but fails immediately if the DCS is embedded and has not been created yet.
+// openDestination is like open, but fails immediately if the DCS is embedded and has not been created yet. If it
+// exists, the local member is admitted to it first.
 func (s *session) openDestination(ctx context.Context) error {
 	if e := s.config.Embedded; e != nil {
 		client, err := embedded.Dial(ctx, *e)
@@ -189,6 +191,10 @@ func (s *session) openDestination(ctx context.Context) error {
 			return err
 		}
 		_ = client.Close()
+		err = embedded.AdmitSelf(ctx, *e, pki.Dir(s.config.PKI.Dir), embedded.Endpoints(*e))
+		if err != nil && !errors.Is(err, embedded.ErrNameInUse) { // The leader has created this DCS, and is a member.
+			return err
+		}
 	}
 	return s.open(ctx)
 }

@@ -12,13 +12,14 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
+	"github.com/pgregent/pgregent/cmd/internal/pki"
 )
 
 // memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
 func (a *app) memberCommand() *cobra.Command {
 	c := commandGroup("member", "List, remove and readmit members, or change their addresses",
 		a.memberListCommand(), a.withOutcome(a.memberRemoveCommand()),
-		a.withOutcome(a.memberRejoinCommand()), a.withOutcome(a.memberSetAddressCommand()))
+		a.withOutcome(a.memberRejoinCommand()), a.withOutcome(a.memberSetAddressCommand()), a.withOutcome(a.memberClaimCommand()))
 	c.Hidden = a.patronictlMode
 	return c
 }
@@ -86,7 +87,8 @@ func (a *app) memberRejoinCommand() *cobra.Command {
 		Use:   "rejoin",
 		Short: "Prepare the stopped member on this machine to join the embedded DCS again",
 		Long: `Prepare the stopped member on this machine to join the embedded DCS again, after it was removed, or after
-pgregent dcs recover or restore ran on another member. It needs no token, because the member has a certificate.
+pgregent dcs recover or restore ran on another member. It needs no token, because a data member has the CA's key. A
+witness that pgregent join created must join again instead.
 
 The member's old etcd data is preserved. Its PostgreSQL follows the current leader when it starts.`,
 		Args: cobra.NoArgs,
@@ -111,6 +113,9 @@ func (s *session) rejoin(ctx context.Context, server string) error {
 		return errExternalDCS
 	}
 	if err := checkStopped(ctx, c); err != nil {
+		return err
+	}
+	if err := embedded.AdmitSelf(ctx, *c.Embedded, pki.Dir(c.PKI.Dir), []string{embedded.URL(server)}); err != nil {
 		return err
 	}
 	client, err := embedded.DialURLs(ctx, *c.Embedded, []string{embedded.URL(server)})
@@ -163,4 +168,50 @@ member announces the new address when it starts. Change one member at a time.`,
 			return err
 		},
 	}
+}
+
+func (a *app) memberClaimCommand() *cobra.Command {
+	var force bool
+	c := &cobra.Command{
+		Use:   "claim",
+		Short: "Confirm that the stopped member on this machine was moved here and is not a copy",
+		Long: `Bind the member's credential to this machine and to the configured data directory. A member refuses to start
+anywhere else, because a copy would vote and acknowledge commits under its name.
+
+Use this command after moving the member's disks or its data directory, or after replacing all network adapters.
+The files must be the member's latest, and the original must never start again. To use a copy or an older snapshot,
+run pgregent join instead.`,
+		Args: cobra.NoArgs,
+	}
+	c.Flags().BoolVar(&force, "force", false, "do not ask for confirmation")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		s, err := a.localSession()
+		if err != nil {
+			return err
+		}
+		return s.claim(c.Context(), force)
+	}
+	return c
+}
+
+func (s *session) claim(ctx context.Context, force bool) error {
+	c := s.config
+	if c.PKI.Dir == "" {
+		return errNoPKI
+	}
+	if err := checkStopped(ctx, c); err != nil {
+		return err
+	}
+	if !force {
+		question := fmt.Sprintf("If %s also runs elsewhere, or has run since these files were copied, there can be two "+
+			"primaries and commits can be lost.\nHave you made sure that this is the only %[1]s, with its latest files?", c.Name)
+		if err := s.app.confirmOrAbort(question, "Nothing was changed"); err != nil {
+			return err
+		}
+	}
+	err := lifecycle.AsOwner(c.PKI.Dir, func() error { return pki.Dir(c.PKI.Dir).Bind(c.Name, c.PostgreSQL.DataDir) })
+	if err == nil {
+		s.app.printOutcome("Success: %s is bound to this machine; start it now", c.Name)
+	}
+	return err
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/cmd/internal/join"
 )
 
 // removeEmbeddedMember removes a member from the embedded DCS, and then drops its slot. Each of the two steps is atomic,
@@ -19,6 +20,9 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 	}
 	i := slices.IndexFunc(members, func(m embedded.Member) bool { return etcdMemberName(m) == name })
 	if i < 0 {
+		if done, err := s.removeJoiningMember(ctx, name, o); done || err != nil {
+			return err
+		}
 		s.awaitDeparture(ctx, name)
 		return s.removeMember(ctx, name, o)
 	}
@@ -50,6 +54,9 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 	if err := client.Remove(ctx, name); err != nil {
 		return err
 	}
+	if err := s.revokeAdmission(ctx, name); err != nil {
+		return fmt.Errorf("%w; its vote is removed, so run the command again", err)
+	}
 	a.printLine("Removed %s from the embedded DCS, which now has %d voters", name, len(remaining))
 	if len(remaining) < 3 {
 		a.printLine("With fewer than 3 voters, the cluster does not survive the loss of a machine. Add a member or a witness.")
@@ -66,6 +73,43 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 	return nil
 }
 
+// removeJoiningMember revokes the admission of a machine that has no vote. done reports that the cluster has no other
+// record of it.
+func (s *session) removeJoiningMember(ctx context.Context, name string, o actionOptions) (done bool, err error) {
+	if admitted, err := embedded.HasAdmission(ctx, *s.config.Embedded, name); err != nil || !admitted {
+		return false, err
+	}
+	_, present := s.clusterState.Member(name)
+	done = !present && !s.retainsMember(name)
+	if o.isDryRun {
+		s.app.printDryRun("revoke the access of %s to the embedded DCS", name)
+		return done, nil
+	}
+	if !o.force {
+		question := fmt.Sprintf("Are you sure you want to revoke the access of %s to the embedded DCS?", name)
+		if err := s.app.confirmOrAbort(question, "Aborted member removal"); err != nil {
+			return false, err
+		}
+	}
+	if err = s.revokeAdmission(ctx, name); err == nil && done {
+		s.app.printOutcome("Success: member %s removed from cluster %s", name, s.config.Scope)
+	}
+	return done, err
+}
+
+// revokeAdmission deletes what a join has recorded about a name.
+func (s *session) revokeAdmission(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
+	defer cancel()
+	// The connection to the removed member may break during a request.
+	return retry(ctx, dcsTimeout, func() error {
+		if err := join.ReleaseName(ctx, s.store, name); err != nil {
+			return err
+		}
+		return embedded.Revoke(ctx, *s.config.Embedded, name)
+	})
+}
+
 // checkVoteRemovable returns the reason why a member cannot leave the embedded DCS now, or nil. remaining holds the
 // other voters.
 func (s *session) checkVoteRemovable(name string, remaining embedded.Members) error {
@@ -76,6 +120,10 @@ func (s *session) checkVoteRemovable(name string, remaining embedded.Members) er
 	switch {
 	case c.Leader.Name == name:
 		return errors.New("it is the leader; run pgregent switchover first")
+	case name == s.config.Name && s.config.PKI.Dir != "":
+		return errors.New("its certificate would be refused before the removal is complete; run the command on another member")
+	case s.config.IsWitness() && s.config.PKI.Dir != "":
+		return errors.New("a witness cannot change the DCS; run the command on a data member")
 	case healthy <= len(remaining)/2:
 		return fmt.Errorf("only %d of the other %d voters are healthy, so the DCS would lose its quorum; "+
 			"repair or remove the unhealthy ones first (see pgregent member list)", healthy, len(remaining))

@@ -139,6 +139,7 @@ func TestJSONOutput(t *testing.T) {
 		"dcs move":           {"--to file", `"ok": false`},
 		"dcs recover":        {"--lost pg2", `"ok": false`},
 		"dcs restore":        {"file", `"ok": false`},
+		"member claim":       {"--force", `"ok": false`},
 		"member rejoin":      {"--server pg2:2379", `"ok": false`},
 		"member set-address": {"host", `"ok": false`},
 		"demote-cluster":     {"--host remote --dry-run", `"plan"`},

@@ -26,6 +26,9 @@ const (
 // or the leader changes, and etcd then waits for as long as the caller does.
 const ProposalTimeout = 2 * time.Second
 
+// QuorumProbeKey is the key that Dial reads to find a voter with a quorum. It never exists.
+const QuorumProbeKey = "\x00"
+
 // ErrNoQuorum reports that no member could serve a linearizable read.
 var ErrNoQuorum = errors.New("no member of the embedded etcd is reachable and has a quorum")
 
@@ -86,7 +89,7 @@ func dialVoter(ctx context.Context, c Config, url string) (*Client, error) {
 		return nil, err
 	}
 	// Unlike client.Get, this fails immediately if the connection is refused.
-	_, err = pb.NewKVClient(client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	_, err = pb.NewKVClient(client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte(QuorumProbeKey), CountOnly: true})
 	if err != nil {
 		_ = client.Close()
 		return nil, fmt.Errorf("%s: %w", url, err)

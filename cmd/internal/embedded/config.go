@@ -36,6 +36,9 @@ type Config struct {
 	Witness bool
 	// Program is the path of pgregent-etcd. If it is empty, the directory of this executable is used.
 	Program string
+
+	// clientCertificate, if not nil, is presented instead of Cert.
+	clientCertificate *tls.Certificate
 }
 
 // ClientURL returns the URL at which clients reach the member.
@@ -67,6 +70,9 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 		return nil, fmt.Errorf("embedded_etcd.cacert: %s contains no PEM certificate", c.CACert)
 	}
 	load := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if c.clientCertificate != nil {
+			return c.clientCertificate, nil
+		}
 		pair, err := tls.LoadX509KeyPair(c.Cert, c.Key)
 		if err != nil {
 			return nil, fmt.Errorf("embedded_etcd.cert and key: %w", err)

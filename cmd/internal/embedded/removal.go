@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/pgregent/pgregent/dcs"
 )
 
@@ -53,7 +55,7 @@ func savedIdentity(c Config) Member {
 }
 
 // CheckMembership asks the first voter that responds whether this member still belongs to the cluster. An agent calls
-// it before it uses the DCS: only raft rejects a removed member, and its agent could write outdated state to the others.
+// it before it uses the DCS: a removed member must stop, and the others still accept a certificate that the operator issued.
 // The error matches ErrRemoved, or dcs.ErrUnavailable if no voter has a quorum.
 func CheckMembership(ctx context.Context, c Config) error {
 	others := OtherClientURLs(c)
@@ -102,12 +104,12 @@ func isRemovedAccordingTo(ctx context.Context, c Config, urls []string) (bool, e
 		return false, err
 	}
 	defer func() { _ = client.Close() }()
-	members, err := client.Members(ctx)
+	list, err := client.MemberList(ctx) // Unlike Members, this is allowed for a removed member.
 	if err != nil {
 		return false, err
 	}
-	sameCluster := len(members) > 0 && members[0].ClusterID == self.ClusterID
-	listed := slices.ContainsFunc(members, func(m Member) bool { return m.ID == self.ID })
+	sameCluster := list.Header.ClusterId == self.ClusterID
+	listed := slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == self.ID })
 	replacedMeanwhile := savedIdentity(c).ID != self.ID
 	return sameCluster && !listed && !replacedMeanwhile, nil
 }

@@ -45,6 +45,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	c.etcd.Store(&[]EtcdMember{{Name: "pg1"}, {Name: "stopped", Peer: "127.0.0.1:1", Client: "127.0.0.1:2"}})
 	c.address = serve(t, c.dir, NewHandler(ServerConfig{
 		Dir: c.dir, Store: c.store, Log: slog.New(slog.DiscardHandler),
+		Admit: func(context.Context, pki.Identity) error { return nil },
 		Describe: func(context.Context) (Cluster, error) {
 			return Cluster{Scope: "demo", Major: 15, Etcd: *c.etcd.Load(), CertificateLifetime: time.Hour}, nil
 		},
@@ -305,12 +306,15 @@ func TestRenew(t *testing.T) {
 	require.ErrorContains(t, err, "not a witness of cluster", "it is not a member of the DCS")
 
 	c.etcd.Store(&[]EtcdMember{{Name: "witness"}})
+	before, err := dir.Identity()
+	require.NoError(t, err)
+	require.NotEmpty(t, before.ID)
 	cert, err := Renew(t.Context(), dir, c.store)
 	require.NoError(t, err)
 	require.NoError(t, dir.SaveCertificate(cert))
 	id, err := dir.Identity()
 	require.NoError(t, err)
-	require.Equal(t, pki.Identity{Name: "witness", Witness: true, Hosts: []string{}}, id)
+	require.Equal(t, pki.Identity{Name: "witness", ID: before.ID, Witness: true, Hosts: []string{}}, id)
 
 	require.NoError(t, dir.Reissue(c.ca, id, -time.Minute))
 	_, err = Renew(t.Context(), dir, c.store)

@@ -55,9 +55,9 @@ func (c Candidate) ListenAddress(s Service) string {
 	return net.JoinHostPort(c.Listen, strconv.Itoa(c.Ports[s]))
 }
 
-// Identity returns the subject of the candidate's certificate.
-func (c Candidate) Identity() pki.Identity {
-	id := pki.Identity{Name: c.Name, Witness: c.Witness, Hosts: []string{c.Advertise}}
+// Identity returns the subject of the candidate's certificate, with the given pki.Identity.ID.
+func (c Candidate) Identity(credential string) pki.Identity {
+	id := pki.Identity{Name: c.Name, ID: credential, Witness: c.Witness, Hosts: []string{c.Advertise}}
 	if !net.ParseIP(c.Listen).IsUnspecified() { // the agent connects to its own servers at this address
 		id.Hosts = append(id.Hosts, c.Listen)
 	}

@@ -39,8 +39,8 @@ type TokenRecord struct {
 	Expires time.Time `json:"expires"`
 	// WitnessOnly is set for a token that admits no data member.
 	WitnessOnly bool `json:"witness_only,omitempty"`
-	// Digest is an HMAC of the other fields and the secret, with a key derived from the CA's. Write access to the DCS,
-	// which a witness has, is therefore not enough to create a token or to change one.
+	// Digest is an HMAC of the other fields and the secret, with a key derived from the CA's. Write access to the DCS
+	// is therefore not enough to create a token or to change one.
 	Digest []byte `json:"digest"`
 }
 

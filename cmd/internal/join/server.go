@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -36,7 +37,9 @@ type ServerConfig struct {
 	Store dcs.Store
 	// Describe returns the cluster as this member knows it, without the SystemID. It is called concurrently.
 	Describe func(context.Context) (Cluster, error)
-	Log      *slog.Logger
+	// Admit gives a new member access to the embedded DCS. It is not called with an external DCS.
+	Admit func(context.Context, pki.Identity) error
+	Log   *slog.Logger
 }
 
 type server struct {
@@ -239,7 +242,9 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	if c.Witness {
 		secrets = pki.Secrets{CACert: secrets.CACert}
 	}
-	cert, err := ca.Issue(c.Identity(), key, a.cluster.CertificateLifetime)
+	// The ID is derived from the key, so that a delayed attempt does not replace the admission of its own retry.
+	id := c.Identity(fmt.Sprintf("%.16x", sha256.Sum256(a.PublicKey)))
+	cert, err := ca.Issue(id, key, a.cluster.CertificateLifetime)
 	if err != nil {
 		return nil, err
 	}
@@ -256,6 +261,9 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 		reg.Reservations = append(reg.Reservations, reservation{c.Name, a.address(), time.Now().Add(reservationTTL).UTC()})
 		return nil
 	})
+	if err == nil && a.cluster.HasEmbeddedDCS() {
+		err = s.Admit(ctx, id)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,8 @@
 package lifecycle
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -95,5 +97,6 @@ func reissue(c *config.Config, hosts []string) error {
 		return err
 	}
 	current, _ := dir.Identity()
-	return dir.Reissue(ca, pki.Identity{Name: c.Name, Hosts: slices.Concat(current.Hosts, hosts)}, c.PKI.CertificateLifetime)
+	id := pki.Identity{Name: c.Name, ID: cmp.Or(current.ID, rand.Text()), Hosts: slices.Concat(current.Hosts, hosts)}
+	return dir.Reissue(ca, id, c.PKI.CertificateLifetime)
 }

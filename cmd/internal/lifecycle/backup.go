@@ -142,7 +142,10 @@ func (b Backup) RestoreSecrets(c *config.Config) (restored bool, err error) {
 			return nil
 		}
 		restored = true
-		return reissue(c, configuredHosts(c))
+		if err := reissue(c, configuredHosts(c)); err != nil {
+			return err
+		}
+		return dir.Bind(c.Name, c.PostgreSQL.DataDir)
 	})
 	return restored, err
 }

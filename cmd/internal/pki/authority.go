@@ -13,6 +13,7 @@ import (
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
@@ -48,7 +49,9 @@ const AuthorityCommonName = "pgregent CA"
 
 // Identity is the subject of a member's certificate.
 type Identity struct {
-	Name    string
+	Name string
+	// ID distinguishes the member from earlier and later ones of the same name. It survives renewals and a new CA.
+	ID      string
 	Witness bool
 	// Hosts are the member's IP addresses and DNS names. Certificates are also valid for the loopback addresses.
 	Hosts []string
@@ -68,7 +71,8 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 		hosts = append(hosts, ip.String())
 	}
 	hosts = slices.DeleteFunc(hosts, func(host string) bool { return slices.Contains(loopbackHosts, host) })
-	return Identity{Name: cert.Subject.OrganizationalUnit[0], Witness: kind == WitnessCommonName, Hosts: hosts}, nil
+	return Identity{Name: cert.Subject.OrganizationalUnit[0], ID: cert.Subject.SerialNumber,
+		Witness: kind == WitnessCommonName, Hosts: hosts}, nil
 }
 
 // Authority is a cluster's CA. It is safe for concurrent use.
@@ -124,7 +128,7 @@ func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Duration) ([]byte, error) {
 	now := time.Now()
 	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: MemberCommonName, OrganizationalUnit: []string{id.Name}},
+		Subject:               pkix.Name{CommonName: MemberCommonName, OrganizationalUnit: []string{id.Name}, SerialNumber: id.ID},
 		NotBefore:             now.Add(-clockSkew),
 		NotAfter:              now.Add(lifetime),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
@@ -148,6 +152,28 @@ func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Durat
 		return nil, fmt.Errorf("issue a certificate for %s: %w", id.Name, err)
 	}
 	return encodeCertificate(der), nil
+}
+
+// IssueAdministrator returns a short-lived client certificate that belongs to no member. It proves possession of the CA's
+// key to the embedded DCS.
+func (a *Authority) IssueAdministrator() (*tls.Certificate, error) {
+	key, _, err := newKey()
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	template := &x509.Certificate{
+		Subject:     pkix.Name{CommonName: "pgregent-administrator"},
+		NotBefore:   now.Add(-clockSkew),
+		NotAfter:    now.Add(clockSkew),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
+	if err != nil {
+		return nil, fmt.Errorf("issue an administrator's certificate: %w", err)
+	}
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 }
 
 // DeriveKey returns a 256-bit key for the given purpose that only holders of the CA's key can compute.

@@ -48,7 +48,7 @@ func (d Dir) Clear() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	own := []string{d.CAKey(), d.CACert(), d.Key(), d.Cert()}
+	own := []string{d.CAKey(), d.CACert(), d.Key(), d.Cert(), d.bindingFile()}
 	for _, account := range accounts {
 		own = append(own, d.Password(account))
 	}
@@ -86,8 +86,11 @@ func (d Dir) LoadAuthority() (*Authority, error) {
 }
 
 // LoadCertificate reads the member's certificate.
-func (d Dir) LoadCertificate() (*x509.Certificate, error) {
-	certs, err := readCertificates(d.Cert())
+func (d Dir) LoadCertificate() (*x509.Certificate, error) { return ReadCertificate(d.Cert()) }
+
+// ReadCertificate reads the first certificate of a PEM file.
+func ReadCertificate(name string) (*x509.Certificate, error) {
+	certs, err := readCertificates(name)
 	if err != nil {
 		return nil, err
 	}

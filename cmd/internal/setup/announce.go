@@ -85,8 +85,10 @@ func announceIfReady(ctx context.Context, env Env, store dcs.Store, c *config.Co
 	}
 	ready := fmt.Sprintf("%s is ready as %s of cluster %s.\n", c.Name, role, c.Scope)
 	if a != AnnounceInit {
-		if err := join.ReleaseName(ctx, store, c.Name); err != nil {
-			return err
+		if !c.IsWitness() { // A witness cannot write. Its reservation expires, or ends with its removal.
+			if err := join.ReleaseName(ctx, store, c.Name); err != nil {
+				return err
+			}
 		}
 		fmt.Fprint(env.Out, ready)
 		return nil

@@ -3,6 +3,7 @@ package setup
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -124,7 +125,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
 	return m.install(file, func(dir pki.Dir) error {
-		secrets, err := createSecrets(dir, self.Identity(), cl)
+		secrets, err := createSecrets(dir, self.Identity(rand.Text()), cl)
 		if err != nil || server == nil {
 			return err
 		}

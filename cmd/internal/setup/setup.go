@@ -230,7 +230,10 @@ func (m *machine) install(file configFile, populate func(pki.Dir) error, prepare
 			return err
 		}
 		c, _, err := config.Validate(m.configFile, text, nil, m.CustomSections...)
-		if err != nil || c.Embedded == nil {
+		if err != nil {
+			return err
+		}
+		if err := m.pkiDir().Bind(c.Name, c.PostgreSQL.DataDir); err != nil || c.Embedded == nil {
 			return err
 		}
 		return prepareDCS(*c.Embedded)

@@ -26,7 +26,7 @@ func newTestFile(t *testing.T, o InitOptions) configFile {
 	require.NoError(t, err)
 	cl, err := newCluster(o)
 	require.NoError(t, err)
-	_, err = createSecrets(m.pkiDir(), self.Identity(), cl)
+	_, err = createSecrets(m.pkiDir(), self.Identity("id"), cl)
 	require.NoError(t, err)
 	file, err := m.newConfigFile(self, cl, installation{"/usr/pgsql-17/bin", 17})
 	require.NoError(t, err)

@@ -105,7 +105,7 @@ func (g *guide) run(s step) {
 		m.AwaitReady()
 	case "token create":
 		g.Token = strings.TrimSpace(m.Run(args...))
-	case "member remove", "dcs recover", "dcs restore", "dcs move":
+	case "member remove", "member claim", "dcs recover", "dcs restore", "dcs move":
 		g.t.Log(m.Run(append(args, "--force")...))
 		if command == "dcs move" {
 			require.Zero(g.t, m.Wait())

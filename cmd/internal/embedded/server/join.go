@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
@@ -24,8 +25,9 @@ const (
 	joinTimeout = 30 * time.Second
 	joinBackoff = 200 * time.Millisecond
 	// joinLock lets one member join at a time. etcd refuses to start if the membership changes meanwhile, and two
-	// starting members wait for each other's version until a timeout.
-	joinLock           = "/pgregent-etcd/join"
+	// starting members wait for each other's version until a timeout. The lock is the etcd lease with this ID, so
+	// that a witness can take it without the permission to write keys.
+	joinLock           = 1
 	joinLockTTLSeconds = 5
 )
 
@@ -72,12 +74,7 @@ func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialClust
 	if err != nil {
 		return "", nil, err
 	}
-	lease, err := client.Grant(ctx, joinLockTTLSeconds)
-	if err != nil {
-		return "", nil, err
-	}
-	session, err := concurrency.NewSession(client.Client, concurrency.WithLease(lease.ID),
-		concurrency.WithTTL(joinLockTTLSeconds))
+	session, err := lockJoin(ctx, client)
 	if err != nil {
 		return "", nil, err
 	}
@@ -88,14 +85,30 @@ func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialClust
 		_ = session.Close() // the lock also expires
 		_ = client.Close()
 	}
-	if err = concurrency.NewMutex(session, joinLock).Lock(ctx); err == nil {
-		initialCluster, err = replaceWithLearner(ctx, c, client, log)
-	}
-	if err != nil {
+	if initialCluster, err = replaceWithLearner(ctx, c, client, log); err != nil {
 		release()
 		return "", nil, err
 	}
 	return initialCluster, release, nil
+}
+
+// lockJoin waits until it has created the lease joinLock, and keeps that alive until the session is closed.
+func lockJoin(ctx context.Context, client *embedded.Client) (*concurrency.Session, error) {
+	leases := pb.NewLeaseClient(client.ActiveConnection())
+	for {
+		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: joinLock, TTL: joinLockTTLSeconds})
+		if err == nil {
+			return concurrency.NewSession(client.Client, concurrency.WithLease(joinLock), concurrency.WithTTL(joinLockTTLSeconds))
+		}
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
+			return nil, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, errors.New("another member is joining")
+		case <-time.After(joinBackoff):
+		}
+	}
 }
 
 func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded.Client, log *zap.Logger) (string, error) {
@@ -109,6 +122,12 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 		case sameAddress && (m.Name == c.Name || m.Name == ""):
 			if err := embedded.ForgetOwnID(c); err != nil {
 				return "", err
+			}
+			// The admission of this member's certificate would otherwise end with the removal of its old ID.
+			if id, needsAdmission := c.Identity(); needsAdmission {
+				if err := client.Admit(ctx, id); err != nil {
+					return "", err
+				}
 			}
 			// Removal comes first: etcd refuses to add a member while one of three voters is down.
 			if err := client.Remove(ctx, c.PeerURL()); err != nil {

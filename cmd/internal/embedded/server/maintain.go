@@ -28,6 +28,7 @@ func (m *member) maintain(ctx context.Context) {
 		name string
 		run  func(context.Context) error
 	}{
+		{"publish the admission", m.publishAdmission},
 		{"publish this member", m.publishSelf},
 		{"save the member list", m.saveMembers},
 		{"promote this member", m.promoteSelf},

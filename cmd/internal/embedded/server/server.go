@@ -14,7 +14,6 @@ import (
 	"syscall"
 	"time"
 
-	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -91,7 +90,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 	if err != nil {
 		return err
 	}
-	e, err := embed.StartEtcd(settings)
+	e, err := startEtcd(ctx, c, settings)
 	if err != nil {
 		return fmt.Errorf("start etcd: %w", err)
 	}
