@@ -109,6 +109,11 @@ func Faults(commands []string) []string {
 func (m *minimizer) dropWords(i int) {
 	for w := 1; w < len(strings.Fields(m.best.Commands[i])); {
 		words := strings.Fields(m.best.Commands[i])
+		// Without credentials, a duplicate causes failures of its own, which would hide the one that was found.
+		if words[w] == "pki" && slices.Contains(Faults(m.best.Commands), "duplicate") {
+			w++
+			continue
+		}
 		if m.try(i, i+1, strings.Join(slices.Delete(slices.Clone(words), w, w+1), " ")) {
 			continue
 		}

@@ -163,7 +163,7 @@ func (p *profile) drawInitCluster(r *rand.Rand) {
 		members, p.nodeNames = "a b "+witnessHost+":witness", p.nodeNames[:2]
 	}
 	p.ttl, p.hasFailsafe = cluster.DefaultDynamic()["ttl"].(int), true
-	p.clusterCommand = "cluster " + members + " embedded synchronous_mode=quorum early=on failsafe=on"
+	p.clusterCommand = "cluster " + members + " embedded pki synchronous_mode=quorum early=on failsafe=on"
 }
 
 // drawCluster draws a cluster of two to five members with an external DCS.

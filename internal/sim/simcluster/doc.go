@@ -80,6 +80,7 @@
 //	cluster empty a b c        three nodes with empty data directories, programs started, nothing happened yet
 //	cluster a p:patroni        p runs Patroni
 //	cluster a b c embedded     each node has a vote in the DCS, unless it is killed, stopped, frozen or cut off
+//	cluster a b c pki          as after init and join: an agent starts only on its own machine, and only its server streams
 //	cluster a b w:witness embedded
 //	                           w has a vote and no PostgreSQL
 //	cluster a@east b@west      a and b are in these sites

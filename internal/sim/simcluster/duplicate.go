@@ -4,14 +4,17 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 // duplicateCommand starts a second machine under a member's name, with an empty disk or with a copy of that member's.
+// Either way it has the member's configuration and credential.
 func duplicateCommand(a *arguments) {
 	host, original := a.nextNewName(), a.nextNode()
 	n := a.w.AddNode(host, original.name, false)
 	n.site = original.site
+	n.credential = original.credential
 	if a.hasMore() {
 		requireUsage(a.next() == "copy")
 		if original.disk.dataState == postgres.DataReady {
@@ -22,6 +25,23 @@ func duplicateCommand(a *arguments) {
 	n.Start()
 }
 
+// location describes the node as the daemon would. All machines are clones that differ only in their network adapter.
+func (n *Node) location() binding.Binding {
+	return binding.Binding{Member: n.name, DataDir: "/data", Machine: binding.Machine{ID: "clone", HardwareAddresses: []string{n.host}}}
+}
+
+// checkBinding is the check that the daemon makes before it starts anything. TestCopyOfMember shows it on real servers.
+func (n *Node) checkBinding() error {
+	if n.credential == nil {
+		return nil
+	}
+	return n.credential.Check(n.location())
+}
+
+// lacksReceiverIdentity reports whether the server was started without the environment that its WAL receiver needs to
+// connect. See local.Config.HideReceiverIdentity, and TestCopyOfMember for real servers.
+func (n *Node) lacksReceiverIdentity() bool { return n.credential != nil && n.pg.parentGuard == nil }
+
 // retireDuplicates leaves one machine for each member name, as an operator would: the one that accepts writes, or else
 // the older one. The others are turned off and their disks are lost. A voter of the embedded DCS stays one.
 func (w *World) retireDuplicates() {
@@ -31,7 +51,7 @@ func (w *World) retireDuplicates() {
 			continue
 		}
 		kept, retired := n, w.nodes[i]
-		if retired.Writable() && !kept.Writable() {
+		if tookOver := retired.Writable() && !kept.Writable(); tookOver && retired.checkBinding() == nil {
 			kept, retired = retired, kept
 		}
 		retired.Kill()

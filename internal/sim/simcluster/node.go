@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
@@ -43,6 +44,9 @@ type Node struct {
 
 	etcdStopped     bool          // its etcd was stopped with the agent
 	etcdFrozenUntil time.Duration // until then, its etcd is frozen
+
+	// credential says where the member may run. It is nil unless the cluster was created with the word pki.
+	credential *binding.Binding
 
 	site string
 	tags cluster.Tags
@@ -157,6 +161,11 @@ const bootDuration = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
+	if err := n.checkBinding(); err != nil {
+		n.poweredOff = false
+		n.w.logf(n, "agent refuses to start: %v", err)
+		return
+	}
 	n.etcdStopped = false
 	if n.isRemote || n.isWitness {
 		n.poweredOff = false

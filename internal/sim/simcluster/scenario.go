@@ -109,7 +109,8 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 
 // clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a
 // b c` only starts them. The suffix :patroni makes a Patroni member, :witness a witness, and @east puts a member in a
-// site. The word embedded gives each node a vote in the DCS. Arguments such as ttl=30 set the dynamic configuration.
+// site. The word embedded gives each node a vote in the DCS, and pki a credential that is bound to its machine.
+// Arguments such as ttl=30 set the dynamic configuration.
 func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt
 	if !s.outputDisabled {
@@ -120,7 +121,7 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 	}
 	s.w = NewWorld(opt)
-	empty, embedded := false, false
+	var empty, embedded, pki bool
 	var settings arguments
 	for a.hasMore() {
 		switch next := a.next(); {
@@ -128,6 +129,8 @@ func (s *Scenario) clusterCommand(a *arguments) {
 			empty = true
 		case next == "embedded":
 			embedded = true
+		case next == "pki":
+			pki = true
 		case strings.Contains(next, "="):
 			settings.remaining = append(settings.remaining, next)
 		default:
@@ -139,6 +142,13 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 	}
 	requireUsage(len(s.w.nodes) > 0)
+	if pki {
+		for _, n := range s.w.nodes {
+			requireUsage(!n.isPatroni)
+			here := n.location()
+			n.credential = &here
+		}
+	}
 	if embedded {
 		s.w.raft.voters = slices.Clone(s.w.nodes)
 		s.w.setRaftLeader(s.w.nodes[0])

@@ -20,6 +20,9 @@ func (n *Node) connectWALReceiver() {
 	if n.pg.state != pgRunning || n.pg.launchedAsPrimary || n.pg.streaming || n.pg.upstream == "" {
 		return
 	}
+	if n.lacksReceiverIdentity() {
+		return
+	}
 	up := w.nodeOf(n.pg.upstream)
 	if host := w.Node(n.disk.upstreamHost); host != nil && host.name == n.pg.upstream {
 		up = host // Two machines may have that name.
