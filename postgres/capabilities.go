@@ -159,8 +159,8 @@ type SyncReplicator interface {
 	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
 
 	// StopReceiving waits until a running replica has stopped receiving and acknowledging WAL after Configure removed
-	// its upstream, even if it has a large replay backlog. It terminates sessions that block WAL replay. It fails while
-	// replay is paused or waits for recovery_min_apply_delay.
+	// its upstream, even if it has a large replay backlog. It terminates sessions that block WAL replay. Replay that
+	// is paused or waits for recovery_min_apply_delay stays so.
 	StopReceiving(ctx context.Context) error
 
 	// UnblockReplay terminates and logs the sessions that block WAL replay on a standby, until ctx ends. It may be called

@@ -136,6 +136,7 @@ var (
 	ErrMayNotAcquire    = errors.New("the lease cannot be acquired")
 	ErrForeignLeaderKey = errors.New("another member holds the leader key")
 	ErrEpochNotClosed   = errors.New("the epoch is still open")
+	ErrNotConfirmed     = errors.New("the synchronous standbys have not confirmed the restored lease record")
 	ErrNotObserved      = errors.New("the DCS has not been read yet")
 )
 
@@ -174,8 +175,8 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	if !l.hasObserved {
 		return Step{}, ErrNotObserved
 	}
-	if !l.epochOpen || !l.holdsRecord() {
-		return Step{}, ErrNotHeld
+	if err := l.checkMayAdvance(); err != nil {
+		return Step{}, err
 	}
 	r := l.record
 	old := time.Duration(r.TTL)
@@ -206,11 +207,23 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
 
+// checkMayAdvance returns an error unless this node may write the next record of its epoch. A record that was written back
+// may hide a successor. Advancing it would bring back the standbys that have disconnected for that successor (R15, R17).
+func (l *Lease) checkMayAdvance() error {
+	switch {
+	case !l.epochOpen || !l.holdsRecord():
+		return ErrNotHeld
+	case l.record.IsRestored() && l.evidence == EvidenceNone:
+		return ErrNotConfirmed
+	}
+	return nil
+}
+
 // AdvanceTxn returns a transaction that gives the holder's record the next stamp, and so dates the writes that the caller
 // adds to it. It does not extend the deadline.
 func (l *Lease) AdvanceTxn() (dcs.Txn, error) {
-	if !l.epochOpen || !l.holdsRecord() {
-		return dcs.Txn{}, ErrNotHeld
+	if err := l.checkMayAdvance(); err != nil {
+		return dcs.Txn{}, err
 	}
 	step := Step{record: l.record}
 	step.record.Counter++

@@ -38,9 +38,6 @@ const (
 // confirms it by responding that it has read the same record and is not the leader. remembered lists members that may have
 // no key. Responses that are older than maxAge do not count.
 func Objections(v *View, remembered []string, maxAge time.Duration) (objections []string, members int) {
-	if v.Lease.Open {
-		return []string{"this node is the leader"}, 1
-	}
 	names := append([]string{v.Self.Name, cmp.Or(v.Lease.Holder, v.Self.Name)}, remembered...)
 	for i := range v.Cluster.Members {
 		if m := &v.Cluster.Members[i]; m.APIURL != "" {
@@ -65,6 +62,25 @@ func Objections(v *View, remembered []string, maxAge time.Duration) (objections 
 		}
 	}
 	return objections, len(names)
+}
+
+// MayHaveBeenReplaced reports whether a quorum of standbys may have replaced this leader before its deadline (rule R15).
+// That is ruled out once every quorum has a member that has read the same lease record and has not disconnected.
+func MayHaveBeenReplaced(v *View) bool {
+	sync := v.Cluster.Sync
+	if WhyNoEarlyFailover(sync, Config{Dynamic: v.Cluster.Config.Dynamic}, v.Self.Name) != "" {
+		return false
+	}
+	unknown := len(sync.Standbys)
+	for i := range v.Peers {
+		p := &v.Peers[i]
+		responded := p.Reachable && p.Age <= v.Lease.VersionAge
+		follows := p.Patroni || p.Record == RecordSame && !p.Disconnected
+		if sync.IsVoter(p.Name) && responded && follows {
+			unknown--
+		}
+	}
+	return unknown > sync.Quorum
 }
 
 // HolderHasNoGrants reports whether the responses of all members exclude a holder that runs on failsafe grants. A member

@@ -23,6 +23,9 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
 	switch {
 	case unreachable:
+	case v.Doubt.StateLost: // See MayHaveBeenReplaced.
+		d.PollPeers = true
+		d.Wake = minWakeInterval(d.Wake, leaderlessCycleInterval)
 	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):

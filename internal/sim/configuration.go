@@ -47,12 +47,22 @@ func Configurations() []Configuration {
 		o.CheckReports = true
 		return o
 	}
+	unfenced := func(mode string) Options {
+		o := leaderFaults(mode)
+		o.Focus = append(o.Focus, "freeze-several", "freeze-guard", "freeze-receiver", "cut-members", "holder-cut", "kill-new", "hold-replay")
+		o.Unfenced, o.Init = true, mode == ""
+		return o
+	}
 	mixed := leaderFaults(off)
 	mixed.Patroni = true
 	return []Configuration{
 		{"default", 900, Options{Init: true}},
 		{"asynchronous", 80, Options{}},
 		{"quorum", 50, Options{Synchronous: quorum + early}},
+
+		{"unfenced", 30, unfenced("")},
+		{"unfenced-quorum", 10, unfenced(quorum)},
+		{"unfenced-on", 10, unfenced(on)},
 
 		{"patroni", 20, Options{Patroni: true}},
 		{"patroni-synchronous", 10, Options{Patroni: true, Synchronous: on}},

@@ -21,6 +21,7 @@ type profile struct {
 	ttl              int
 	nodeNames        []string
 	hasFailsafe      bool
+	isUnfenced       bool
 	hasWitness       bool
 }
 
@@ -89,6 +90,9 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 	}
 	p.drawFaultKinds(r, o)
 	p.modelCommand = drawModelCommand(r, seed, p.ttl, o)
+	if p.isUnfenced = o.Unfenced; o.Unfenced {
+		p.modelCommand += " unfenced"
+	}
 	if o.CrossSite != "" {
 		p.drawSites(r, o)
 	}

@@ -23,6 +23,9 @@ type Options struct {
 	Late       bool     // requests may be applied late in every seed
 	Failsafe   bool     // enable failsafe mode in every seed, instead of in a third of them
 	NoFailsafe bool     // disable failsafe mode in every seed
+	// Unfenced disables the guard's deadline, lets clocks run from a thousand times too slow to twenty times too fast, and
+	// checks only that no acknowledged commit is lost.
+	Unfenced bool
 	// Prewarm gives the servers hot pages, which take from milliseconds to an hour to load.
 	Prewarm bool
 	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
@@ -157,7 +160,11 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "slow-dcs", "slow-wal":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
-		g.runCommand("drift %s %.3f", a, 0.9+0.2*r.Float64())
+		rate := 0.9 + 0.2*r.Float64()
+		if g.profile.isUnfenced {
+			rate *= pickRandom(r, 0.001, 0.1, 0.5, 1, 1, 2, 5, 20)
+		}
+		g.runCommand("drift %s %.3f", a, rate)
 	case "swap":
 		g.swapDaemon(n)
 	case "roll-back":

@@ -55,22 +55,37 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 
 // pauseAndResumeSQL pauses replay, waits for the startup process to confirm, and resumes. It is a single statement with an
 // exception handler, so that replay is never left paused if the agent is killed or the statement is cancelled.
-const pauseAndResumeSQL = `DO $$ BEGIN
-	IF pg_get_wal_replay_pause_state() <> 'not paused' THEN
-		RAISE EXCEPTION 'WAL replay is paused';
+//
+// A startup process that waits for recovery_min_apply_delay confirms no pause, but reloads before it leaves that wait. One
+// that an operator has paused stays paused. It starts no receiver in that state, and reloads once per second.
+const pauseAndResumeSQL = `DO $$ DECLARE
+	confirmed boolean;
+	by_operator boolean := pg_get_wal_replay_pause_state() <> 'not paused';
+BEGIN
+	IF pg_get_wal_replay_pause_state() = 'paused' THEN
+		PERFORM pg_sleep(1.1);
+		IF pg_get_wal_replay_pause_state() <> 'paused' THEN
+			RAISE EXCEPTION 'WAL replay was resumed meanwhile';
+		END IF;
+		RETURN;
 	END IF;
 	BEGIN
 		PERFORM pg_wal_replay_pause();
 		FOR i IN 1..1000 LOOP
-			EXIT WHEN pg_get_wal_replay_pause_state() = 'paused';
+			confirmed := pg_get_wal_replay_pause_state() = 'paused';
+			IF NOT confirmed AND i % 20 = 0 THEN
+				PERFORM pg_stat_clear_snapshot();
+				confirmed := EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'RecoveryApplyDelay');
+			END IF;
+			EXIT WHEN confirmed;
 			PERFORM pg_sleep(0.001);
 		END LOOP;
-		IF pg_get_wal_replay_pause_state() <> 'paused' THEN
+		IF NOT confirmed THEN
 			RAISE EXCEPTION 'the startup process is still replaying a single WAL record';
 		END IF;
-		PERFORM pg_wal_replay_resume();
+		PERFORM pg_wal_replay_resume() WHERE NOT by_operator;
 	EXCEPTION WHEN query_canceled OR OTHERS THEN
-		PERFORM pg_wal_replay_resume();
+		PERFORM pg_wal_replay_resume() WHERE NOT by_operator;
 		RAISE;
 	END;
 END $$`

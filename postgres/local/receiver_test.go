@@ -47,6 +47,49 @@ func TestStopReceiving(t *testing.T) {
 	}
 }
 
+// TestStopReceivingWithoutReplay checks that a standby whose replay is paused or delayed can join a quorum (rule R15). Its
+// replay stays where it is, and it starts no WAL receiver when replay continues.
+//
+//make:test
+func TestStopReceivingWithoutReplay(t *testing.T) {
+	for _, waitEvent := range []string{"RecoveryPause", "RecoveryApplyDelay"} {
+		t.Run(waitEvent, func(t *testing.T) {
+			a := newRig(t, postgrestest.Newest(), nil).primary()
+			b := newRig(t, postgrestest.Newest(), nil).follow(a)
+			startupWaitsFor := func(event string) bool {
+				return b.sql("SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE backend_type = 'startup'") == event
+			}
+			settings := b.settings()
+			if waitEvent == "RecoveryPause" {
+				b.sql("SELECT pg_wal_replay_pause()")
+			} else {
+				settings.RecoveryConf = map[string]string{"recovery_min_apply_delay": "1h"}
+			}
+			_, err := b.Configure(t.Context(), settings, postgres.RoleReplica, a.asUpstream())
+			b.must(err)
+			b.eventually("replay waits", func() bool {
+				a.sql("SELECT pg_current_xact_id(), pg_logical_emit_message(true, 'p', 'flush')")
+				return startupWaitsFor(waitEvent)
+			})
+			replayed := b.sql("SELECT pg_last_wal_replay_lsn()")
+
+			_, err = b.Configure(t.Context(), settings, postgres.RoleReplica, postgres.Upstream{})
+			b.must(err)
+			b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(t.Context()) == nil })
+			require.Equal(t, replayed, b.sql("SELECT pg_last_wal_replay_lsn()"))
+			require.Equal(t, waitEvent == "RecoveryPause", b.sql("SELECT pg_get_wal_replay_pause_state()") == "paused")
+
+			received := b.sql("SELECT pg_last_wal_receive_lsn()")
+			a.sql("CREATE TABLE public.t ()")
+			b.sql("SELECT pg_wal_replay_resume()")
+			_, err = b.Configure(t.Context(), b.settings(), postgres.RoleReplica, postgres.Upstream{})
+			b.must(err)
+			b.eventually("replay has run out of WAL", func() bool { return startupWaitsFor("RecoveryRetrieveRetryInterval") })
+			require.Equal(t, received, b.sql("SELECT pg_last_wal_receive_lsn()"))
+		})
+	}
+}
+
 // TestNoUpstream checks that a replica without an upstream ignores primary_conninfo in the base file.
 func TestNoUpstream(t *testing.T) {
 	a := newRig(t, "15", nil).primary()

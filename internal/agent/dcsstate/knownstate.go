@@ -142,11 +142,11 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	}
 }
 
-// Forget discards the copy because the cluster is being created again. Only the incarnations remain, so that the new
-// cluster supersedes the copies of the other members.
+// Forget discards the copy because the cluster is being created again. Only the epoch and the incarnations remain, so
+// that the new cluster supersedes the copies of the other members.
 func (t *Tracker) Forget() {
 	t.dirty = t.dirty || t.SystemID != ""
-	t.knownState = knownState{Lease: lease.Record{Incarnations: t.Lease.Incarnations}}
+	t.knownState = knownState{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
 }
 
 // SetHasClusterData sets whether the local data directory is still that of the cluster in the copy. Only then does this

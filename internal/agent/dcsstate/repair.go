@@ -51,7 +51,7 @@ func keyValue(snap dcs.Snapshot, key string) string {
 
 // needsRepair reports whether this member has to write its copy into a DCS that holds snap.
 func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
-	if t.Lease.Epoch == 0 || t.isFromAnotherScope() {
+	if hasRecord := t.Lease.Epoch != 0 && !t.Lease.Void; !hasRecord || t.isFromAnotherScope() {
 		return false
 	}
 	if record, err := storedRecord(snap); err == nil {

@@ -61,9 +61,13 @@ func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
 		doubt.StateLost = !isNewSystem
 	}
 	objections, members := policy.Objections(v, slices.Concat(known.Members, record.Members), v.Now-c.doubtSince)
-	if len(objections) > 0 {
+	switch {
+	case v.Lease.Open:
+		doubt.Why = "this node may have been replaced as the leader"
+		c.agreed = c.agreed || l.HoldsLease() && !policy.MayHaveBeenReplaced(v)
+	case len(objections) > 0:
 		doubt.Why = objections[0]
-	} else if known.MembersComplete || record.IsRestored() {
+	case known.MembersComplete, record.IsRestored():
 		c.agreed = true
 		c.holderStopped = c.holderStopped || policy.HolderHasNoGrants(v)
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/failsaferpc"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -195,12 +194,13 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 	return nil
 }
 
-// disconnectedFrom returns the stamp of the lease record from whose holder a member reports to be disconnected.
-func (p *Poller) disconnectedFrom(member string) lease.Stamp {
-	if g := p.responses[member].status.Pgregent; g != nil {
-		return g.DisconnectedFrom
+// hasDisconnected reports whether a response says that its member has disconnected from the holder of the current record.
+func (p *Poller) hasDisconnected(a response) bool {
+	record, _, ok, _ := p.lease.Record()
+	if g := a.status.Pgregent; ok && g != nil {
+		return g.DisconnectedFrom == record.Stamp()
 	}
-	return lease.Stamp{}
+	return false
 }
 
 // compareRecord compares the lease record in a response with the one that this member has last read.
@@ -235,6 +235,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
+			one.Disconnected = one.Reachable && p.hasDisconnected(a)
 			one.Record = p.compareRecord(a)
 		}
 		peers = append(peers, one)

@@ -228,10 +228,6 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	if ok {
 		hasFinalPosition := r.server.Responding && r.server.ObservedSince(r.disconnectedAt) || v.Server.Process == policy.ProcessNone
 		v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && hasFinalPosition
-		for i := range v.Peers {
-			p := &v.Peers[i]
-			p.Disconnected = p.Reachable && r.peers.disconnectedFrom(p.Name) == record.Stamp()
-		}
 	}
 	if !r.monitoring {
 		r.lease.SetRevoked(false)

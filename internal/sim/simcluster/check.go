@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -92,6 +93,14 @@ type recordID struct {
 
 func identify(r lease.Record) recordID { return recordID{r.Stamp(), r.Nonce, r.State} }
 
+// isOlder reports whether a belongs to an earlier acquisition than b, or is an earlier write of the same one.
+func (t *oracle) isOlder(a, b lease.Record) bool {
+	acquired := func(r lease.Record) int {
+		return t.writeOrder[recordID{lease.Stamp{Epoch: r.Epoch, Counter: 1}, r.Nonce, lease.StateHeld}]
+	}
+	return cmp.Or(cmp.Compare(acquired(a), acquired(b)), cmp.Compare(a.Counter, b.Counter)) < 0
+}
+
 // epochHolder is the guard that acquired an epoch last, and when.
 type epochHolder struct {
 	nonce string
@@ -117,6 +126,9 @@ type inFlightLeaseStep struct {
 }
 
 func (w *World) reportViolation(id, format string, args ...any) {
+	if w.opt.Unfenced && id != "I5" {
+		return
+	}
 	v := Violation{ID: id, At: w.now, What: fmt.Sprintf(format, args...), Check: format}
 	for _, old := range w.violations {
 		if old.ID == v.ID && old.What == v.What {
@@ -343,7 +355,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
 	if s.isWriteBack {
-		if known && t.writeOrder[identify(rec)] < t.writeOrder[identify(old)] {
+		if known && t.isOlder(rec, old) {
 			w.reportViolation("I4", "%s replaced the record %v with its older copy %v", s.sender.host, old.Stamp(), rec.Stamp())
 		}
 		return

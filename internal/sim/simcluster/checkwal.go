@@ -24,6 +24,7 @@ func (w *World) onPrimaryWritable(n *Node) {
 	isOutdated := !n.isPatroni && (t.precedes(this, t.lastWritable) || t.lineageNode != nil && t.lineageNode.isPatroni)
 	switch {
 	case w.exempt(exemptStandbyCluster, w.standbyClusterSince != 0): // The remote cluster's WAL is authoritative.
+	case isOutdated && w.opt.Unfenced: // recordDurable checks that it acknowledges nothing.
 	case isOutdated && n.isExemptFromFencing(): // No other node can know what it writes.
 	case w.exempt(exemptRevoked, t.revoked[this]): // It has no standbys, so it acknowledges no commit.
 	default:

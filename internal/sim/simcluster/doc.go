@@ -93,7 +93,7 @@
 //	model seed=7 jitter=20ms lose-reply=0.05 ...
 //	                           before cluster: draws durations and delays from a seed, as a simulation does. Further:
 //	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, expiry-delay,
-//	                           watch-cache, heartbeat-stream, two-site-commits, bug;
+//	                           watch-cache, heartbeat-stream, two-site-commits, unfenced, bug;
 //	                           drain: how long clients take to drain before a demotion; agent-grace: how long a guard
 //	                           waits for a new agent after one was killed; major: the major version that servers report
 //

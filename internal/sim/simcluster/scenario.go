@@ -186,6 +186,8 @@ func (s *Scenario) modelCommand(a *arguments) {
 		switch {
 		case k == "watch-cache":
 			o.WatchCache = true
+		case k == "unfenced":
+			o.Unfenced, o.Bug = true, BugNoGuardDeadline
 		case k == "two-site-commits":
 			o.TwoSiteCommits = true
 		case k == "heartbeat-stream":

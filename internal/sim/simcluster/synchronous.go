@@ -122,6 +122,10 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 	if w.exempt(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
 		return
 	}
+	isLost := t.lineageNode != n && !t.lineageTip.contains(r)
+	if w.opt.Unfenced && isLost { // Otherwise this is a violation of I1.
+		w.reportViolation("I5", "%s acknowledges the commit at %s, which its successor lacks", n.host, formatPosition(r))
+	}
 	t.lastDurableCommit, t.areCommitsDestroyed = r, false
 	t.synchronousModeWasOff = t.synchronousModeWasOff && c.Config.SynchronousMode == ""
 }

@@ -48,6 +48,8 @@ type Options struct {
 	MajorVersion int
 	// TwoSiteCommits makes it a violation to acknowledge a commit that exists in only one site.
 	TwoSiteCommits bool
+	// Unfenced disables the guard's deadline and allows any clock rate. Only I5 is checked, because it alone depends on neither.
+	Unfenced bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration
