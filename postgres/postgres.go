@@ -173,10 +173,6 @@ type Status struct {
 	SyncNames      string // effective synchronous_standby_names
 	SyncCommit     string // effective default of synchronous_commit
 	CancelledWaits uint64 // synchronous replication waits cancelled by clients, counted from the server log
-
-	// RecoveryCommandIdle reports that a promotion is waiting for a command, such as restore_command, that has
-	// transferred almost no data for several seconds.
-	RecoveryCommandIdle bool
 }
 
 // Disk is a file system that the server needs to write to.
@@ -239,6 +235,9 @@ type Upstream struct {
 	// writes is chosen. A former primary archives its last WAL segment before it starts in this mode, because the
 	// remote cluster may have no other way to get it.
 	Remote bool
+	// History is the leader's history file, if the local WAL has just been found to be part of that history. It tells the
+	// replica which timelines to replay from a WAL archive, also if it has no upstream.
+	History wal.HistoryFile
 }
 
 // ConfigureResult is the result of Controller.Configure.
@@ -280,6 +279,8 @@ type TimelineInfo struct {
 	Position wal.Position // timeline and flushed end
 	History  wal.History
 	Replica  bool // the server is in recovery
+	// HistoryFile is the source of History. It is optional, and is passed back in Upstream.History.
+	HistoryFile wal.HistoryFile
 	// Host is the server that was chosen from the source's hosts: the primary, or else the most advanced replica.
 	Host string
 	// ConflictingTimeline is a timeline that starts at the same position in both histories but, judging by its WAL, comes from

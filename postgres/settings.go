@@ -17,6 +17,9 @@ type Settings struct {
 	// RewindInPlace forbids a base backup in place of pg_rewind. It is set if remove_data_directory_on_rewind_failure
 	// or remove_data_directory_on_diverged_timelines is explicitly false.
 	RewindInPlace bool
+	// FollowArchive lets a replica follow the newest timeline in the WAL archive. It is set in a standby cluster that has
+	// no other source of WAL. Otherwise a replica must follow only the timelines of its upstream and of Upstream.History.
+	FollowArchive bool
 	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
 	RejectClients bool

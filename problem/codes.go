@@ -9,7 +9,6 @@ const (
 	UnexpectedFailsafeGrant Code = "unexpected_failsafe_grant"
 	PromotionStalled        Code = "promotion_stalled"
 	PromotionSlow           Code = "promotion_slow"
-	RestoreCommandHung      Code = "restore_command_hung"
 	WALRolledBack           Code = "wal_rolled_back"
 	AheadOfPrimary          Code = "ahead_of_primary"
 	RemotePrimaryWritable   Code = "remote_primary_writable"
@@ -42,6 +41,8 @@ const (
 	ArchiveFailing       Code = "archive_failing"
 	ArchiveStalled       Code = "archive_stalled"
 	ArchiveGap           Code = "archive_gap"
+	StrayTimeline        Code = "stray_timeline"
+	TimelineCollision    Code = "timeline_collision"
 )
 
 // Problems of replication.

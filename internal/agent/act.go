@@ -96,7 +96,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return true, n.requestSwitchover(ctx, a)
 	case policy.Follow:
 		n.lineage.ResolveIntent()
-		err := n.followMember(ctx, a.Member)
+		err := n.followMember(ctx, a)
 		if err == nil && a.Member != "" {
 			n.server.MarkUpstreamVerified()
 		}
@@ -242,6 +242,7 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkUpstreamVerified()
 	n.lineage.ResolveIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
+	up.History = a.History
 	if _, isLeader := n.lease.LatestEpoch(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.StartTimeout()
 	}

@@ -12,12 +12,15 @@ import (
 )
 
 // followMember points the running replica at a member.
-func (n *Node) followMember(ctx context.Context, member string) error {
+func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 	defer n.postgres.Lock()()
+	member := a.Member
+	up := n.upstreamOf(member)
+	up.History = a.History
 	call, cancel := n.host.Within(ctx, 2*time.Second)
 	defer cancel()
 	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
-	done, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, n.upstreamOf(member))
+	done, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, up)
 	if err != nil {
 		return err
 	}

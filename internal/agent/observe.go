@@ -55,7 +55,6 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()
-	n.trackHungRestore()
 	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Responding && n.tasks.Current == nil && n.requests.PendingReinit == nil {
 		n.requests.markServerResponding()

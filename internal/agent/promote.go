@@ -131,26 +131,6 @@ func (n *Node) prePromoteRefusal() string {
 	return l.Failed
 }
 
-// trackHungRestore suspends restore_command after it has blocked a promotion for the whole promotion timeout, and
-// restores it once the cluster has a primary.
-//
-// The promotion itself is not disturbed: it holds the configuration lock, so the change takes effect only after the
-// policy has aborted it. A slow command therefore keeps all of its time, and a member whose archive works gets its
-// turn.
-//
-// Safety: elections compare only the WAL that members have in pg_wal, so no guarantee depends on the archive.
-func (n *Node) trackHungRestore() {
-	s, t := n.server, n.tasks.Current
-	promoting := t != nil && t.kind == policy.TaskPromote
-	timeout := policy.PromotionTimeout(policy.Config{Dynamic: n.config.Dynamic})
-	hung := promoting && s.RestoreCommand && s.RecoveryCommandIdle && t.stalledFor(n.host.Now()) >= timeout
-	leader, _ := n.store.Member(n.store.Leader.Name)
-	otherIsPrimary := leader.Name != n.cfg.Name && leader.Role == cluster.RolePrimary
-	isPrimary := s.Responding && s.Role == postgres.RolePrimary
-
-	n.postgres.UpdateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
-}
-
 // setSyncStandbysForPromotion sets synchronous_standby_names to the members that the next election will consult, so
 // that the next leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block
 // until a synchronous standby is chosen.

@@ -90,7 +90,10 @@ type (
 // Short actions on PostgreSQL.
 type (
 	// Follow changes the upstream of a running replica by rewriting and reloading its configuration.
-	Follow struct{ Member string } // an empty Member means no upstream
+	Follow struct {
+		Member  string          // empty means no upstream
+		History wal.HistoryFile // the leader's, if the local WAL is part of it; see postgres.Upstream
+	}
 	// Cancel cancels the running task.
 	Cancel struct{ Why string }
 )
@@ -139,7 +142,10 @@ type (
 	// also creates the users.
 	StartPrimary struct{}
 	// StartReplica starts PostgreSQL as a standby of Member, or without an upstream if Member is empty.
-	StartReplica struct{ Member string }
+	StartReplica struct {
+		Member  string
+		History wal.HistoryFile // as in Follow
+	}
 	// Promote durably records the intent to promote, and then promotes the running replica under the open epoch. The
 	// task ends when the server accepts writes.
 	Promote struct{ Promotion cluster.Promotion }

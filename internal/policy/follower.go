@@ -88,6 +88,9 @@ func keepStreaming(v View, c Config, name string) Decision {
 		if want != name && timelineUnverified(v, name) {
 			d.Probe = name
 		}
+		if want == "" {
+			d = passOnLeaderHistory(v, d, name)
+		}
 		return handleScheduledRestart(v, c, d)
 	}
 	d := pendingWALComparison(v, name, want)
@@ -115,12 +118,27 @@ func keepStreaming(v View, c Config, name string) Decision {
 		if v.Server.Upstream == want && v.Timeline.Age > d.Wake/2 {
 			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
 		}
-		d.Actions = []Action{Follow{Member: want}} // also cuts the WAL receiver's retry delay short
+		d.Actions = []Action{Follow{Member: want, History: v.Timeline.HistoryFile}} // also cuts the WAL receiver's retry delay short
 	case cluster.RelationDiverged, cluster.RelationOtherPromotion, cluster.RelationRestored:
 		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)+"; stopping PostgreSQL first"
 		d.Actions = []Action{Stop{}}
 	default:
 		return detachFromUpstream(v, awaitLeaderHistory(v, d, name), want)
+	}
+	return d
+}
+
+// passOnLeaderHistory lets a replica that does not stream follow a failover. It has no WAL receiver to fetch the leader's
+// history file, and must not take one from the archive, where any server can put it.
+func passOnLeaderHistory(v View, d Decision, leader string) Decision {
+	if m, isMember := v.Cluster.Member(leader); isMember && m.Timeline <= localTimeline(v) {
+		return d
+	}
+	if ok, _ := leaderTimelineKnown(v, leader); !ok {
+		return probeLeader(v, d, leader, "")
+	}
+	if rel, _ := compareWithLeader(v); rel == cluster.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
+		d.Actions = []Action{Follow{History: v.Timeline.HistoryFile}}
 	}
 	return d
 }
@@ -424,7 +442,7 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 			return decideClone(v, c, name, v.Retries.lastAttempt(TaskStartReplica).Failed, false)
 		}
 		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(chooseUpstream(v, name)), v.Server.Branch.End)
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{Member: chooseUpstream(v, name)})
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{Member: chooseUpstream(v, name), History: v.Timeline.HistoryFile})
 	case cluster.RelationDiverged:
 		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)
 		return rewindOrClone(v, c, d, name, Rewind{Member: name, Fork: fork})

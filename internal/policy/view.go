@@ -286,8 +286,9 @@ type TimelineInfo struct {
 	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
 	// reported.
 	Ahead               bool
-	Compared            bool         // the first WAL record of its timeline was compared with the local one
-	ConflictingTimeline wal.Timeline // a timeline of the remote cluster whose ID a different local promotion also uses
+	Compared            bool            // the first WAL record of its timeline was compared with the local one
+	HistoryFile         wal.HistoryFile // the source of Branch.History
+	ConflictingTimeline wal.Timeline    // a timeline of the remote cluster whose ID a different local promotion also uses
 }
 
 // Peer is the status of another member, from a GET request to its api_url.

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // Command implements postgres.Controller. Protected and forced parameters are passed on the command line, so that no
@@ -65,6 +66,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	}
 	if role == postgres.RoleReplica && conf.Upstream().Remote && control.State == postgres.ControlShutDown {
 		s.archiver.ArchiveShutdownSegment(ctx, control)
+	}
+	if err := timelines.PrepareStart(s.dir, control, conf.Upstream().History.Timeline, s.conf.Archive().Filtered()); err != nil {
+		return postgres.Command{}, err
 	}
 	parameters := conf.Parameters
 	if role == postgres.RoleReplica {

@@ -43,7 +43,7 @@ func TestConfigurationFiles(t *testing.T) {
 # It will be overwritten by pgregent!
 include 'postgresql.base.conf'
 
-archive_command = 'cp ''%%p'' \\tmp'
+archive_command = 'exec /bin/sh pgregent_archive.sh archive %%f ''cp ''\\''''%%p''\\'''' \\tmp'''
 cluster_name = 'c'
 hot_standby = 'on'
 listen_addresses = '127.0.0.1'
@@ -74,7 +74,7 @@ recovery_target_name = ''
 recovery_target_time = ''
 recovery_target_timeline = 'latest'
 recovery_target_xid = ''
-restore_command = 'false'
+restore_command = 'exec /bin/sh pgregent_archive.sh restore %%f ''false'''
 
 include_if_exists 'postgresql.sync.conf'
 `, r.port, r.cfg.DataDir, r.cfg.PGPass)

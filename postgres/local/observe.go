@@ -93,7 +93,7 @@ func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
 func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
-		st.Problems = slices.Concat(s.problems(), st.Problems)
+		st.Problems = slices.Concat(s.problems(), st.Problems, s.archiver.ForeignTimelines(s.observer.lifetimeCtx, st))
 	}
 	if st.Responding && st.Role == postgres.RolePrimary {
 		s.wal.RecordFlushed(st.Position())
@@ -105,7 +105,6 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 		}
 	}
 	s.certificates.FillStatus(&st, time.Now())
-	st.RecoveryCommandIdle = s.recoveryCommandIdle.Load()
 	st.CancelledWaits = s.serverLog.CancelledWaits()
 	st.Upgrade = s.upgrader.State()
 	return st

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/shutdown"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 const (
@@ -52,14 +53,15 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
+	defer s.startWatchingRestoreCommand(ctx, pid)()
+	if err := s.archiver.ReserveTimelines(ctx, timelines.Current(c)); err != nil {
+		return err
+	}
 	defer func() { _ = os.Remove(s.dir.Join("promote")) }() // the last request may have come after the promotion
 	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err
 	}
 	defer s.startUnblockingReplay(ctx)()
-	watch, stopWatching := context.WithCancel(ctx)
-	defer stopWatching()
-	go s.watchRecoveryCommand(watch, pid)
 	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsPrimary(); {
 		if pgproc.HasExited(pid) {
 			return postgres.ErrNotRunning

@@ -2,34 +2,61 @@ package local
 
 import (
 	"context"
+	"os"
+	"sync"
+	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 const (
 	restorePollInterval = 500 * time.Millisecond
-	// restoreIdleAfter is how long a recovery command must transfer almost nothing before it is reported as idle.
-	restoreIdleAfter = 3 * time.Second
+	// restoreIdleAfter is how long a restore_command must transfer almost nothing before it counts as hung.
+	restoreIdleAfter = 5 * time.Second
 )
 
-// watchRecoveryCommand maintains postgres.Status.RecoveryCommandIdle until ctx ends.
+// startWatchingRestoreCommand lets a promotion go on without the archive if restore_command hangs, until stop is called.
 //
-// It does not terminate the command: the startup process treats a command that dies from a signal as a fatal error, and
-// would run it again after the restart.
-func (s *Server) watchRecoveryCommand(ctx context.Context, postmaster int) {
-	defer s.recoveryCommandIdle.Store(false)
-	var command int
-	var transferred uint64
-	var since time.Time
+// Safety: elections compare only the WAL that members have in pg_wal, so no guarantee depends on the archive. A backup
+// that is being restored has its WAL nowhere else, so it keeps waiting.
+func (s *Server) startWatchingRestoreCommand(ctx context.Context, postmaster int) (stop func()) {
+	if access := s.conf.Archive(); access.RestoreCommand == "" || access.Restoring {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { s.killHungRestoreCommand(ctx, postmaster) })
+	return func() {
+		cancel()
+		watcher.Wait()
+	}
+}
+
+func (s *Server) killHungRestoreCommand(ctx context.Context, postmaster int) {
+	marker := s.dir.WALFile(timelines.AbandonedMarker)
+	defer os.Remove(marker)
+	var last pgproc.RecoveryCommand
+	var progressAt time.Time
 	for op.Sleep(ctx, restorePollInterval) == nil {
-		current, total := pgproc.FindRecoveryCommand(postmaster)
-		if current != command || total >= transferred+pgproc.MinProgressRate {
-			command = current
-			transferred = total
-			since = time.Now()
+		command := pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
+		if command.PID != last.PID || command.Transferred >= last.Transferred+pgproc.MinProgressRate {
+			last = command
+			progressAt = time.Now()
 		}
-		s.recoveryCommandIdle.Store(command != 0 && time.Since(since) >= restoreIdleAfter)
+		if command.PID == 0 || time.Since(progressAt) < restoreIdleAfter {
+			continue
+		}
+		// The marker makes the filter report a missing file instead of the signal, which would be fatal for the server.
+		if err := os.WriteFile(marker, nil, s.dir.FileMode()); err != nil {
+			continue
+		}
+		s.log.WarnContext(ctx, "restore_command hangs; promoting without the WAL archive", "idle", restoreIdleAfter)
+		for _, pid := range command.Descendants {
+			_ = osproc.Kill(pid, syscall.SIGKILL) // It may have exited.
+		}
 	}
 }

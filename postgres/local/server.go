@@ -61,13 +61,12 @@ type Server struct {
 	upgrader     *upgrade.Upgrader
 
 	// The state of observations.
-	observer            sqlObserver     // persistent connections and cached state
-	dataDirObserver     dataDirObserver // reads pg_control and markers concurrently with the status query
-	dataDirCache        atomic.Pointer[cachedDataDirState]
-	lockout             lockoutTracker
-	streamTracker       streamTracker
-	streamGrace         time.Duration // the constant of that name; shorter in tests
-	recoveryCommandIdle atomic.Bool   // see watchRecoveryCommand
+	observer        sqlObserver     // persistent connections and cached state
+	dataDirObserver dataDirObserver // reads pg_control and markers concurrently with the status query
+	dataDirCache    atomic.Pointer[cachedDataDirState]
+	lockout         lockoutTracker
+	streamTracker   streamTracker
+	streamGrace     time.Duration // the constant of that name; shorter in tests
 
 	mu              sync.Mutex
 	replicaAddrs    []string          // addresses from which replicas stream

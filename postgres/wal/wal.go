@@ -36,3 +36,9 @@ type History struct {
 	// timeline in the file, where it may lie after the restore point.
 	Restored Timeline
 }
+
+// HistoryFile is the history file of a timeline, byte for byte. The zero value stands for none, as on timeline 1.
+type HistoryFile struct {
+	Timeline Timeline
+	Content  string
+}

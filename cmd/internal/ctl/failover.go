@@ -25,7 +25,7 @@ func (s *session) printFailoverLoss(candidate string, statuses []rest.PollResult
 			has = 0 // Its WAL may end later than it has read so far.
 		case a.Member == candidate:
 			has = cmp.Or(peer.End.LSN, has)
-		case !exact && peer.End.Timeline == max(s.clusterState.History.Timeline(), 1):
+		case !exact && peer.End.Timeline >= max(s.clusterState.History.Timeline(), 1):
 			last = max(last, peer.End.LSN)
 		}
 	}

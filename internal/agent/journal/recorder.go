@@ -338,7 +338,7 @@ func (r *recorder) recordPromotions(m Cycle) {
 		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
 			r.LastHistoryEntryAt = at
 			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, What: events.Promoted,
-				Other: l.NewLeader, Timeline: l.Timeline + 1})
+				Other: l.NewLeader, Timeline: timelineAfter(m, l)})
 		}
 	}
 }
@@ -355,7 +355,7 @@ func promotedAt(m Cycle, e events.Event) time.Time {
 	}
 	last := lines[len(lines)-1]
 	at, err := time.Parse(time.RFC3339Nano, last.At)
-	if err != nil || last.NewLeader != e.Other || last.Timeline+1 != e.Timeline {
+	if err != nil || last.NewLeader != e.Other || timelineAfter(m, last) != e.Timeline {
 		return time.Time{}
 	}
 	return at
@@ -372,4 +372,15 @@ func (r *recorder) recordDecision(m Cycle) {
 			Detail: d.Detail, Epoch: m.Lease.Epoch})
 	}
 	r.lastReason = d.Reason
+}
+
+// timelineAfter returns the timeline that began with an entry of the history key. The entry does not name it, and a
+// promotion can skip numbers.
+func timelineAfter(m Cycle, ended cluster.HistoryEntry) wal.Timeline {
+	for _, p := range m.Lease.Metadata.Lineage() {
+		if p.LSN == ended.LSN && p.Timeline > ended.Timeline {
+			return p.Timeline
+		}
+	}
+	return ended.Timeline + 1
 }

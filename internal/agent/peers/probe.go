@@ -145,6 +145,7 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 		v.Problem = l.err.Error()
 		return v
 	}
+	v.HistoryFile = l.timelineInfo.HistoryFile
 	v.Ahead = l.localAheadOfPrimary
 	v.SystemID, v.Replica = l.timelineInfo.SystemID, l.timelineInfo.Replica
 	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.timelineInfo.History, End: l.timelineInfo.Position}, l.timelineInfo.ConflictingTimeline

@@ -44,8 +44,6 @@ type Controller struct {
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
 	loggedUnknownParameters []string // parameters that warnUnknownParameters has logged
-
-	restoreSuspended bool // restore_command is left out of the configuration; see trackHungRestore
 }
 
 // NewController returns an idle Controller for pg.
@@ -63,9 +61,6 @@ func NewController(env component.Env, pg postgres.Controller) *Controller {
 // ApplySettings passes settings to the Controller and reports the rejected ones as a problem.
 func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	if p.restoreSuspended {
-		s = withoutRestoreCommand(s)
-	}
 	done, err := p.Configure(ctx, s, role, up)
 	// A failed attempt to disconnect may have taken effect, and must not be undone either.
 	if role == postgres.RoleReplica && !up.Keep && (err == nil || up.Name == "") {

@@ -68,6 +68,7 @@ func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 	}
 	s.RecoveryConf = with(s.RecoveryConf, "restore_command", r.RestoreCommand)
 	s.RecoveryConf = with(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
+	s.FollowArchive = r.Host == "" && r.RestoreCommand != ""
 	if r.MinApplyDelay != "" {
 		standbyLeader := s.Roles[cluster.RoleStandbyLeader]
 		standbyLeader.RecoveryConf = with(nil, "recovery_min_apply_delay", r.MinApplyDelay)

@@ -105,7 +105,9 @@ func configuredOptions(argv []string) []string {
 
 // commonQueries are the queries run on every reachable server. Each returns name and value columns.
 var commonQueries = []string{
-	`SELECT 'setting ' || name, setting FROM pg_settings WHERE source IN ('configuration file', 'command line') AND setting IS DISTINCT FROM boot_val`,
+	// pgregent runs restore_command and archive_command through a filter.
+	`SELECT 'setting ' || name, regexp_replace(setting, '^exec /bin/sh pgregent_archive.sh \w+ %f ''(.*)''$', '\1')
+		FROM pg_settings WHERE source IN ('configuration file', 'command line') AND setting IS DISTINCT FROM boot_val`,
 	`SELECT 'setting ' || name || ' waits', 'for a restart' FROM pg_settings WHERE pending_restart`,
 	`SELECT 'pg_hba.conf', string_agg(concat_ws(' ', type, database, user_name, address, netmask, auth_method), E'\n' ORDER BY line_number) FROM pg_hba_file_rules`,
 	`SELECT 'slot ' || slot_name, concat_ws(' ', slot_type, plugin, database, temporary, 'failover ' || (to_jsonb(s)->>'failover')) FROM pg_replication_slots s`,

@@ -3,7 +3,6 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +34,7 @@ type Archiver struct {
 	log      *slog.Logger
 
 	listingInProgress atomic.Bool // archive_status is being read
+	survey            survey
 
 	mu       sync.Mutex
 	archived archivedFiles // progress of ArchiveInheritedWAL
@@ -175,6 +175,8 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 			done(file)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
+		case errors.Is(refusal, errCollision):
+			return nil, fmt.Errorf("%s: %w", file, refusal)
 		case here && !a.inArchive(ctx, file):
 			refused, why = append(refused, file), refusal
 		case here:
@@ -267,13 +269,8 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 
 // inArchive reports whether restore_command, if configured, can fetch the file.
 func (a *Archiver) inArchive(ctx context.Context, file string) bool {
-	conf := a.conf.LastApplied()
-	if conf == nil {
-		return false
-	}
-	settings := conf.Settings()
-	command := cmp.Or(settings.RecoveryConf["restore_command"], settings.Parameters["restore_command"])
-	if command == "" {
+	command := a.conf.Archive().RestoreCommand
+	if command == "" || a.collides(ctx, file) {
 		return false
 	}
 	// Use PostgreSQL's own file name: restore tools recognize it, and a primary does not use it.
@@ -312,8 +309,13 @@ func (a *Archiver) archiveSettings() (command, library string, always bool) {
 	return conf.Parameters["archive_command"], conf.Parameters["archive_library"], always
 }
 
+var errCollision = errors.New("the archive has another server's timeline with the same number; move its files out of the archive")
+
 // runArchiveCommand runs archive_command for a WAL file, as PostgreSQL does.
 func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) error {
+	if a.collides(ctx, file) {
+		return errCollision
+	}
 	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
 }
 

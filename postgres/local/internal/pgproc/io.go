@@ -40,19 +40,31 @@ func ProcessGroupIO(group int) (sum uint64, ok bool) {
 	return sum, ok
 }
 
-// FindRecoveryCommand returns the process ID of the command that the startup process is running, or 0, and the number of
-// bytes that the command and its descendants have read and written.
-func FindRecoveryCommand(postmaster int) (pid int, transferred uint64) {
+// RecoveryCommand is a command that the startup process is waiting for.
+type RecoveryCommand struct {
+	PID         int
+	Descendants []int
+	Transferred uint64 // bytes that all of these processes have read and written
+}
+
+// FindRecoveryCommand returns the command that the startup process is waiting for if its command line contains name, and
+// otherwise the zero value.
+func FindRecoveryCommand(postmaster int, name string) RecoveryCommand {
 	children := Children(postmaster)
 	i := slices.IndexFunc(children, func(c Child) bool { return c.HasType("startup") && len(c.descendantPIDs) > 0 })
 	if i < 0 {
-		return 0, 0
+		return RecoveryCommand{}
 	}
-	for _, program := range children[i].descendantPIDs {
-		counts, _ := os.ReadFile(ProcPath(program, "io"))
-		transferred += transferredBytes(string(counts))
+	pids := children[i].descendantPIDs
+	if cmdline, _ := os.ReadFile(ProcPath(pids[0], "cmdline")); !strings.Contains(string(cmdline), name) {
+		return RecoveryCommand{}
 	}
-	return children[i].descendantPIDs[0], transferred
+	command := RecoveryCommand{PID: pids[0], Descendants: pids[1:]}
+	for _, pid := range pids {
+		counts, _ := os.ReadFile(ProcPath(pid, "io"))
+		command.Transferred += transferredBytes(string(counts))
+	}
+	return command
 }
 
 // transferredBytes returns the sum of the bytes read and written according to the content of /proc/PID/io.

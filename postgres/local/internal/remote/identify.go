@@ -95,6 +95,7 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 		if err != nil {
 			return info, err
 		}
+		info.HistoryFile = wal.HistoryFile{Timeline: info.Position.Timeline, Content: string(row[1])}
 		if info.History, err = wal.ParseHistory(info.Position.Timeline, row[1]); err != nil {
 			return info, err
 		}

@@ -51,7 +51,8 @@ type Manager struct {
 
 	mu          sync.Mutex
 	lastApplied *AppliedConfig // what the last Configure wrote
-	needsReload bool           // the running server may not have loaded the current files
+	archive     ArchiveAccess
+	needsReload bool // the running server may not have loaded the current files
 
 	// Validation state of the settings. Only the serialized methods use it.
 	history                *settingsHistory
@@ -104,6 +105,8 @@ type configChange struct {
 	upstream        postgres.Upstream
 	alterSystem     map[string]string // settings requested by ALTER SYSTEM
 	requestedDigest string            // digest of the requested configuration
+	// requestedRecovery holds the recovery parameters in settings, whatever the role.
+	requestedRecovery map[string]string
 	// restoreParameters holds the recovery parameters of a restore. They are not part of the settings and are never
 	// rejected.
 	restoreParameters map[string]string

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // configPaths holds the paths of the configuration items that are whole files.
@@ -27,6 +28,7 @@ type configPaths struct {
 // requestedItems returns the requested configuration and the items that fail static validation. It fills in c.layout.
 func (m *Manager) requestedItems(c *configChange) (configItems, []rejectedItem, error) {
 	parameters, recovery, refused := m.serverParameters(c.settings)
+	c.requestedRecovery = recovery
 	c.paths = configPaths{baseConf: m.dir.BaseConfigFile(), includePath: filepath.Base(m.dir.BaseConfigFile())}
 	if m.cfg.CustomConf != "" {
 		c.paths.baseConf, c.paths.includePath = m.dir.ResolveConfigPath(m.cfg.CustomConf), m.cfg.CustomConf
@@ -130,6 +132,9 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 	if err != nil {
 		return changed, err
 	}
+	if err := m.installTimelines(c, f); err != nil {
+		return changed, err
+	}
 	note(fsutil.WriteFile(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
 	return changed, err
 }
@@ -191,6 +196,7 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	}
 	recovery := map[string]string{}
 	for _, line := range pgconf.Parse(string(content)) {
+		line.Value = timelines.Unfiltered(line.Value)
 		switch {
 		case line.Name == "include" || line.Name == "include_if_exists":
 		case line.Name == "hba_file" || line.Name == "ident_file":

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
@@ -88,7 +89,7 @@ func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string
 			return nil, err
 		}
 		if value != "" {
-			all[name] = value
+			all[name] = timelines.Unfiltered(value)
 		}
 	}
 	return all, nil

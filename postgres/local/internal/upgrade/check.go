@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // Check implements postgres.Upgrader.CheckUpgrade.
@@ -188,7 +189,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 // old backups need. pgBackRest separates versions itself.
 func checkArchive(inv inventory) (blockers []string) {
 	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
-		name, command := setting[0], setting[1]
+		name, command := setting[0], timelines.Unfiltered(setting[1])
 		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")
 		separatesVersions := strings.Contains(command, "pgbackrest") || strings.Contains(command, "PG_VERSION")
 		if transfersFiles && !separatesVersions {

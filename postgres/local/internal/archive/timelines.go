@@ -1,0 +1,132 @@
+package archive
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	// reserveTimeout is how long a promotion waits for each response of the archive before it is considered unreachable.
+	reserveTimeout = 3 * time.Second
+	// maxReserved ends the search if restore_command produces a file for every name.
+	maxReserved = 1000
+	// surveyInterval is the time between two searches for foreign timelines, and the timeout of one.
+	surveyInterval = 30 * time.Second
+)
+
+// ReserveTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
+func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) error {
+	if !a.conf.Archive().Filtered() {
+		return nil // PostgreSQL sees the archive, if there is one.
+	}
+	first := timelines.Newest(a.dir, current) + 1
+	for tl := first; tl < first+maxReserved; tl = timelines.Newest(a.dir, tl) + 1 {
+		call, cancel := context.WithTimeout(ctx, reserveTimeout)
+		taken := a.hasTimeline(call, tl)
+		cancel()
+		if !taken {
+			break
+		}
+		a.log.WarnContext(ctx, "skipping a timeline number that the WAL archive already has", "timeline", uint32(tl))
+		if err := timelines.Reserve(a.dir, tl); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// hasTimeline reports whether restore_command delivers the history file of a timeline.
+func (a *Archiver) hasTimeline(ctx context.Context, tl wal.Timeline) bool {
+	fetched := "pg_wal/pgregent." + rand.Text()
+	defer os.Remove(a.dir.Join(fetched))
+	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.Archive().RestoreCommand,
+		"%p", fetched, "%f", wal.HistoryName(tl), "%r", timelines.NoRestartPoint)
+	return err == nil && fsutil.Exists(a.dir.Join(fetched))
+}
+
+// collides reports whether the archive has another server's timeline under the number of a WAL file.
+func (a *Archiver) collides(ctx context.Context, file string) bool {
+	if a.conf.Archive().RestoreCommand == "" {
+		return false
+	}
+	_, err := a.programs.Run(ctx, programs.Invocation{Program: "/bin/sh", Args: []string{timelines.FilterScript, "verify", file},
+		Dir: a.dir.Path, InheritLocale: true})
+	var exit *exec.ExitError
+	return errors.As(err, &exit) && exit.ExitCode() == timelines.CollisionStatus
+}
+
+// survey is the state of the periodic search for foreign timelines in the archive.
+type survey struct {
+	mu       sync.Mutex
+	running  bool
+	dueAt    time.Duration
+	timeline wal.Timeline // the server's timeline when problems were found
+	problems []problem.Problem
+}
+
+// ForeignTimelines returns the result of the last search for other servers' timelines in the archive. It does not block,
+// and starts the next search in the background when that is due. ctx ends that search.
+func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []problem.Problem {
+	if !st.Responding || !a.conf.Archive().Filtered() {
+		return nil
+	}
+	s := &a.survey
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.running && st.At >= s.dueAt {
+		s.running = true
+		s.dueAt = st.At + surveyInterval
+		go func() {
+			found := a.findForeignTimelines(ctx, st)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.running = false
+			s.timeline = st.Timeline
+			s.problems = found
+		}()
+	}
+	if s.timeline != st.Timeline {
+		return nil
+	}
+	return s.problems
+}
+
+func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status) (found []problem.Problem) {
+	ctx, cancel := context.WithTimeout(ctx, surveyInterval)
+	defer cancel()
+	// Some tools let another server replace a history file, so the filter's copy of it must expire.
+	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
+	if a.collides(ctx, wal.HistoryName(st.Timeline)) {
+		found = append(found, problem.Problem{
+			Code: problem.TimelineCollision,
+			Cause: fmt.Sprintf("timeline %d in the WAL archive belongs to another server, so the cluster's timeline %[1]d "+
+				"cannot be restored from the archive, and archiving may be blocked", st.Timeline),
+			Remedy: fmt.Sprintf("stop that server, move the files %08X* out of the archive (the history file last), "+
+				"and take a new base backup", uint32(st.Timeline)),
+		})
+	}
+	// For a standby, the next timeline may be that of a new leader.
+	if next := st.Timeline + 1; st.Role == postgres.RolePrimary && a.hasTimeline(ctx, next) {
+		found = append(found, problem.Problem{
+			Code: problem.StrayTimeline,
+			Cause: fmt.Sprintf("the WAL archive has timeline %d, which is not part of the cluster's history; the members "+
+				"ignore it, but a restore to the latest timeline would follow it", next),
+			Remedy: "turn archiving off on the server that wrote it, such as a test restore, and run `pgregent switchover` " +
+				"to move the cluster to a later timeline",
+		})
+	}
+	return found
+}

@@ -1,0 +1,66 @@
+package settings
+
+import (
+	"maps"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+)
+
+// ArchiveAccess describes how the server reads the WAL archive.
+type ArchiveAccess struct {
+	// RestoreCommand is the restore_command as the user wrote it, or "". A primary has the one that it would use as a standby.
+	RestoreCommand string
+	// Followed reports whether the archive determines the timeline, because the server has no leader to learn it from.
+	Followed bool
+	// Restoring reports whether the server is recovering a backup as an operator has requested.
+	Restoring bool
+}
+
+// Filtered reports whether the archive has history files that the server cannot see.
+func (a ArchiveAccess) Filtered() bool { return a.RestoreCommand != "" && !a.Followed }
+
+// Archive returns how the server reads the WAL archive according to the last Configure. It is safe for concurrent use.
+func (m *Manager) Archive() ArchiveAccess {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.archive
+}
+
+// installTimelines writes the leader's history files, and routes restore_command and archive_command in f through the
+// filter. Package timelines explains why.
+func (m *Manager) installTimelines(c *configChange, f confInputs) error {
+	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
+	maps.Copy(effective, f.parameters)
+	maps.Copy(effective, f.recovery)
+	isReplica := c.role == postgres.RoleReplica
+	if isReplica {
+		if err := timelines.Adopt(m.dir, c.upstream.History, effective["archive_mode"] == "always"); err != nil {
+			return err
+		}
+	} else {
+		maps.Copy(effective, c.requestedRecovery)
+	}
+	pending, _, isBackup := datadir.ReadPendingRecovery(m.dir.Path)
+	restoring := isBackup && !pending.Replica
+	access := ArchiveAccess{
+		RestoreCommand: timelines.Unfiltered(effective["restore_command"]),
+		Followed:       restoring || c.settings.FollowArchive,
+		Restoring:      restoring,
+	}
+	m.mu.Lock()
+	m.archive = access
+	m.mu.Unlock()
+	if access.RestoreCommand == "" {
+		return nil
+	}
+	if isReplica {
+		f.recovery["restore_command"] = timelines.FilterRestore(access.RestoreCommand)
+	}
+	if command := effective["archive_command"]; command != "" {
+		f.parameters["archive_command"] = timelines.FilterArchive(command)
+	}
+	return timelines.InstallFilter(m.dir, access.RestoreCommand, access.Followed)
+}

@@ -1,0 +1,71 @@
+// Package timelines keeps a server on the timelines of its own cluster, whatever the WAL archive holds.
+//
+// A standby needs recovery_target_timeline = latest to follow a failover without a restart. PostgreSQL then follows the
+// newest history file that it finds, and prefers the archive to pg_wal. Any server that writes to the archive, such as a
+// test restore, could therefore lead the members away from commits that they have acknowledged.
+//
+// So pg_wal is made the only source of history files. restore_command runs through a script that hides those in the archive
+// ([InstallFilter]), and the leader's are written to pg_wal after the WAL has been compared ([Adopt]). PostgreSQL then no longer
+// sees which numbers the archive has, so a promotion reserves them first ([Reserve]). If a number is used twice all the
+// same, because the archive was unreachable, the script neither restores nor replaces the other server's files.
+package timelines
+
+import (
+	_ "embed" // for filterTemplate
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+)
+
+// These names and values are shared with filter.sh.
+const (
+	// FilterScript is the name of the script in the data directory.
+	FilterScript = "pgregent_archive.sh"
+	// CollisionStatus is the exit status of the script's verify command for a timeline number that is used twice.
+	CollisionStatus = 3
+	// AbandonedMarker is a file in pg_wal. While it exists, restore_command fails without asking the archive.
+	AbandonedMarker = "pgregent.archive-abandoned"
+	// ArchivedCopyFormat is the name in pg_wal of the script's copy of an archived history file, given the timeline.
+	ArchivedCopyFormat = "pgregent.%08X.archived"
+)
+
+const (
+	restorePrefix = "exec /bin/sh " + FilterScript + " restore %f "
+	archivePrefix = "exec /bin/sh " + FilterScript + " archive %f "
+)
+
+//go:embed filter.sh
+var filterTemplate string
+
+// InstallFilter writes FilterScript for a restore_command. followArchive lets the archive supply the history files that
+// pg_wal lacks. A running server needs no reload.
+func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
+	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quote(restoreCommand))
+	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
+	_, err := fsutil.WriteFile(dir.Join(FilterScript), []byte(script), dir.FileMode())
+	return err
+}
+
+// NoRestartPoint is what PostgreSQL substitutes for %r when it restores a history file. It allows no cleanup.
+const NoRestartPoint = "000000000000000000000000"
+
+// FilterRestore returns a restore_command that runs command through FilterScript.
+func FilterRestore(command string) string { return restorePrefix + quote(Unfiltered(command)) }
+
+// FilterArchive returns an archive_command that runs command through FilterScript.
+func FilterArchive(command string) string { return archivePrefix + quote(Unfiltered(command)) }
+
+// Unfiltered reverses FilterRestore and FilterArchive. It returns any other value unchanged.
+func Unfiltered(value string) string {
+	for _, prefix := range []string{restorePrefix, archivePrefix} {
+		if quoted, ok := strings.CutPrefix(value, prefix+"'"); ok {
+			return strings.ReplaceAll(strings.TrimSuffix(quoted, "'"), `'\''`, "'")
+		}
+	}
+	return value
+}
+
+// quote makes s one word for the shell.
+func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -1,0 +1,118 @@
+package timelines
+
+import (
+	"os"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// placeholder is the history file of a number that the cluster skips. PostgreSQL looks for history files in sequence and
+// stops at the first gap, so the file must exist. It names no parent, so no server can switch to that timeline.
+const placeholder = "# pgregent skipped this timeline\n"
+
+func historyPath(dir *datadir.Dir, tl wal.Timeline) string { return dir.WALFile(wal.HistoryName(tl)) }
+
+// Current returns the latest timeline that pg_control knows.
+func Current(c datadir.Control) wal.Timeline {
+	return max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
+}
+
+// Newest returns the timeline that PostgreSQL takes for the latest when it searches pg_wal from tl on.
+func Newest(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
+	for fsutil.Exists(historyPath(dir, tl+1)) {
+		tl++
+	}
+	return tl
+}
+
+// Reserve makes the next promotion skip a timeline number.
+func Reserve(dir *datadir.Dir, tl wal.Timeline) error {
+	_, err := fsutil.WriteFile(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
+	return err
+}
+
+// Adopt writes the history files that lead from the server's timeline to that of leader, and replaces any others with
+// those numbers. With archive set, it asks PostgreSQL to archive them, as a WAL receiver does if archive_mode is always.
+func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
+	if leader.Timeline == 0 {
+		return nil
+	}
+	c, err := datadir.ReadFullControl(dir.Path)
+	if err != nil {
+		return err
+	}
+	// A reservation of an aborted promotion would hide the leader's timeline.
+	if err := removeAbove(dir, max(leader.Timeline, Current(c)), isPlaceholder); err != nil {
+		return err
+	}
+	contents := ancestorFiles(leader)
+	// In descending order, a running server sees none of the new files until all exist.
+	for tl := leader.Timeline; tl > Current(c); tl-- {
+		content, isAncestor := contents[tl]
+		if !isAncestor {
+			content = placeholder
+		}
+		changed, err := fsutil.WriteFile(historyPath(dir, tl), []byte(content), dir.FileMode())
+		if needsArchiving := archive && isAncestor; changed && needsArchiving {
+			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryName(tl)+".ready"), nil, dir.FileMode())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ancestorFiles returns the content of the history file of every timeline in f. PostgreSQL creates each by appending an
+// entry to that of the parent.
+func ancestorFiles(f wal.HistoryFile) map[wal.Timeline]string {
+	contents := map[wal.Timeline]string{f.Timeline: f.Content}
+	offset, previousEntryEnd := 0, 0
+	for line := range strings.Lines(f.Content) {
+		offset += len(line)
+		number, _, _ := strings.Cut(line, "\t")
+		if tl, err := wal.ParseTimeline(number); err == nil {
+			contents[tl] = f.Content[:previousEntryEnd]
+			previousEntryEnd = offset
+		}
+	}
+	return contents
+}
+
+// PrepareStart removes what an aborted promotion has left in the pg_wal of a stopped server. PostgreSQL refuses to start
+// if its newest history file is a placeholder.
+//
+// With filtered set, it also removes the history files above leader for which the server has no WAL. PostgreSQL keeps
+// every history file that it has read from the archive, so they may be strays from before the filter was installed.
+func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
+	if err := fsutil.RemoveFile(dir.WALFile(AbandonedMarker)); err != nil {
+		return err
+	}
+	segments, err := dir.ListWALSegments(c.SegmentSize)
+	if err != nil {
+		return err
+	}
+	return removeAbove(dir, max(leader, Current(c)), func(f wal.HistoryFile) bool {
+		mayBeStray := filtered && len(segments[f.Timeline]) == 0
+		return mayBeStray || isPlaceholder(f)
+	})
+}
+
+func isPlaceholder(f wal.HistoryFile) bool { return f.Content == placeholder }
+
+// removeAbove removes the history files of the timelines after keep, newest first, for as long as they are unwanted.
+func removeAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(wal.HistoryFile) bool) error {
+	for tl := Newest(dir, keep); tl > keep; tl-- {
+		content, err := os.ReadFile(historyPath(dir, tl))
+		if err != nil || !unwanted(wal.HistoryFile{Timeline: tl, Content: string(content)}) {
+			return err
+		}
+		if err := fsutil.RemoveFile(historyPath(dir, tl)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
