@@ -61,7 +61,10 @@ type Controller interface {
 
 	// Promote promotes a running replica and returns when it accepts writes or ctx ends. It terminates sessions that
 	// block WAL replay.
-	Promote(ctx context.Context) error
+	//
+	// Unless id is empty, the new timeline's history file must carry it from the moment that it exists. To that end, append
+	// wal.PromotionComment(id) to the history file of the current timeline first. PostgreSQL copies it from there.
+	Promote(ctx context.Context, id string) error
 
 	// Checkpoint runs CHECKPOINT.
 	Checkpoint(ctx context.Context) error

@@ -72,7 +72,9 @@ type Control struct {
 	BackupLabel    bool
 	Restore        Restore
 	// from <timeline>.history of the timeline in Checkpoint or MinRecovery, whichever is newer
-	TimelineHistory  wal.History
+	TimelineHistory wal.History
+	// ReceivedHistory is the history of a later timeline whose WAL is in pg_wal but has not been replayed, if there is one.
+	ReceivedHistory  wal.History
 	PostmasterPIDNow int // from postmaster.pid, 0 if absent; the process may no longer exist
 }
 
@@ -263,11 +265,8 @@ type Source struct {
 	SystemID string // expected system identifier, if known; data of another cluster is rejected
 	// Methods are the replica creation methods, in the order in which they are tried. Nil means basebackup.
 	Methods []Method
-	// Remote reports whether the source belongs to a remote cluster, which does not publish who performed its
-	// promotions. See TimelineInfo.ConflictingTimeline.
+	// Remote reports whether the source belongs to a remote cluster.
 	Remote bool
-	// Compare requests TimelineInfo.MatchingTimeline.
-	Compare bool
 	// MaxBackupSize allows Rewinder.Rewind to take a base backup instead of running pg_rewind if the source has at most
 	// this many bytes of data. 0 forbids it.
 	MaxBackupSize uint64
@@ -284,11 +283,8 @@ type TimelineInfo struct {
 	// Host is the server that was chosen from the source's hosts: the primary, or else the most advanced replica.
 	Host string
 	// ConflictingTimeline is a timeline that starts at the same position in both histories but, judging by its WAL, comes from
-	// different promotions. It is 0 if none is known, and is determined only for a remote Source.
+	// different promotions. It is 0 if none is known, and need not be determined for a timeline that has a promotion ID.
 	ConflictingTimeline wal.Timeline
-	// MatchingTimeline is the server's current timeline if it starts with the same WAL record as the local timeline of that number.
-	// It is 0 if they differ or the answer is unknown, and is determined only if Source.Compare is set.
-	MatchingTimeline wal.Timeline
 }
 
 // DivergedWAL describes the local WAL beyond the point where it forks from the leader's history.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Controller implements the core of postgres.Controller for a data directory that already exists. It keeps no state in
@@ -108,7 +109,18 @@ func (c *Controller) WaitAccepting(ctx context.Context) error {
 }
 
 // Promote implements postgres.Controller.
-func (c *Controller) Promote(ctx context.Context) error {
+func (c *Controller) Promote(ctx context.Context, id string) error {
+	if st := c.Observe(ctx); st.Role == postgres.RoleReplica && id != "" {
+		history := filepath.Join(c.DataDir, "pg_wal", wal.HistoryName(st.Timeline))
+		f, err := os.OpenFile(history, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+		if err != nil {
+			return err
+		}
+		_, err = f.WriteString(wal.PromotionComment(id))
+		if err := errors.Join(err, f.Close()); err != nil {
+			return err
+		}
+	}
 	conn, err := c.connect(ctx)
 	if err != nil {
 		return err

@@ -93,7 +93,7 @@ func (c *Controller) queryStatus(ctx context.Context) (status postgres.Status, e
 	return status, err
 }
 
-// Identify implements postgres.Controller. It leaves MatchingTimeline unknown.
+// Identify implements postgres.Controller. It leaves ConflictingTimeline unknown.
 func (c *Controller) Identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
 	conn, err := pgconn.Connect(ctx, c.Replication.url(from.Host, from.Port, "replication=true"))
 	if err != nil {

@@ -34,12 +34,6 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
 		return err
 	}
-	// This precedes the commit, which may take effect without a response.
-	if a.Bootstrap && !n.lineage.BootstrapIncomplete && n.lineage.RecoveredManually(string(n.store.Tracker.Lease.Metadata)) {
-		if err := n.lineage.RecordManualPromotion(cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())); err != nil {
-			return err
-		}
-	}
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	deadline := n.lease.RecordOutcome(step, res, err)
 	if err != nil {

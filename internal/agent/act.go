@@ -27,8 +27,7 @@ func (n *Node) executeDecision(ctx context.Context, v policy.View, d policy.Deci
 		n.peers.PollInBackground(ctx, unreachable)
 	}
 	if d.Probe != "" {
-		metadata, _ := n.lease.Metadata()
-		n.peers.ProbeTimeline(ctx, d.Probe, n.lineage.UnverifiedPromotion(metadata.Promotion), v.Server.Branch.End)
+		n.peers.ProbeTimeline(ctx, d.Probe, v.Server.Branch.End)
 	}
 	if d.RequestGrants {
 		n.failsafe.RequestGrants(ctx)
@@ -95,7 +94,6 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.SwitchToSite:
 		return true, n.requestSwitchover(ctx, a)
 	case policy.Follow:
-		n.lineage.ResolveIntent()
 		err := n.followMember(ctx, a)
 		if err == nil && a.Member != "" {
 			n.server.MarkUpstreamVerified()
@@ -153,10 +151,9 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		if err != nil {
 			return err
 		}
-		metadata, _ := n.lease.Metadata()
 		n.requests.markCloneStarted()
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
-			return n.clone(ctx, t, src, metadata)
+			return n.clone(ctx, t, src)
 		})
 	case policy.FindWALEnd:
 		n.tasks.start(ctx, policy.TaskFindWALEnd, "", func(ctx context.Context, _ *task) error {
@@ -240,7 +237,6 @@ func (n *Node) beginStartPrimary(ctx context.Context, crash policy.Crash) {
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkUpstreamVerified()
-	n.lineage.ResolveIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
 	up.History = a.History
 	if _, isLeader := n.lease.LatestEpoch(); isLeader { // It is about to be promoted, so the cluster is waiting for it.

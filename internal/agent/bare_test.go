@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // bare returns a node whose loop only drains the inbox, for tests of a single component.
@@ -23,8 +23,8 @@ func bare(t *testing.T, c Config) *Node {
 	return n
 }
 
-// intends calls RecordIntent under the host.
-func (n *Node) intends(t *testing.T, task *task, in lineage.PromotionIntent) (err error) {
-	n.host.Do(func() { err = n.recordPromotionIntent(t.Context(), task, in) })
+// confirms calls confirmPromotion under the host.
+func (n *Node) confirms(t *testing.T, task *task, from wal.Position) (err error) {
+	n.host.Do(func() { err = n.confirmPromotion(t.Context(), task, from) })
 	return err
 }

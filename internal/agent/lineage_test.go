@@ -10,7 +10,7 @@ import (
 )
 
 // A replica that is repointed late receives the new timeline through the former leader, which is a replica by then. It
-// verifies the timeline against the new leader's WAL and keeps its data.
+// finds the new leader's promotion in its history and keeps its data.
 func TestTimelineReceivedThroughFormerLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")

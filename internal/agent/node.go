@@ -320,7 +320,7 @@ func (n *Node) storeClosedError() error {
 // start immediately.
 func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
-	n.awaitPromotionIntent(ctx)
+	n.awaitPromotionConfirmation(ctx)
 	// Most cycles of an early failover only wait for a poll or a task, and a DCS read in each would prolong the outage.
 	// Any action is still decided again on a new read. The last cycle before an exit must write the member key.
 	v := n.observe(ctx, n.revocation.LeaderUnreachable() && !n.stopping && !n.detaching)

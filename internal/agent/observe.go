@@ -61,10 +61,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 		n.lineage.ClearRestartDue()
 	}
 	metadata, _ := n.lease.Metadata()
-	if n.store.HasRead {
-		n.lineage.ObserveEpoch(n.store.Tracker.Lease.Epoch)
-	}
-	n.lineage.UpdatePromotions(isLeader, metadata, n.peers.IncludesPromotion(metadata.Promotion))
+	n.lineage.Observe(isLeader, metadata)
 	n.rollback.Observe()
 	n.upgrade.Observe()
 	n.observeReplacedData()
@@ -140,7 +137,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.server.ResumePolling()
 	}
 	n.store.Tracker.DiscardFormerScope(&n.store.Cluster, n.config.Dynamic)
-	n.lease.ApplySnapshot(snap, n.lineage.Promotions)
+	n.lease.ApplySnapshot(snap, n.lineage.LocalBranch().Promotions)
 	me, _ := n.store.Member(n.cfg.Name)
 	n.publisher.detectDuplicate(me, n.lease.SessionID())
 	if was := n.config.Remote; n.config.ApplyFromDCS() {

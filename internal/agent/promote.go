@@ -9,23 +9,22 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/journal"
-	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
-// beginPromote starts the promotion task. The task runs pre_promote and durably records the intent before it promotes,
-// so that the promotion can be identified after a crash (hazard D4). See intent for the order of steps.
+// beginPromote starts the promotion task. PostgreSQL writes the promotion's ID to the new history file, so the
+// timeline can be identified after any crash (hazard D4).
 func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
 	epoch, limit := n.lease.Epoch(), n.config.PrimaryStartTimeout
-	in := lineage.PromotionIntent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
 	n.tasks.start(ctx, policy.TaskPromote, "", func(ctx context.Context, t *task) error {
 		if err := n.scripts.runPrePromote(ctx, limit); err != nil {
 			return err
 		}
-		if err := n.recordPromotionIntent(ctx, t, in); err != nil {
+		if err := n.confirmPromotion(ctx, t, v.Server.Branch.End); err != nil {
 			return err
 		}
 		n.slots.LogUnreadySlots()
@@ -37,7 +36,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			return err
 		}
 		n.tracer.StartPhase(journal.StepPromote)
-		if err := n.postgres.Promote(ctx); err != nil {
+		if err := n.postgres.Promote(ctx, a.Promotion.ID); err != nil {
 			return err
 		}
 		n.tasks.endStepDown()
@@ -50,7 +49,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 // trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
 func (t *tasks) trackPromotion() {
 	stalled, slow := "", ""
-	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.hasReturned && c.intentSubmitted {
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.hasReturned && c.askedToConfirm {
 		now := t.host.Now()
 		if c.replayAdvancedAt == 0 || t.server.Replayed > c.replayLSN {
 			c.replayLSN = t.server.Replayed
@@ -83,36 +82,36 @@ var errTaskReplaced = errors.New("promotion was canceled by a more urgent task")
 // errWALPositionChanged ends a promotion if the server's WAL position has changed since the decision.
 var errWALPositionChanged = errors.New("the WAL position changed after the decision to promote")
 
-// recordPromotionIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
+// confirmPromotion checks that the decision behind task t still holds. The promotion must not proceed unless it returns nil.
 //
-// in.From is the position that the decision compared with the lease metadata and the other members. pre_promote may
+// from is the position that the decision compared with the lease metadata and the other members. pre_promote may
 // have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
 // promotion is abandoned and decided again.
-func (n *Node) recordPromotionIntent(ctx context.Context, t *task, in lineage.PromotionIntent) error {
+func (n *Node) confirmPromotion(ctx context.Context, t *task, from wal.Position) error {
 	return n.inbox.RunInLoop(ctx, func() error {
-		t.intentSubmitted = true
+		t.askedToConfirm = true
 		if n.tasks.Current != t || ctx.Err() != nil {
-			return errTaskReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
+			return errTaskReplaced // For example by a fence.
 		}
-		n.lineage.ResolveIntent() // An earlier attempt may have succeeded.
-		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
-			return fmt.Errorf("%w (from %v to %v)", errWALPositionChanged, in.From, s.Position())
+		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != from {
+			return fmt.Errorf("%w (from %v to %v)", errWALPositionChanged, from, s.Position())
 		}
-		return n.lineage.RecordIntent(in)
+		n.lineage.RecordPromotionStarted()
+		return nil
 	})
 }
 
-// promotionIntentTimeout is how long the loop waits for a new promotion task to submit its intent.
-const promotionIntentTimeout = 20 * time.Millisecond
+// confirmationTimeout is how long the loop waits for a new promotion task to ask for confirmation.
+const confirmationTimeout = 20 * time.Millisecond
 
-// awaitPromotionIntent lets a new promotion task write its intent before the loop reads the DCS again, which would
+// awaitPromotionConfirmation lets a new promotion task get its confirmation before the loop reads the DCS again, which would
 // prolong the outage. A task that is delayed by pre_promote is waited for only once.
-func (n *Node) awaitPromotionIntent(ctx context.Context) {
+func (n *Node) awaitPromotionConfirmation(ctx context.Context) {
 	t := n.tasks.Current
-	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.intentSubmitted || n.host.Now()-t.startedAt >= promotionIntentTimeout {
+	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.askedToConfirm || n.host.Now()-t.startedAt >= confirmationTimeout {
 		return
 	}
-	for until := n.host.Now() + promotionIntentTimeout; n.tasks.Current == t && !t.intentSubmitted && !t.hasReturned; {
+	for until := n.host.Now() + confirmationTimeout; n.tasks.Current == t && !t.askedToConfirm && !t.hasReturned; {
 		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.HasPending) {
 			return
 		}

@@ -34,7 +34,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	n.closeEpoch()
 	n.publisher.notifyLeaseReleased(n.lease.Epoch()) // Whether or not the DCS responds, another member may take over at once.
 	metadata, _ := n.lease.Metadata()
-	if p, b := metadata.Promotion, n.lineage.LocalBranch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.HasStartedPromotion(p.ID) &&
+	if p, b := metadata.Promotion, n.lineage.LocalBranch(); n.lineage.IsOnlyAnnounced(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
 		metadata = metadata.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
 	}

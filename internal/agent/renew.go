@@ -111,14 +111,13 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata = n.standbyLeaderMetadata(metadata)
 	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !last.SameLineage(metadata)
 	if announce.ID != "" {
+		n.lineage.RecordAnnouncement(announce.ID)
 		metadata, changed = metadata.WithPromotion(announce, n.lineage.LocalBranch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
-		for _, p := range n.lineage.Promotions {
-			if p.Timeline == n.server.Timeline && p != metadata.Promotion {
-				metadata, changed = metadata.WithPromotion(p, n.lineage.LocalBranch()), true
-			}
-		}
+		actual := metadata.ForPrimary(n.lineage.LocalBranch())
+		changed = changed || !metadata.SameLineage(actual)
+		metadata = actual
 	}
 	if flushed := n.rollback.FlushedWAL(metadata, announce); metadata.RolledBack || !flushed.Equal(metadata.Flushed) {
 		metadata.Flushed = flushed

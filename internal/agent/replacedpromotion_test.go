@@ -6,21 +6,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A replaced task records no intent.
-func TestReplacedPromotionRecordsNoIntent(t *testing.T) {
+// A replaced task does not promote.
+func TestReplacedPromotionIsNotConfirmed(t *testing.T) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())
 	n.tasks.Current = &task{}
-	require.ErrorIs(t, n.intends(t, &task{}, lineage.PromotionIntent{ID: "2-b/s"}), errTaskReplaced)
-	require.Nil(t, n.lineage.Intent)
+	require.ErrorIs(t, n.confirms(t, &task{}, wal.Position{}), errTaskReplaced)
 }
 
-// intending returns a node with a current task that is ready for RecordIntent.
+// intending returns a node with a current task that is ready for confirmPromotion.
 func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())
@@ -35,7 +33,7 @@ func TestWALPositionChangedAfterDecision(t *testing.T) {
 	running := func(h wal.History, lsn wal.LSN) postgres.Status {
 		return postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
 	}
-	decided := lineage.PromotionIntent{Epoch: 2, ID: "2-b/s", From: wal.Position{Timeline: 1, LSN: 50}}
+	decided := wal.Position{Timeline: 1, LSN: 50}
 	for what, c := range map[string]struct {
 		server postgres.Status
 		moved  bool
@@ -49,14 +47,12 @@ func TestWALPositionChangedAfterDecision(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			n, task := intending(t, c.server)
-			err := n.intends(t, task, decided)
+			err := n.confirms(t, task, decided)
 			if c.moved {
 				require.ErrorIs(t, err, errWALPositionChanged)
-				require.Nil(t, n.lineage.Intent)
 				return
 			}
 			require.NoError(t, err)
-			require.Equal(t, decided.From, n.lineage.Intent.From)
 		})
 	}
 }

@@ -116,7 +116,6 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.IsRolledBack(v)
 	r.Superseded = n.lineage.Superseded
-	r.AbandonedPromotions = v.Server.AbandonedPromotions
 	r.ReceiveRate = n.server.ReceiveRate()
 	r.Warmth = n.pageLoader.Warmth()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()

@@ -15,9 +15,6 @@ import (
 // rewind preserves the WAL that would be lost and then runs pg_rewind, or the base backup that takes its place.
 func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a policy.Rewind, end wal.Position,
 	metadata cluster.LeaseMetadata) error {
-	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
-	source, isMember := n.store.Member(src.Name)
-	fromPatroni := isMember && source.Pgregent == ""
 	defer n.postgres.Lock()()
 	n.tracer.StartPhase(journal.StepPreserveWAL)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, a.Fork, end)
@@ -50,12 +47,8 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
 			n.peers.ResetProbe()
-			return n.lineage.RecordDataFromRemote(metadata, was)
 		}
-		if fromPatroni {
-			return n.lineage.RecordDataReplaced(withoutContradicted(metadata.Lineage(), history))
-		}
-		return n.lineage.RecordDataReplaced(metadata.Lineage())
+		return n.lineage.RecordDataReplaced(src.Remote)
 	})
 }
 

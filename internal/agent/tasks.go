@@ -64,7 +64,7 @@ type task struct {
 	startedAt         time.Duration
 	cancel            context.CancelFunc
 	hasReturned       bool // it has returned; see finishedAt and err
-	intentSubmitted   bool // a promotion has submitted its intent
+	askedToConfirm    bool // a promotion has asked the loop for confirmation
 	longRecovery      bool // it starts a crashed primary with at least longRecoveryBytes to replay
 	clientsPaused     bool // clients are paused until it ends
 	finishedAt        time.Duration

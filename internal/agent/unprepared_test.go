@@ -155,3 +155,9 @@ func TestPreparedStateIsPersisted(t *testing.T) {
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
 	})
 }
+
+func (n *bubbleNode) state(t *testing.T) string {
+	b, err := os.ReadFile(filepath.Join(n.stateDir, "state.json"))
+	require.NoError(t, err)
+	return string(b)
+}

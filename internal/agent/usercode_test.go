@@ -62,7 +62,10 @@ type blockingServer struct {
 	end chan struct{}
 }
 
-func (s blockingServer) Promote(context.Context) error { <-s.end; return errors.New("too late") }
+func (s blockingServer) Promote(context.Context, string) error {
+	<-s.end
+	return errors.New("too late")
+}
 
 // A stalled promotion is reported.
 func TestPromotionThatNeverEnds(t *testing.T) {

@@ -134,21 +134,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	if s.Responding {
 		v.Role = policy.Role(s.Role)
 	}
-	// A server that was promoted without the agent has left no intent.
-	if !v.WasPrimary && v.Role != policy.RolePrimary && v.StartedAs != policy.RolePrimary {
-		v.AbandonedPromotions = n.abandonedPromotions()
-	}
 	return v
-}
-
-// abandonedPromotions returns the IDs of the promotions in the lease record that this node will never start.
-func (n *Node) abandonedPromotions() []string {
-	metadata, _ := n.lease.Metadata()
-	epoch, open := n.lease.LatestEpoch()
-	if !open {
-		epoch = 0
-	}
-	return n.lineage.AbandonedPromotions(metadata, epoch)
 }
 
 func isStarting(s postgres.Status) bool {

@@ -81,8 +81,6 @@ type PgregentStatus struct {
 	HistoryTip        wal.Timeline        `json:"history_tip,omitempty"`
 	History           [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
 	Promotions        []cluster.Promotion `json:"promotions,omitempty"`
-	// AbandonedPromotions holds the IDs of promotions in the lease record that the member announced and will never start.
-	AbandonedPromotions []string `json:"abandoned_promotions,omitempty"`
 	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
 	// could resume there.
 	Slots    map[string]wal.LSN `json:"slots,omitempty"`
@@ -212,7 +210,6 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	}
 	p.RolledBack = g.RolledBack
 	p.Superseded = g.Superseded
-	p.AbandonedPromotions = g.AbandonedPromotions
 	p.HoldsLease = g.LeaseLeft > 0
 	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.GivesVotes()
 	p.Granting = g.Failsafe != nil && g.Failsafe.GrantedTo != ""

@@ -1,6 +1,10 @@
 package cluster
 
-import "github.com/pgregent/pgregent/postgres/wal"
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
 
 // Branch describes a server's WAL for comparison with another's: its timeline history, its end, and the known
 // identities of the promotions in that history.
@@ -22,3 +26,25 @@ const (
 	// RelationRestored means that a restore separates the branches. Neither streaming nor pg_rewind is safe: re-clone.
 	RelationRestored
 )
+
+// PromotionsIn returns the promotions in h that have an ID, oldest first.
+func PromotionsIn(h wal.History) []Promotion {
+	return slices.DeleteFunc(allPromotions(h), func(p Promotion) bool { return p.ID == "" })
+}
+
+// allPromotions returns a Promotion for every timeline switch in h.
+func allPromotions(h wal.History) (all []Promotion) {
+	for i, s := range h.Switches {
+		next := h.Tip
+		if i+1 < len(h.Switches) {
+			next = h.Switches[i+1].Timeline
+		}
+		all = append(all, Promotion{Timeline: next, LSN: s.LSN, ID: s.PromotionID})
+	}
+	return all
+}
+
+// HasPromotion reports whether one of promotions has the given ID.
+func HasPromotion(promotions []Promotion, id string) bool {
+	return slices.ContainsFunc(promotions, func(p Promotion) bool { return p.ID == id })
+}

@@ -321,9 +321,12 @@ type LeaseMetadata struct {
 	// and may since have lost the promotions listed here.
 	StandbyLeader bool `json:"follows,omitempty"`
 	// RemotePromotions holds the latest promotions that remote clusters made and that this cluster replayed while following
-	// them. They have no IDs and are sorted oldest first. Data from before them no longer belongs to this cluster.
+	// them. They are sorted oldest first. Data from before them no longer belongs to this cluster.
 	// It also holds the timelines that a member replayed between the announcement of its promotion and the promotion.
 	RemotePromotions []Promotion `json:"outside,omitempty"`
+	// Discarded holds the IDs of the latest promotions that were dropped from the lineage. In a standby cluster, it tells
+	// them from promotions of the remote cluster that the leader has not published yet.
+	Discarded []string `json:"discarded,omitempty"`
 	// Before is the metadata that was replaced when Promotion was announced, without End and Target. It still describes
 	// the cluster's lineage if Promotion turns out never to have happened. It is nil if Promotion continues that
 	// lineage or is known to have happened.

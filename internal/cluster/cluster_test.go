@@ -187,7 +187,7 @@ func TestReplacedLineageIsKept(t *testing.T) {
 	made := announced.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
 	require.Nil(t, made.Before, "a corrected announcement was performed")
 	on := Branch{History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 9}}},
-		End: wal.Position{Timeline: 2, LSN: 90}}
+		End: wal.Position{Timeline: 2, LSN: 90}, Promotions: []Promotion{{2, 9, "3-c/s"}}}
 	next := announced.WithPromotion(Promotion{3, 90, "4-d/s"}, on)
 	require.Nil(t, next.Before, "the next promotion continues the lineage")
 	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, next.WithoutPromotion().Lineage())

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -17,14 +16,8 @@ import (
 // promotion. PostgreSQL chooses the ID after the highest history file that the server sees, so two servers promoted
 // independently get the same ID, often at the same LSN, and pg_rewind then reports "no rewind required".
 //
-// The latest timeline whose promotion ID is known and equal on both sides proves that all earlier timelines match. A
-// later timeline matches only if it starts at the same LSN, has the same parent, and
-//   - both promotion IDs are known and equal, or
-//   - neither is known, as for promotions by Patroni members; the switch point alone then decides, as in Patroni.
-//
-// An ID that only one side knows is not a match, because a member may have received its timeline from a primary that
-// crashed before publishing the promotion. The result is RelationUnknown while the ID may still appear (a newly
-// promoted leader publishes it with its next renewal), and RelationOtherPromotion otherwise.
+// A timeline matches only if it has the same parent, switch point and promotion ID on both sides. If neither side has an
+// ID, as for promotions by Patroni members, the switch point alone decides, as in Patroni.
 func Compare(local, remote Branch) (Relation, wal.Position) {
 	if !local.History.Known() || !remote.History.Known() || local.End.LSN == 0 || local.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
@@ -36,19 +29,12 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 		return compareBeyondHistory(local, remote)
 	}
 	// Find the first timeline of local that comes from a different promotion than the remote timeline with the same ID.
-	common := lastCommonPromotion(local, remote)
 	for _, tl := range timelinesWithWAL(local) {
 		if _, on := remote.History.Begin(tl); !on {
 			break
 		}
-		if tl <= common {
-			continue
-		}
-		switch matchPromotion(local, remote, tl) {
-		case matchDifferent:
+		if !samePromotion(local, remote, tl) {
 			return RelationOtherPromotion, forkPointBefore(local.History, remote.History, tl)
-		case matchUnpublished:
-			return RelationUnknown, wal.Position{}
 		}
 	}
 	fork, ok := local.History.Fork(remote.History, local.End)
@@ -152,38 +138,11 @@ func forkPointBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 	return at
 }
 
-// lastCommonPromotion returns the latest timeline that has the same promotion ID in both branches, or 0.
-func lastCommonPromotion(a, b Branch) wal.Timeline {
-	for _, tl := range slices.Backward(timelinesWithWAL(a)) {
-		x, ok1 := promotionIDAt(a, tl)
-		y, ok2 := promotionIDAt(b, tl)
-		if _, on := b.History.Begin(tl); on && ok1 && ok2 && x == y && a.History.From(tl) == b.History.From(tl) {
-			return tl
-		}
-	}
-	return 0
-}
-
-type promotionMatch int
-
-const (
-	matchSame promotionMatch = iota
-	matchDifferent
-	matchUnpublished // the other side has not published its promotion ID yet
-)
-
-// matchPromotion compares timeline tl in the two branches. All earlier timelines of local must already match.
-func matchPromotion(local, remote Branch, tl wal.Timeline) promotionMatch {
-	x, known := promotionIDAt(local, tl)
-	y, remoteKnown := promotionIDAt(remote, tl)
-	sameParent := local.History.From(tl) == remote.History.From(tl)
-	switch {
-	case sameParent && known == remoteKnown && x == y:
-		return matchSame
-	case sameParent && known && !remoteKnown && tl == remote.History.Tip:
-		return matchUnpublished
-	}
-	return matchDifferent
+// samePromotion compares timeline tl in the two branches. All earlier timelines of local must already match.
+func samePromotion(local, remote Branch, tl wal.Timeline) bool {
+	x, _ := promotionIDAt(local, tl)
+	y, _ := promotionIDAt(remote, tl)
+	return x == y && local.History.From(tl) == remote.History.From(tl)
 }
 
 func promotionIDAt(b Branch, tl wal.Timeline) (string, bool) {
@@ -212,82 +171,73 @@ func (n LeaseMetadata) Lineage() []Promotion {
 }
 
 // WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion
-// becomes p, and Promotions becomes the earlier promotions in the history of local. Promotions that n lacks because the
-// lease record was deleted are restored from local. All other promotions in n are on an abandoned branch, which is kept
+// becomes p, and Promotions becomes the earlier promotions in the history of local. All other
+// promotions in n are on an abandoned branch, which is kept
 // in Before in case p is announced but never happens.
 func (n LeaseMetadata) WithPromotion(p Promotion, local Branch) LeaseMetadata {
-	var line []Promotion
-	add := func(old Promotion) {
-		at, on := local.History.Begin(old.Timeline)
-		id, known := promotionIDAt(local, old.Timeline)
-		known = known && id != old.ID || slices.ContainsFunc(line, func(l Promotion) bool {
-			return l.Timeline == old.Timeline
-		})
-		if on && at == old.LSN && old.Timeline < p.Timeline && old.ID != p.ID && !known {
-			line = append(line, old)
-		}
-	}
-	relabeled := false
-	for _, old := range n.Lineage() {
-		if p.ID != "" && n.isTimelineAmbiguous(old, local) {
-			old.ID = unverifiedIDPrefix + strconv.FormatUint(p.Epoch(), 10)
-			relabeled = true
-		}
-		add(old)
-	}
-	for _, own := range local.Promotions {
-		add(own)
-	}
-	slices.SortFunc(line, func(a, b Promotion) int { return cmp.Compare(a.Timeline, b.Timeline) })
+	line := slices.DeleteFunc(slices.Clone(local.Promotions), func(old Promotion) bool {
+		_, on := local.History.Begin(old.Timeline)
+		return !on || old.Timeline >= p.Timeline
+	})
 	if k := len(line); k > MaxPromotions {
 		line = line[k-MaxPromotions:]
 	}
-	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && (relabeled || !slices.Contains(line, n.Promotion))
+	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && !slices.Contains(line, n.Promotion)
 	before := n.Before.truncateBeforeChain(maxBeforeChainLength - 1)
 	if n.Before = nil; replaced {
 		n.Before = &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
-			Before: before}
+			Discarded: n.Discarded, Before: before}
 	}
 	// A promotion can end on a later timeline than announced, after replaying others from the archive or the old upstream.
-	// Their IDs are unknown, but members must not be promoted past their switch points (invariant I12).
+	// They may have no IDs, but members must not be promoted past their switch points (invariant I12).
 	skippedTimelines := n.Promotion.ID == p.ID && n.Promotion.Timeline < p.Timeline
 	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
 		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
 	}
+	n.Discarded = n.discardedBy(append(slices.Clip(local.Promotions), p))
 	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false
 	return n
 }
 
-// unverifiedIDPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know
-// which one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
-const unverifiedIDPrefix = "unverified:"
+// discardedBy returns the value of Discarded once the leader's WAL has the promotions kept.
+func (n LeaseMetadata) discardedBy(kept []Promotion) (ids []string) {
+	candidates := slices.Clone(n.Discarded)
+	for _, p := range n.Lineage() {
+		candidates = append(candidates, p.ID)
+	}
+	for _, id := range candidates {
+		if !HasPromotion(kept, id) && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids[max(0, len(ids)-maxRemotePromotions):]
+}
 
-// isTimelineAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and local does not
-// show which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
-func (n LeaseMetadata) isTimelineAmbiguous(old Promotion, local Branch) bool {
-	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedIDPrefix) {
-		return false
+// ForPrimary returns the metadata for a leader whose server runs as primary with the WAL local.
+func (n LeaseMetadata) ForPrimary(local Branch) LeaseMetadata {
+	for _, p := range local.Promotions {
+		if p.Timeline != local.History.Tip {
+			continue
+		}
+		if p == n.Promotion {
+			return n
+		}
+		return n.WithPromotion(p, local)
 	}
-	if _, known := promotionIDAt(local, old.Timeline); known {
-		return false
+	if len(local.History.Switches) == 0 || n.Promotion.ID == "" {
+		return n
 	}
-	return !slices.ContainsFunc(n.Lineage(), func(later Promotion) bool {
-		id, _ := promotionIDAt(local, later.Timeline)
-		return later.Timeline > old.Timeline && later.ID == id
-	})
+	// Another tool has promoted the server, so the recorded promotion is no longer the latest.
+	n = n.ForStandbyLeader(local, true)
+	n.StandbyLeader = false
+	return n
 }
 
 // remotePromotions returns the latest promotions in h that are not in own.
-func remotePromotions(h wal.History, own []Promotion) (all []Promotion) {
-	for i := range h.Switches {
-		tl := h.Tip
-		if i+1 < len(h.Switches) {
-			tl = h.Switches[i+1].Timeline
-		}
-		if !slices.ContainsFunc(own, func(p Promotion) bool { return p.Timeline == tl }) {
-			all = append(all, Promotion{Timeline: tl, LSN: h.Switches[i].LSN})
-		}
-	}
+func remotePromotions(h wal.History, own []Promotion) []Promotion {
+	all := slices.DeleteFunc(allPromotions(h), func(remote Promotion) bool {
+		return slices.ContainsFunc(own, func(p Promotion) bool { return p.Timeline == remote.Timeline })
+	})
 	return all[max(0, len(all)-maxRemotePromotions):]
 }
 
@@ -297,7 +247,7 @@ func (n LeaseMetadata) SameLineage(other LeaseMetadata) bool {
 }
 
 // ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's
-// promotions that are in the history of local; promotions by the remote cluster have no ID. The argument receives
+// promotions that are in the history of local, and all others as remote promotions. The argument receives
 // reports whether the server receives WAL from the remote cluster. Until it does, local may still be the server's
 // previous WAL, so the list of remote promotions is left unchanged.
 func (n LeaseMetadata) ForStandbyLeader(local Branch, receives bool) LeaseMetadata {
@@ -305,6 +255,10 @@ func (n LeaseMetadata) ForStandbyLeader(local Branch, receives bool) LeaseMetada
 		return n
 	}
 	remotePromotions := n.RemotePromotions
+	lineage := n.Lineage()
+	local.Promotions = slices.DeleteFunc(slices.Clone(local.Promotions), func(p Promotion) bool {
+		return !HasPromotion(lineage, p.ID) && !slices.Contains(n.Discarded, p.ID)
+	})
 	n = n.WithPromotion(Promotion{Timeline: math.MaxUint32}, local)
 	n.StandbyLeader = true
 	n.Before = nil
@@ -330,7 +284,7 @@ func (n *LeaseMetadata) truncateBeforeChain(maximum int) *LeaseMetadata {
 		return nil
 	}
 	return &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
-		Before: n.Before.truncateBeforeChain(maximum - 1)}
+		Discarded: n.Discarded, Before: n.Before.truncateBeforeChain(maximum - 1)}
 }
 
 // WithoutPromotion returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
@@ -338,6 +292,7 @@ func (n LeaseMetadata) WithoutPromotion() LeaseMetadata {
 	if n.Before == nil { // the promotion continued the current lineage
 		return n.popPromotion()
 	}
+	n.Discarded = n.Before.Discarded
 	n.Promotion, n.Promotions, n.StandbyLeader, n.RemotePromotions, n.Before = n.Before.Promotion, n.Before.Promotions,
 		n.Before.StandbyLeader, n.Before.RemotePromotions, n.Before.Before
 	return n

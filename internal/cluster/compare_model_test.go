@@ -113,11 +113,6 @@ type evidence struct{ seenDifferent, oneSided, hidden bool }
 func (p pair) evidence() evidence {
 	var s evidence
 	for _, i := range promotions(p.local[:p.n]) {
-		// A promotion that both sides know proves that all earlier ones match.
-		if i < p.common && p.knows(p.local, p.knownLocal, i) && p.knows(p.remote, p.knownRemote, i) {
-			s = evidence{}
-			continue
-		}
 		for _, j := range promotions(p.remote) {
 			if p.local[i].tl != p.remote[j].tl {
 				continue
@@ -198,9 +193,7 @@ func (p pair) verify(rel Relation, at wal.Position) string {
 			return "the fork is too late"
 		}
 	case RelationUnknown:
-		if !s.oneSided {
-			return "reported as unknown, but all information is available"
-		}
+		return "reported as unknown, but all information is available"
 	}
 	return ""
 }
@@ -243,7 +236,7 @@ func TestCompareAgainstModel(t *testing.T) {
 	counts := map[Relation]int{}
 	comparePairs(t, counts, 2, 2, true)
 	comparePairs(t, counts, 0, 3, false)
-	for rel := RelationUnknown; rel <= RelationOtherPromotion; rel++ {
+	for rel := RelationBehind; rel <= RelationOtherPromotion; rel++ {
 		if counts[rel] < 1_000 {
 			t.Errorf("relation %d occurred too rarely: %v", rel, counts)
 		}

@@ -156,16 +156,7 @@ func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Tim
 	if err := f.beginCall(ctx, "Identify", from.Name); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	info, err := f.identifyPeer(from)
-	if err != nil || !from.Compare {
-		return info, err
-	}
-	// A Fake has no WAL records, so timelines with the same ID and switch point count as the same.
-	tip, local := info.History.Tip, f.State().History
-	if _, on := local.Begin(tip); on && local.From(tip) == info.History.From(tip) {
-		info.MatchingTimeline = tip
-	}
-	return info, nil
+	return f.identifyPeer(from)
 }
 
 func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error) {
@@ -370,13 +361,13 @@ func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) 
 }
 
 // Promote implements postgres.Controller.
-func (f *Fake) Promote(ctx context.Context) error {
+func (f *Fake) Promote(ctx context.Context, id string) error {
 	return f.runServerCall(ctx, "Promote", "", func(s *FakeState) {
 		if s.Role == postgres.RolePrimary {
 			return
 		}
 		s.History.Switches = append(slices.Clone(s.History.Switches),
-			wal.Switch{Timeline: s.Timeline, LSN: s.LSN, Reason: "no recovery target specified"})
+			wal.Switch{Timeline: s.Timeline, LSN: s.LSN, Reason: "no recovery target specified", PromotionID: id})
 		s.Timeline++
 		s.History.Tip, s.Role, s.Control, s.HasStandbySignal = s.Timeline, postgres.RolePrimary, postgres.ControlInProduction,
 			false

@@ -19,7 +19,7 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 		if name != cluster.RemotePrimary && m.ReplicationState != cluster.ReplicationStreaming {
 			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
 			b := v.Server.Branch
-			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
+			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions) == "" // than the leader's WAL
 			if !newer && idleUnderLeaderFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return decideClone(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}

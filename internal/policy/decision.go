@@ -146,7 +146,7 @@ type (
 		Member  string
 		History wal.HistoryFile // as in Follow
 	}
-	// Promote durably records the intent to promote, and then promotes the running replica under the open epoch. The
+	// Promote promotes the running replica under the open epoch. The
 	// task ends when the server accepts writes.
 	Promote struct{ Promotion cluster.Promotion }
 	// Demote stops the primary gracefully. Unless it is Prepared, it first runs checkpoints for a limited time while

@@ -3,7 +3,6 @@ package policy
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -85,9 +84,6 @@ func keepStreaming(v View, c Config, name string) Decision {
 	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Reconnected || want == "") {
 		d := Decision{Reason: ReasonFollower, Wake: rest,
 			Detail: fmt.Sprintf("this node is a replica %s, at %v", upstreamPhrase(want), v.Server.Branch.End)}
-		if want != name && timelineUnverified(v, name) {
-			d.Probe = name
-		}
 		if want == "" {
 			d = passOnLeaderHistory(v, d, name)
 		}
@@ -103,11 +99,6 @@ func keepStreaming(v View, c Config, name string) Decision {
 	}
 	if d, ok := holdIfAheadOfPrimary(v, name); ok {
 		return d
-	}
-	if timelineUnverified(v, name) {
-		d.Detail, d.Probe, d.Wake = d.Detail+"; verifying that the local timeline comes from the leader's promotion",
-			name, time.Second
-		return detachFromUpstream(v, d, want)
 	}
 	rel, fork := compareWithLeader(v)
 	if rel == cluster.RelationDiverged && mayEndAtFork(v.Server, fork) {
@@ -168,17 +159,6 @@ func pendingWALComparison(v View, name, want string) Decision {
 		d.Detail = fmt.Sprintf("not streaming from the leader %s", name)
 	}
 	return d
-}
-
-// timelineUnverified reports whether this node must still verify that its timeline was created by the leader's
-// promotion. A direct standby of the leader knows that. A cascading standby has to check while the WAL that proves it
-// still exists. Otherwise, after losing its upstream, it could not rule out another promotion to the same timeline ID
-// and would be reinitialized. So does a standby that received the timeline before it was pointed at the leader, from
-// the archive or through a former leader that has rejoined.
-func timelineUnverified(v View, leader string) bool {
-	promotion, tl := v.Lease.Metadata.Promotion, v.Server.Branch.End.Timeline
-	return promotion.Timeline == tl && promotion.Member() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
-		(v.Timeline.Member != leader || !v.Timeline.Compared || v.Timeline.Age > time.Minute)
 }
 
 // recloneForMissingWAL reinitializes a replica whose next WAL is no longer available anywhere.
@@ -315,8 +295,7 @@ func awaitLeaderHistory(v View, d Decision, name string) Decision {
 	return d
 }
 
-// compareWithLeader compares the local WAL with the leader's. A leader that does not hold the lease is a Patroni
-// member. It has no promotion IDs, so only timeline switch points are compared, as in Patroni.
+// compareWithLeader compares the local WAL with the leader's.
 func compareWithLeader(v View) (cluster.Relation, wal.Position) {
 	if mayHaveOtherTimelineVersion(v) {
 		return cluster.RelationRestored, wal.Position{}
@@ -327,20 +306,10 @@ func compareWithLeader(v View) (cluster.Relation, wal.Position) {
 // localAndLeaderBranches returns the local branch and the leader's, prepared for comparison.
 func localAndLeaderBranches(v View) (local, remote cluster.Branch) {
 	local, remote = v.Server.Branch, v.Timeline.Branch
-	if v.Lease.Holder != v.Timeline.Member || !v.Lease.Held {
-		local.Promotions, remote.Promotions = nil, nil
-	}
 	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
 		begin, _ := remote.History.Begin(tl)
 		local.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: "here"}}
 		remote.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: cluster.RemotePrimary}}
-	}
-	tip := remote.History.Tip
-	if v.Timeline.Replica && promotionID(local.Promotions, tip) != "" && promotionID(remote.Promotions, tip) == "" {
-		// A standby leader never records promotions made by the remote cluster.
-		begin, _ := remote.History.Begin(tip)
-		remote.Promotions = append(slices.Clip(remote.Promotions),
-			cluster.Promotion{Timeline: tip, LSN: begin, ID: cluster.RemotePrimary})
 	}
 	return local, remote
 }

@@ -86,12 +86,7 @@ func promotionUnpublished(v View) bool {
 	if v.Server.Role != RolePrimary {
 		return false
 	}
-	for _, p := range v.Server.Branch.Promotions {
-		if p.Timeline == v.Server.Branch.History.Tip && p.ID != "" {
-			return p != v.Lease.Metadata.Promotion
-		}
-	}
-	return false
+	return !v.Lease.Metadata.SameLineage(v.Lease.Metadata.ForPrimary(v.Server.Branch))
 }
 
 // lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other

@@ -115,6 +115,9 @@ func decidePromotion(v View, c Config) Decision {
 	}) {
 		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
 	}
+	for slices.Contains(v.Lease.Metadata.Discarded, p.ID) {
+		p.ID += "+" // So does one whose predecessor was erased by a rewind to a remote cluster.
+	}
 	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		d.Detail = "releasing the lease instead of promoting: " + v.LastTask.Failed

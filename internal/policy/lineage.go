@@ -15,16 +15,12 @@ import (
 // record, or "" if no divergence is known. LSNs alone cannot show this: an abandoned branch can have the higher LSN.
 func whyDiverged(v View) string {
 	b := v.Server.Branch
-	from := v.Server.Upstream
-	if v.Server.Reconnected {
-		from = ""
-	}
-	return whyBranchDiverged(v, b.History, b.End, b.Promotions, from)
+	return whyBranchDiverged(v, b.History, b.End, b.Promotions)
 }
 
-// whyBranchDiverged is like whyDiverged for the branch of any server, which streams from the member from. It uses the
+// whyBranchDiverged is like whyDiverged for the branch of any server. It uses the
 // lease record, or the history key if an operator has deleted the record.
-func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.Promotion, from string) string {
+func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.Promotion) string {
 	if v.Lease.Metadata.Promotion.ID == "" && !v.Lease.Metadata.StandbyLeader {
 		if why := whyOffHistory(v.Cluster.History.Lines, h, end); why != "" && !noMemberOnHistory(v) {
 			return why
@@ -38,7 +34,7 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 	if meta.StandbyLeader && noMemberOnLineage(v, meta) {
 		return ""
 	}
-	return whyOffLineage(meta, h, end, local, from)
+	return whyOffLineage(meta, h, end, local)
 }
 
 // noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
@@ -47,12 +43,12 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 func noMemberOnLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		if !p.Reachable || !peerHasNoData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
+		if !p.Reachable || !peerHasNoData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions) == "" {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
 	}
-	return writer && whyOffLineage(meta, b.History, b.End, b.Promotions, v.Server.Upstream) != ""
+	return writer && whyOffLineage(meta, b.History, b.End, b.Promotions) != ""
 }
 
 // noMemberOnHistory reports whether all members have responded and none has the WAL that the history key describes. Its
@@ -98,8 +94,8 @@ func effectiveMetadata(v View) cluster.LeaseMetadata {
 }
 
 // neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
-// on an earlier timeline, has no data, or states that it has abandoned the promotion. The statement is needed if it has
-// since received another promotion's timeline. Once another member may acquire the lease, the promotion can no longer
+// on an earlier timeline, has no data, or is a replica whose history lacks the promotion.
+// Once another member may acquire the lease, the promotion can no longer
 // happen.
 func neverPromoted(v View, announced cluster.Promotion) bool {
 	announcer := announced.Member()
@@ -107,17 +103,23 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 		return false
 	}
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
-	abandoned := v.Server.AbandonedPromotions
+	branch := v.Server.Branch
+	isReplica := v.Server.Role == RoleReplica && v.Server.StartedAs != RolePrimary
 	if announcer != v.Self.Name {
 		p, ok := peerByName(v, announcer)
 		if !ok || !p.Reachable || p.Age > maxPeerAge {
 			return false
 		}
 		end, primary, none = p.End, p.Running && !p.InRecovery, peerHasNoData(v, p)
-		abandoned = p.AbandonedPromotions
+		branch = cluster.Branch{History: p.History, Promotions: p.Promotions}
+		isReplica = p.Running && p.InRecovery
 	}
 	onEarlierTimeline := end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
-	return none || onEarlierTimeline || slices.Contains(abandoned, announced.ID)
+	// A member that has run on the timeline and was reinitialized since lacks the promotion too.
+	hasRunOnIt := flushedWAL(v).Members[announcer].Timeline >= announced.Timeline
+	onOtherTimeline := isReplica && !hasRunOnIt && branch.History.Tip >= announced.Timeline
+	lacksPromotion := !cluster.HasPromotion(branch.Promotions, announced.ID)
+	return none || lacksPromotion && (onEarlierTimeline || onOtherTimeline)
 }
 
 // peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has
@@ -146,10 +148,10 @@ func promotionWitnessed(v View, promotion cluster.Promotion) bool {
 		})
 }
 
-func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion, from string) string {
+func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) string {
 	lineage, confirmed := meta.Lineage(), wal.Timeline(0)
 	for _, p := range slices.Backward(lineage) {
-		// The state directory can name a promotion that a rolled-back data directory has not reached.
+		// A replica can have WAL of a promotion that it has not replayed yet.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
 		if slices.ContainsFunc(local, reached) {
 			confirmed = p.Timeline
@@ -167,19 +169,14 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 			return fmt.Sprintf("its WAL has diverged: timeline %d does not descend from the cluster's timeline %d",
 				end.Timeline, p.Timeline)
 		}
-		switch id := promotionID(local, p.Timeline); {
-		case id != "":
-			return fmt.Sprintf("its WAL has diverged: its timeline %d comes from a different promotion than the cluster's",
-				p.Timeline)
-		case p.Member() != "" && p.Member() != from:
-			return fmt.Sprintf("its WAL may have diverged: the origin of its timeline %d is unknown, and it does not "+
-				"follow %s, which created the cluster's timeline", p.Timeline, p.Member())
-		}
+		return fmt.Sprintf("its WAL has diverged: its timeline %d comes from a different promotion than the cluster's", p.Timeline)
 	}
 	for _, p := range meta.RemotePromotions {
 		begin, on := h.Begin(p.Timeline)
-		if p.Timeline > confirmed && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
-			end.Timeline >= p.Timeline && h.Known() && (!on || begin != p.LSN)) {
+		passedSwitch := end.Timeline < p.Timeline && end.LSN > p.LSN
+		sameSwitch := on && begin == p.LSN && promotionID(local, p.Timeline) == p.ID
+		otherSwitch := end.Timeline >= p.Timeline && h.Known() && !sameSwitch
+		if p.Timeline > confirmed && (passedSwitch || otherSwitch) {
 			return fmt.Sprintf("its WAL has diverged: it did not follow the cluster's switch to timeline %d at %v",
 				p.Timeline, p.LSN)
 		}
@@ -187,9 +184,14 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
 	// superseded by another lineage.
 	for _, m := range local {
-		after := len(lineage) > 0 && m.Timeline > lineage[0].Timeline || len(lineage) == 0 && meta.StandbyLeader
-		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
-			!slices.ContainsFunc(lineage, func(p cluster.Promotion) bool { return p.ID == m.ID }) {
+		superseded := len(lineage) > 0 && m.Timeline > lineage[0].Timeline
+		if meta.StandbyLeader { // The remote cluster announces nothing here.
+			superseded = slices.Contains(meta.Discarded, m.ID)
+		}
+		_, on := h.Begin(m.Timeline)
+		replayed := on && m.Timeline <= end.Timeline
+		listed := cluster.HasPromotion(lineage, m.ID) || cluster.HasPromotion(meta.RemotePromotions, m.ID)
+		if superseded && replayed && !listed {
 			return fmt.Sprintf("its timeline %d is not part of the cluster's history", m.Timeline)
 		}
 	}

@@ -111,7 +111,7 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		return why, false
 	}
 	if !planned && !p.Patroni {
-		if why := whyBranchDiverged(v, p.History, p.End, p.Promotions, ""); why != "" {
+		if why := whyBranchDiverged(v, p.History, p.End, p.Promotions); why != "" {
 			return why, true
 		}
 	}
@@ -233,6 +233,10 @@ func whyLagging(v View, c Config, at wal.LSN) string {
 // synchronous standby and still has the WAL that the last primary saw it flush. Otherwise a large transaction would
 // prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/safety.md.
 func lagIsHarmless(v View, c Config, name string, end wal.Position) bool {
+	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && v.Lease.Holder == name
+	if hasRemoteData := name == v.Self.Name && v.Server.RemoteData; wasStandbyLeader && hasRemoteData {
+		return true // The published position is its own, from before it took the data of a remote cluster with less WAL.
+	}
 	sync, flushed := v.Cluster.Sync, flushedWAL(v)
 	recorded, isRecorded := flushed.Members[name]
 	return c.Dynamic.MaximumLagIsDefault && c.Dynamic.SynchronousMode != "" && flushed.CommitsWait &&

@@ -114,7 +114,7 @@ func localWALAbandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
 	return member && m.Remote.End != 0 && !m.Remote.Replica && id != "" && v.Lease.Metadata.StandbyLeader &&
-		!slices.ContainsFunc(v.Lease.Metadata.Lineage(), func(p cluster.Promotion) bool { return p.ID == id })
+		slices.Contains(v.Lease.Metadata.Discarded, id)
 }
 
 // awaitRemoteWAL delays the promotion of a standby leader while WAL is outstanding from a remote cluster that was shut

@@ -199,8 +199,6 @@ type Server struct {
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
 	Branch cluster.Branch
-	// AbandonedPromotions holds the IDs of promotions in the lease record that this node announced and will never start.
-	AbandonedPromotions []string
 	// EndFromTail indicates that Branch.End of a stopped server was found with FindWALEnd.TailOnly.
 	EndFromTail bool
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
@@ -286,9 +284,8 @@ type TimelineInfo struct {
 	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
 	// reported.
 	Ahead               bool
-	Compared            bool            // the first WAL record of its timeline was compared with the local one
 	HistoryFile         wal.HistoryFile // the source of Branch.History
-	ConflictingTimeline wal.Timeline    // a timeline of the remote cluster whose ID a different local promotion also uses
+	ConflictingTimeline wal.Timeline    // a timeline whose ID a different local promotion also uses
 }
 
 // Peer is the status of another member, from a GET request to its api_url.
@@ -324,8 +321,6 @@ type Peer struct {
 	History           wal.History
 	// ReadySlotNames names the logical slots of a running standby that are ready for a failover.
 	ReadySlotNames []string
-	// AbandonedPromotions is the member's Server.AbandonedPromotions.
-	AbandonedPromotions []string
 }
 
 // TaskKind identifies a long-running action.

@@ -76,8 +76,8 @@ func (p *Postgres) Reload(ctx context.Context) error {
 }
 
 // Promote is the method of postgres.Controller.
-func (p *Postgres) Promote(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.controller.Promote(ctx) })
+func (p *Postgres) Promote(ctx context.Context, id string) error {
+	return CallErr(p.host, func() error { return p.controller.Promote(ctx, id) })
 }
 
 // Checkpoint is the method of postgres.Controller.

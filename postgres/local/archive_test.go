@@ -69,7 +69,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.must(os.WriteFile(status+".ready", nil, 0o600))
 	b.must(fsutil.RemoveFile(status + ".done"))
 
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.must(b.Checkpoint(t.Context()))
 	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History

@@ -37,7 +37,7 @@ const (
 // Like pg_promote, it writes the promote file and sends a signal. It then polls the server's files instead of using
 // SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
-func (s *Server) Promote(ctx context.Context) (err error) {
+func (s *Server) Promote(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "promote")
 	pid, err := s.dir.PostmasterPID()
 	if err != nil {
@@ -57,6 +57,14 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	if err := s.archiver.ReserveTimelines(ctx, timelines.Current(c)); err != nil {
 		return err
 	}
+	if err := timelines.Label(s.dir, timelines.Current(c), id); err != nil {
+		return err
+	}
+	defer func() {
+		if err == nil { // Otherwise the promotion may still happen. The next start withdraws the label.
+			_ = timelines.Label(s.dir, timelines.Current(c), "")
+		}
+	}()
 	defer func() { _ = os.Remove(s.dir.Join("promote")) }() // the last request may have come after the promotion
 	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err

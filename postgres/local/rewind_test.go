@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -46,7 +48,7 @@ func divergeWithUnarchivedWAL(t *testing.T, change func(*Config)) (a, b *rig, fi
 	a.sql("SELECT pg_switch_wal()")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.must(b.Checkpoint(t.Context()))
 	a.must(os.WriteFile(gate, nil, 0o600))
 	return a, b, filepath.Join(archive, first), filepath.Join(archive, last)
@@ -64,24 +66,22 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	}
 }
 
-// TestSameTimelineElsewhere checks that comparing WAL detects a remote server that was promoted independently, at the
+// TestSameTimelineElsewhere checks that comparing WAL detects a server that was promoted independently, at the
 // same LSN and to the same timeline number (hazard B10).
 func TestSameTimelineElsewhere(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b, c := newRig(t, "15", nil).follow(a), newRig(t, "15", nil).follow(a)
 	a.proc.Stop(syscall.SIGINT)
-	b.must(b.Promote(t.Context()))
-	b.must(c.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
+	b.must(c.Promote(t.Context(), ""))
 	for _, at := range []struct {
 		*rig
-		other, same wal.Timeline
-	}{{c, 2, 0}, {b, 0, 2}} {
+		other wal.Timeline
+	}{{c, 2}, {b, 0}} {
 		from := at.source()
-		from.Remote, from.Compare = true, true
 		info, err := b.Identify(t.Context(), from)
-		if err != nil || info.Position.Timeline != 2 || info.ConflictingTimeline != at.other ||
-			info.MatchingTimeline != at.same {
-			t.Errorf("%+v, %v; want the conflicting timeline %d and the common timeline %d", info, err, at.other, at.same)
+		if err != nil || info.Position.Timeline != 2 || info.ConflictingTimeline != at.other {
+			t.Errorf("%+v, %v; want the conflicting timeline %d", info, err, at.other)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestRewindImpossible(t *testing.T) {
 	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.must(b.Checkpoint(t.Context()))
 	a.reconfigure(func(c *Config) { c.RewindOptions = []string{"--no-such-option"} })
 	before := a.Observe(t.Context())
@@ -183,7 +183,7 @@ func TestRewindKilled(t *testing.T) {
 	a.sql("CREATE TABLE public.lost AS SELECT generate_series(1, 1000) AS i")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.must(b.slotsAt(map[string]wal.LSN{"a": 0})) // retain the WAL since the fork
 	b.sql("CREATE TABLE public.big AS SELECT generate_series(1, 300000) AS i, repeat('x', 100) AS t")
 	b.must(b.Checkpoint(t.Context()))
@@ -245,7 +245,7 @@ func TestRewindWithoutWAL(t *testing.T) {
 	s := b.settings()
 	s.Parameters["wal_keep_size"], s.Parameters["max_wal_size"], s.Parameters["min_wal_size"] = "16MB", "2MB", "2MB"
 	b.start(postgres.RoleReplica, s, postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.sql("CREATE TABLE public.big AS SELECT generate_series(1, 500000) AS i")
 	for range 3 {
 		b.must(b.Checkpoint(t.Context()))
@@ -276,7 +276,7 @@ func TestRewindWithDamagedWAL(t *testing.T) {
 	a.sql("CREATE TABLE public.lost ()")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context()))
+	b.must(b.Promote(t.Context(), ""))
 	b.must(b.Checkpoint(t.Context()))
 	f, err := os.OpenFile(a.dir.WALFile(wal.SegmentName(1, damaged, size)), os.O_WRONLY, 0)
 	a.must(err)
@@ -286,5 +286,41 @@ func TestRewindWithDamagedWAL(t *testing.T) {
 	err = a.Rewind(t.Context(), b.source(), nil)
 	if left := a.Observe(t.Context()).Data; !errors.Is(err, postgres.ErrRewindImpossible) || left != postgres.DataInterrupted {
 		t.Errorf("a rewind with damaged WAL: %v, left %v", err, left)
+	}
+}
+
+// TestPromotionIDTravelsWithData checks that PostgreSQL itself carries the ID of a promotion to clones, standbys and later
+// timelines, and that an aborted promotion leaves nothing behind (hazards B10, D4).
+//
+//make:test
+func TestPromotionIDTravelsWithData(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	promoteAgain := func(id string) {
+		a.proc.Stop(syscall.SIGINT)
+		a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{})
+		a.must(a.Promote(t.Context(), id))
+	}
+	hasIDs := func(h wal.History, ids ...string) bool {
+		return slices.EqualFunc(h.Switches, ids, func(s wal.Switch, id string) bool { return s.PromotionID == id })
+	}
+	promoteAgain("first")
+	b := newRig(t, "15", nil).follow(a)
+
+	a.must(timelines.Reserve(a.dir, 3))
+	a.must(timelines.Label(a.dir, 2, "aborted"))
+	promoteAgain("")
+	promoteAgain("third")
+	b.eventually("the standby has the IDs", func() bool { return hasIDs(b.Observe(t.Context()).History, "first", "", "third") })
+	a.proc.Kill()
+	if h := a.Observe(t.Context()).Control.TimelineHistory; h.Tip != 4 || !hasIDs(h, "first", "", "third") {
+		t.Errorf("history of timeline %d after a crash:\n%v", h.Tip, h)
+	}
+
+	// A standby that had replayed another version of timeline 2 does not take its upstream's word for it.
+	other := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 1, PromotionID: "other"}}}
+	b.must(os.WriteFile(b.dir.WALFile(wal.HistoryName(2)), []byte(other.String()), 0o600))
+	b.proc.Stop(syscall.SIGINT)
+	if id := b.Observe(t.Context()).Control.TimelineHistory.PromotionID(2); id != "other" {
+		t.Errorf("timeline 2 of a standby with mixed WAL is attributed to %q", id)
 	}
 }

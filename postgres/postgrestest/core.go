@@ -34,7 +34,7 @@ func testPrimary(t *testing.T, h Harness) {
 	n.prepareCluster()
 	checkPrimary(t, n)
 	n.must("checkpoint", n.ctl.Checkpoint(n.ctx()))
-	n.must("promote a primary", n.ctl.Promote(n.ctx()))
+	n.must("promote a primary", n.ctl.Promote(n.ctx(), ""))
 }
 
 // checkPrimary checks the status of a running primary on timeline 1.
@@ -88,12 +88,15 @@ func testFollow(t *testing.T, h Harness) {
 		t.Errorf("a replica that lost its upstream is on timeline %d", end.Timeline)
 	}
 	begin := time.Now()
-	b.must("promote", b.ctl.Promote(b.ctx()))
+	b.must("promote", b.ctl.Promote(b.ctx(), "2-b/s"))
 	t.Logf("promoted in %v", time.Since(begin))
 	b.queryValue("INSERT INTO t VALUES (2)")
 	st := b.ctl.Observe(b.ctx())
 	if st.Role != postgres.RolePrimary || st.Timeline != 2 || st.History.Tip != 2 || len(st.History.Switches) != 1 {
 		t.Errorf("after the promotion: %+v", st)
+	}
+	if id := st.History.PromotionID(2); id != "2-b/s" {
+		t.Errorf("the history attributes the new timeline to the promotion %q", id)
 	}
 	pid := c.srv.PID()
 	begin = time.Now()
@@ -159,7 +162,7 @@ func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 		t.Fatal(err)
 	}
 	b.startAndWait(postgres.RoleReplica, postgres.Upstream{})
-	b.must("promote", b.ctl.Promote(b.ctx()))
+	b.must("promote", b.ctl.Promote(b.ctx(), ""))
 	b.queryValue("INSERT INTO t VALUES (-2)")
 	b.must("checkpoint", b.ctl.Checkpoint(b.ctx())) // hazard B11: pg_rewind reads the timeline from pg_control
 	b.createSlots("a")

@@ -124,7 +124,7 @@ func TestForkAgainstModel(t *testing.T) {
 }
 
 func TestForkOfTruncatedHistories(t *testing.T) {
-	full := History{Tip: 3, Switches: []Switch{{1, 100, ""}, {2, 200, ""}}}
+	full := History{Tip: 3, Switches: []Switch{{1, 100, "", ""}, {2, 200, "", ""}}}
 	cut := History{Tip: 2} // its history file is gone
 	got, ok := cut.Fork(full, Position{2, 250})
 	require.True(t, ok)
@@ -150,7 +150,7 @@ func TestHistoryRoundTrip(t *testing.T) {
 		tl, at := Timeline(0), LSN(0)
 		for range r.IntN(6) {
 			tl, at = tl+1+Timeline(r.IntN(3)), at+LSN(r.Uint64N(1<<40))
-			h.Switches = append(h.Switches, Switch{tl, at, fmt.Sprintf("before transaction %d", r.IntN(1000))})
+			h.Switches = append(h.Switches, Switch{tl, at, fmt.Sprintf("before transaction %d", r.IntN(1000)), ""})
 		}
 		h.Tip = tl + 1
 		if len(h.Switches) > 0 {

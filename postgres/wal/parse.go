@@ -54,7 +54,8 @@ func (p Position) Compare(q Position) int {
 }
 
 // ParseHistory parses a timeline history file (PostgreSQL documentation, "Timelines"). Each line has the number of an
-// earlier timeline, its switch point and a reason. Blank lines and lines starting with # are ignored. tip is the
+// earlier timeline, its switch point and a reason. Blank lines and comments other than a PromotionComment are ignored.
+// tip is the
 // timeline that the file is named after, at least 1. A malformed line, or timelines that do not ascend toward tip, are
 // an error, because a partial history could hide a divergence.
 //
@@ -67,9 +68,13 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 	}
 	h := History{Tip: tip}
 	n, last, endedInRestore := 0, Timeline(0), false
+	promotionID := ""
 	for line := range strings.Lines(string(data)) {
 		n++
 		line = strings.TrimSpace(line)
+		if quoted, ok := strings.CutPrefix(line, PromotionCommentPrefix); ok {
+			promotionID, _ = strconv.Unquote(quoted)
+		}
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -90,12 +95,36 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 		if endedInRestore { // the previous line was a restore, which created this timeline
 			h.Restored = tl
 		}
-		last, endedInRestore = tl, h.appendSwitch(Switch{Timeline: tl, LSN: lsn, Reason: reason})
+		last, endedInRestore = tl, h.appendSwitch(Switch{Timeline: tl, LSN: lsn, Reason: reason, PromotionID: promotionID})
+		promotionID = ""
 	}
 	if endedInRestore {
 		h.Restored = tip
 	}
 	return h, nil
+}
+
+// PromotionCommentPrefix starts a PromotionComment.
+const PromotionCommentPrefix = "# pgregent promotion "
+
+// PromotionComment returns the line of a history file that attributes the next entry to a promotion. Two promotions can
+// have the same timeline ID and switch point, so nothing else in the file tells them apart. PostgreSQL ignores comments,
+// but copies them to standbys, backups and the history files of all later timelines.
+func PromotionComment(id string) string {
+	return PromotionCommentPrefix + strconv.QuoteToASCII(id) + "\n"
+}
+
+// PromotionID returns the ID of the promotion that created tl, or "" if it has none or tl is not part of h.
+func (h History) PromotionID(tl Timeline) (id string) {
+	if _, on := h.endOf(tl); !on {
+		return ""
+	}
+	for _, s := range h.Switches {
+		if s.Timeline < tl {
+			id = s.PromotionID
+		}
+	}
+	return id
 }
 
 // plainPromotionReason is the reason that PostgreSQL records when recovery ends by promotion or at the end of WAL.
@@ -137,6 +166,9 @@ func ParseTimeline(s string) (Timeline, error) {
 func (h History) String() string {
 	var b strings.Builder
 	for _, s := range h.Switches {
+		if s.PromotionID != "" {
+			b.WriteString(PromotionComment(s.PromotionID))
+		}
 		fmt.Fprintf(&b, "%d\t%v\t%s\n", s.Timeline, s.LSN, s.Reason)
 	}
 	return b.String()

@@ -23,6 +23,8 @@ type Switch struct {
 	Timeline Timeline
 	LSN      LSN
 	Reason   string // as PostgreSQL wrote it into the history file
+	// PromotionID identifies the promotion that made the switch; see PromotionComment. It is empty if another tool did.
+	PromotionID string `json:",omitempty"`
 }
 
 // History is a server's timeline history: the switches in ascending order of timeline and LSN, followed by Tip, the

@@ -82,8 +82,8 @@ const history = `1	0/3000158	no recovery target specified
 func TestHistory(t *testing.T) {
 	h, err := ParseHistory(3, []byte(history))
 	require.NoError(t, err)
-	require.Equal(t, History{Tip: 3, Switches: []Switch{{1, 0x3000158, "no recovery target specified"},
-		{2, 0x5000000, "before 2026-11-22 19:58:48"}}, Restored: 3}, h)
+	require.Equal(t, History{Tip: 3, Switches: []Switch{{1, 0x3000158, "no recovery target specified", ""},
+		{2, 0x5000000, "before 2026-11-22 19:58:48", ""}}, Restored: 3}, h)
 	again, err := ParseHistory(3, []byte(h.String()))
 	require.NoError(t, err)
 	require.Equal(t, h, again)
@@ -117,16 +117,16 @@ func TestRestoredHistory(t *testing.T) {
 		want History
 	}{
 		{"1\t0/50000A0\t" + plain + "\n\n2\t0/3003460\tat restore point \"here\"\n",
-			History{Tip: 9, Switches: []Switch{{1, 0x3003460, `at restore point "here"`}}, Restored: 9}},
+			History{Tip: 9, Switches: []Switch{{1, 0x3003460, `at restore point "here"`, ""}}, Restored: 9}},
 		{"1\t0/500\t" + plain + "\n2\t0/900\t" + plain + "\n3\t0/400\t" + plain + "\n",
-			History{Tip: 9, Switches: []Switch{{1, 0x400, "restored to before an earlier change of timeline"}},
+			History{Tip: 9, Switches: []Switch{{1, 0x400, "restored to before an earlier change of timeline", ""}},
 				Restored: 9}},
 		{"1\t0/500\t" + plain + "\n2\t0/900\t" + plain + "\n3\t0/700\tbefore 2026-12-18 21:00:00+00\n6\t0/800\t" +
 			plain + "\n",
-			History{Tip: 9, Switches: []Switch{{1, 0x500, plain}, {2, 0x700, "before 2026-12-18 21:00:00+00"},
-				{6, 0x800, plain}}, Restored: 6}},
+			History{Tip: 9, Switches: []Switch{{1, 0x500, plain, ""}, {2, 0x700, "before 2026-12-18 21:00:00+00", ""},
+				{6, 0x800, plain, ""}}, Restored: 6}},
 		{"1\t0/500\t" + plain + "\n2\t0/500\t" + plain + "\n", // two promotions without a record between them
-			History{Tip: 9, Switches: []Switch{{1, 0x500, plain}, {2, 0x500, plain}}}},
+			History{Tip: 9, Switches: []Switch{{1, 0x500, plain, ""}, {2, 0x500, plain, ""}}}},
 	} {
 		h, err := ParseHistory(9, []byte(c.file))
 		require.NoError(t, err, c.file)
@@ -158,8 +158,8 @@ func FuzzHistory(f *testing.F) {
 }
 
 func TestFork(t *testing.T) {
-	local := History{Tip: 2, Switches: []Switch{{1, 100, ""}}}
-	remote := History{Tip: 3, Switches: []Switch{{1, 100, ""}, {2, 200, ""}}}
+	local := History{Tip: 2, Switches: []Switch{{1, 100, "", ""}}}
+	remote := History{Tip: 3, Switches: []Switch{{1, 100, "", ""}, {2, 200, "", ""}}}
 	for _, c := range []struct {
 		end, want Position
 	}{
@@ -171,7 +171,7 @@ func TestFork(t *testing.T) {
 		require.True(t, ok)
 		require.Equal(t, c.want, got)
 	}
-	other := History{Tip: 2, Switches: []Switch{{1, 80, ""}}}
+	other := History{Tip: 2, Switches: []Switch{{1, 80, "", ""}}}
 	got, ok := local.Fork(other, Position{2, 150})
 	require.True(t, ok)
 	require.Equal(t, Position{1, 80}, got, "the same timeline ID with a different switch point")

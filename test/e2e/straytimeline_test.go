@@ -131,7 +131,7 @@ func TestArchiveOnlyReplicaSkipsStrayTimeline(t *testing.T) {
 	old := r.AwaitReady()
 	next, replica := r.OtherNodes(old)[0], r.OtherNodes(old)[1]
 	replica.Stop()
-	replica.WriteConfig("tags: {nostream: true}\n")
+	replica.ReplaceInConfig("restapi:", "tags: {nostream: true}\nrestapi:")
 	replica.Start()
 	rig.Eventually(t, time.Minute, "the replica runs", func() bool {
 		code, _ := replica.Get("/health")

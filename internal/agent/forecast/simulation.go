@@ -255,7 +255,6 @@ func (s *simMember) serverView(leader string) policy.Server {
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
 	v.Replayed, v.ReadySlots = p.Replayed, p.ReadySlots
-	v.AbandonedPromotions = p.AbandonedPromotions
 	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
 	v.Rollback.Verified = !p.RolledBack
 	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary

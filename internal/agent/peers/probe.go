@@ -21,10 +21,6 @@ type probeResult struct {
 	timelineInfo postgres.TimelineInfo
 	err          error
 	attempted    bool
-	// timelinesCompared reports whether the member's timeline was compared with the local one.
-	timelinesCompared bool
-	// sharedPromotion is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
-	sharedPromotion string
 	// localAheadOfPrimary is policy.Line.Ahead.
 	localAheadOfPrimary bool
 }
@@ -37,9 +33,8 @@ type probeID struct {
 
 // ProbeTimeline asks a member for its timeline history and WAL position over the replication protocol. Probes are
 // rate-limited, unless the lease was written since the last one, which may signal that the member now accepts writes.
-// If promotion is not zero, the probe also checks whether the local WAL includes that promotion. end is the known end
-// of the local WAL before the probe is sent.
-func (p *Poller) ProbeTimeline(ctx context.Context, member string, promotion cluster.Promotion, end wal.Position) {
+// end is the known end of the local WAL before the probe is sent.
+func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Position) {
 	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sentAt < minPollInterval
 	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.store.LeaseChangedAt {
 		return
@@ -53,7 +48,6 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, promotion clu
 	case err != nil:
 		return
 	}
-	from.Compare = promotion.ID != "" && promotion.Member() == member
 	limit := component.ProbeTimeout
 	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
 		// A new leader is flooded with connections, and a retry queues again.
@@ -71,12 +65,8 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, promotion clu
 				return
 			}
 			p.activeProbe = probeID{}
-			p.lastProbe = probeResult{member: member, sentAt: sent, timeout: limit, timelineInfo: got, err: err, attempted: true,
-				timelinesCompared: from.Compare}
+			p.lastProbe = probeResult{member: member, sentAt: sent, timeout: limit, timelineInfo: got, err: err, attempted: true}
 			p.lastProbe.localAheadOfPrimary = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
-			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == promotion.Timeline {
-				p.lastProbe.sharedPromotion = promotion.ID
-			}
 			p.reportMajorMismatch(err)
 			if member == cluster.RemotePrimary {
 				p.recordRemoteStatus(got, err)
@@ -93,19 +83,14 @@ func (p *Poller) ProbeError(member string) error {
 	return p.lastProbe.err
 }
 
-// IncludesPromotion reports whether the last probe showed that the local WAL includes a promotion.
-func (p *Poller) IncludesPromotion(promotion cluster.Promotion) bool {
-	return promotion.ID != "" && p.lastProbe.sharedPromotion == promotion.ID
-}
-
-// LastTimelineInfo returns the result of the last probe.
-func (p *Poller) LastTimelineInfo() postgres.TimelineInfo { return p.lastProbe.timelineInfo }
-
 // ResetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
 func (p *Poller) ResetProbe() { p.lastProbe, p.activeProbe = probeResult{}, probeID{} }
 
-// ClearAheadOfPrimary forgets that the previous data directory was ahead of the primary.
-func (p *Poller) ClearAheadOfPrimary() { p.lastProbe.localAheadOfPrimary = false }
+// ForgetComparison forgets what the last probe found out about the previous data directory.
+func (p *Poller) ForgetComparison() {
+	p.lastProbe.localAheadOfPrimary = false
+	p.lastProbe.timelineInfo.ConflictingTimeline = 0
+}
 
 // recordRemoteStatus records the remote cluster's position and reachability, against which a promotion of the standby
 // cluster is checked.
@@ -140,7 +125,7 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	if !l.attempted {
 		return policy.TimelineInfo{}
 	}
-	v := policy.TimelineInfo{Member: l.member, Age: now - l.sentAt, Known: l.err == nil, Compared: l.timelinesCompared}
+	v := policy.TimelineInfo{Member: l.member, Age: now - l.sentAt, Known: l.err == nil}
 	if l.err != nil {
 		v.Problem = l.err.Error()
 		return v
@@ -149,11 +134,6 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	v.Ahead = l.localAheadOfPrimary
 	v.SystemID, v.Replica = l.timelineInfo.SystemID, l.timelineInfo.Replica
 	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.timelineInfo.History, End: l.timelineInfo.Position}, l.timelineInfo.ConflictingTimeline
-	// If the member holds the lease, the lease metadata identifies its promotions.
-	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
-		if metadata, ok := p.lease.Metadata(); ok {
-			v.Branch.Promotions = metadata.Lineage()
-		}
-	}
+	v.Branch.Promotions = cluster.PromotionsIn(v.Branch.History)
 	return v
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -43,9 +42,8 @@ type Server struct {
 	StandbyLostAt time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
 	// upstream may have different WAL at the same positions since. ReconnectedUnverified reports whether the receiver has
-	// then reconnected by itself. UpstreamLostTimeline is its timeline at the latest such loss.
+	// then reconnected by itself.
 	UpstreamLost, ReconnectedUnverified bool
-	UpstreamLostTimeline                wal.Timeline
 	loopStall                           loopStall
 	receiveRate                         receiveRate
 	observer                            observer
@@ -402,7 +400,7 @@ func (s *Server) TrackUpstreamLoss() {
 	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
 		s.ReconnectedUnverified = s.ReconnectedUnverified || s.UpstreamLost || !s.store.HasRead
 	case s.store.ReadErr != nil:
-		s.UpstreamLost, s.UpstreamLostTimeline = true, s.Timeline
+		s.UpstreamLost = true
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // loopStall records that the HA loop did not run for a while, because the agent was stalled or not running, or
@@ -20,7 +19,6 @@ type loopStall struct {
 
 	awaitingDCSRead bool          // no read of the DCS has been sent since the stall ended
 	endedAt         time.Duration // when it ended
-	timelineBefore  wal.Timeline  // of the server before the stall; 0 if unknown
 }
 
 // maxReactionTime is how long the loop may take to notice a disconnected WAL receiver. A later cycle may find that it has
@@ -41,9 +39,6 @@ func (s *Server) TrackLoopStall() {
 	st := &s.loopStall
 	missedDisconnect := st.receiverDownAt != 0 && now-st.receiverDownAt > maxReactionTime
 	if !st.loopHasRun || now-st.lastCycleAt > s.config.LoopWait+time.Second || missedDisconnect {
-		if !st.awaitingDCSRead {
-			st.timelineBefore = s.Timeline
-		}
 		st.awaitingDCSRead = true
 		st.endedAt = now
 	}
@@ -62,7 +57,6 @@ func (s *Server) CheckLineageAfterStall(sent time.Duration, walReplaced bool) {
 	}
 	if walReplaced {
 		s.UpstreamLost = true
-		s.UpstreamLostTimeline = max(s.UpstreamLostTimeline, st.timelineBefore)
 	}
 	st.awaitingDCSRead = sent < st.endedAt
 }

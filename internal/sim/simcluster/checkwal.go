@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/lease"
@@ -124,6 +125,7 @@ func (w *World) checkStream(n, up *Node) {
 		return
 	}
 	n.disk.hasMixedWAL = true
+	n.disk.branchBeforeMix = cmp.Or(n.disk.branchBeforeMix, n.disk.walTip.branch)
 	w.reportViolation("I10", "%s at %s streams from %s at %s, which has different WAL at the same positions",
 		n.host, formatPosition(n.disk.walTip), up.host, formatPosition(up.disk.walTip))
 }

@@ -110,7 +110,7 @@ func (n *Node) observe(connErr error) postgres.Status {
 	}
 	tip := n.disk.walTip
 	s.Responding, s.Err, s.Role, s.Version, s.SystemID = true, nil, postgres.RoleReplica, 150000, tip.branch.sysid
-	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.startedAt), tip.branch.tli, tip.branch.history
+	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.startedAt), tip.branch.tli, n.disk.history()
 	if n.pendingRestart {
 		s.PendingRestart = map[string]postgres.Change{"max_connections": {Old: "100", New: "200"}}
 	}
@@ -148,7 +148,7 @@ func (n *Node) controlData() postgres.Control {
 	}
 	c := postgres.Control{
 		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.startLSN},
-		TimelineHistory: d.walTip.branch.history, DataChecksums: true, CatalogMajor: n.w.opt.MajorVersion,
+		TimelineHistory: d.history(), DataChecksums: true, CatalogMajor: n.w.opt.MajorVersion,
 		SignalStandby: d.standbySignal, BackupLabel: d.hasBackupLabel, Restore: d.restore,
 		State: postgres.ControlInArchiveRecovery,
 	}
@@ -225,16 +225,7 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 	tip := to.disk.walTip
 	info := postgres.TimelineInfo{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
 		Replica: !to.pg.isPrimary}
-	if from.Remote {
-		info.ConflictingTimeline = conflictingTimeline(c.n.disk.walTip, tip)
-	}
-	if local := c.n.disk.walTip; from.Compare && local != nil {
-		for b := local.branch; b != nil; b = b.parent {
-			if b == tip.branch {
-				info.MatchingTimeline = b.tli
-			}
-		}
-	}
+	info.ConflictingTimeline = conflictingTimeline(c.n.disk.walTip, tip)
 	return info, nil
 }
 
@@ -447,7 +438,7 @@ func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error
 // dataSize returns the size of the node's data in bytes.
 func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
-func (c *controller) Promote(ctx context.Context) error {
+func (c *controller) Promote(ctx context.Context, id string) error {
 	c.a.checkYields("Controller.Promote")
 	if err := c.awaitPageLoads(ctx); err != nil {
 		return err
@@ -455,7 +446,7 @@ func (c *controller) Promote(ctx context.Context) error {
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
-	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, done) })
+	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, id, done) })
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {

@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
@@ -66,6 +67,21 @@ type disk struct {
 	restore            postgres.Restore // a backup was restored into it
 	hasPatroniMixedWAL bool             // a Patroni member has mixed its WAL, or that of its source; see checkStream
 	hasMixedWAL        bool             // it has WAL or blocks from two branches, which must never happen
+	branchBeforeMix    *walBranch       // the branch that it was on when it streamed from the other one
+}
+
+// history returns the timeline history according to pg_wal. A WAL receiver does not replace history files, so a server
+// with mixed WAL still attributes its earlier timelines to the promotions that it followed first.
+func (d *disk) history() wal.History {
+	h := d.walTip.branch.history
+	for b := d.branchBeforeMix; b != nil; b = b.parent {
+		if _, on := h.Begin(b.tli); on && b.parent != nil {
+			h.Switches = slices.Clone(h.Switches)
+			i := slices.IndexFunc(h.Switches, func(s wal.Switch) bool { return s.Timeline == h.From(b.tli).Timeline })
+			h.Switches[i].PromotionID = b.history.PromotionID(b.tli)
+		}
+	}
+	return h
 }
 
 // Writable reports whether the node's server currently accepts writes.
@@ -195,7 +211,7 @@ func (n *Node) finishStartOrPromotion(err error) {
 }
 
 // pgPromote promotes the running replica.
-func (n *Node) pgPromote(epoch uint64, done func(error)) {
+func (n *Node) pgPromote(epoch uint64, id string, done func(error)) {
 	w := n.w
 	if n.pg.state != pgRunning || n.pg.isPrimary {
 		done(errPostmasterExited)
@@ -214,6 +230,8 @@ func (n *Node) pgPromote(epoch uint64, done func(error)) {
 		}
 		n.disk.newestTimeline = max(n.disk.newestTimeline, n.disk.walTip.branch.tli) + 1
 		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline)
+		switches := n.disk.walTip.branch.history.Switches
+		switches[len(switches)-1].PromotionID = id
 		n.disk.finishRecovery()
 		n.pg.promoting = false
 		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newestTimeline, n.disk.walTip.branch.startLSN)

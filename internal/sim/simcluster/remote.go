@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -32,7 +33,9 @@ func addRemote(a *arguments) {
 }
 
 // promoteRemote promotes a remote server.
-func promoteRemote(n *Node) { n.pgPromote(0, func(error) {}) }
+func promoteRemote(n *Node) {
+	n.pgPromote(0, cluster.PromotionID(1, n.name, n.w.now.String()), func(error) {})
+}
 
 // demoteRemote shuts a remote server down cleanly and starts it as a replica of a local member.
 func demoteRemote(a *arguments) {

@@ -114,7 +114,7 @@ func rewindTarget(local, source *walRecord, localControl, sourceControl wal.Time
 }
 
 // conflictingTimeline returns the newest timeline ID that both histories have with the same parent, if it comes from
-// different promotions, and 0 otherwise.
+// different promotions that have no IDs, and 0 otherwise.
 func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 	if local == nil {
 		return 0
@@ -124,7 +124,7 @@ func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 			if a.tli != b.tli || a.parent == nil || a.history.From(a.tli) != b.history.From(b.tli) {
 				continue
 			}
-			if a != b {
+			if unlabeled := a.history.PromotionID(a.tli)+b.history.PromotionID(b.tli) == ""; unlabeled && a != b {
 				return a.tli
 			}
 			return 0

@@ -106,6 +106,7 @@ func ReadFullControl(dir string) (Control, error) {
 	if h, err := ReadTimelineHistory(dir, tip); err == nil {
 		c.TimelineHistory = h
 	}
+	c.ReceivedHistory = readReceivedHistory(dir, tip, c.SegmentSize)
 	return c, nil
 }
 

@@ -84,7 +84,38 @@ func HoldsWALOf(dir, systemID string) bool {
 
 // ReadTimelineHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing
 // file yields the zero History, which means unknown.
+//
+// A WAL receiver that reconnects by itself can continue a timeline with another promotion's WAL, and then fetch a history
+// file that vouches for that promotion. It never replaces a file, so the ancestors' own files tell what was replayed first,
+// and their promotion IDs take precedence.
 func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
+	h, err := readHistoryFile(dir, tip)
+	for i := max(1, len(h.Switches)-verifiedAncestors); i < len(h.Switches); i++ {
+		if ancestor, _ := readHistoryFile(dir, h.Switches[i].Timeline); len(ancestor.Switches) > 0 {
+			h.Switches[i-1].PromotionID = ancestor.PromotionID(ancestor.Tip)
+		}
+	}
+	return h, err
+}
+
+// verifiedAncestors limits the files that ReadTimelineHistory reads, because it runs in every HA cycle.
+const verifiedAncestors = 4
+
+// readReceivedHistory computes postgres.Control.ReceivedHistory for a server that has replayed up to timeline replayed.
+func readReceivedHistory(dir string, replayed wal.Timeline, segmentSize uint64) (received wal.History) {
+	for tl := replayed + 1; ; tl++ {
+		h, _ := ReadTimelineHistory(dir, tl)
+		if !h.Known() {
+			return received
+		}
+		_, descends := h.Begin(replayed)
+		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", wal.SegmentName(tl, h.From(tl).LSN, segmentSize))) {
+			received = h
+		}
+	}
+}
+
+func readHistoryFile(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil
 	}

@@ -100,17 +100,14 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 			return info, err
 		}
 	}
-	if from.Remote {
-		if info.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, info.History); err != nil {
-			in.log.DebugContext(ctx, "failed to compare timelines with the remote server", "error", err)
-		}
+	info.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, info.History)
+	if err == nil {
+		return info, nil
 	}
-	if from.Compare {
-		info.MatchingTimeline, err = in.matchingTimeline(ctx, from, info.History)
-		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
-			return info, err // the source may be out of connections, and an unknown result would cause a full clone
-		}
+	if walIsGone := errors.Is(err, postgres.ErrWALRemoved) || errors.Is(err, fs.ErrNotExist); !walIsGone && !from.Remote {
+		return info, err // The member may be out of connections, and the next attempt can tell.
 	}
+	in.log.DebugContext(ctx, "failed to compare timelines", "source", from.Name, "error", err)
 	return info, nil
 }
 

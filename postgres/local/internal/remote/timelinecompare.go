@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -26,36 +27,31 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 		if !here || begin == 0 || remote.From(tl.Timeline) != mine.From(tl.Timeline) {
 			continue
 		}
+		if mine.PromotionID(tl.Timeline) != "" || remote.PromotionID(tl.Timeline) != "" {
+			return 0, nil // The histories tell.
+		}
 		at := timelineMatch{host: from.Host, port: from.Port, start: wal.Position{Timeline: tl.Timeline, LSN: begin}}
 		if last := in.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
 		same, err := in.sameFirstRecord(ctx, from, at.start, c.SegmentSize)
+		// Some tools restore and promote every member separately. A former primary that still has the start of such a
+		// timeline has probably created it itself.
+		mayHaveRestored := c.State == postgres.ControlShutDown && mine.Restored == tl.Timeline
 		switch {
+		case mayHaveRestored && errors.Is(err, postgres.ErrWALRemoved):
+			return tl.Timeline, nil
 		case err != nil:
 			return 0, err
 		case !same:
 			return tl.Timeline, nil
 		}
-		in.lastMatch.Store(&at)
+		if from.Remote { // Unlike a member, a remote cluster is probed continually.
+			in.lastMatch.Store(&at)
+		}
 		return 0, nil
 	}
 	return 0, nil
-}
-
-// matchingTimeline computes postgres.TimelineInfo.MatchingTimeline. It does not cache, because an earlier result may refer to an
-// earlier promotion.
-func (in *Inspector) matchingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
-	begin, on := remote.Begin(remote.Tip)
-	c, err := datadir.ReadFullControl(in.dir.Path)
-	if err != nil || !on || begin == 0 {
-		return 0, err
-	}
-	same, err := in.sameFirstRecord(ctx, from, wal.Position{Timeline: remote.Tip, LSN: begin}, c.SegmentSize)
-	if err != nil || !same {
-		return 0, err
-	}
-	return remote.Tip, nil
 }
 
 // sameFirstRecord reports whether a timeline starts with the same record locally and on the source.

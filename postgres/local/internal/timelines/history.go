@@ -85,10 +85,14 @@ func ancestorFiles(f wal.HistoryFile) map[wal.Timeline]string {
 // PrepareStart removes what an aborted promotion has left in the pg_wal of a stopped server. PostgreSQL refuses to start
 // if its newest history file is a placeholder.
 //
-// With filtered set, it also removes the history files above leader for which the server has no WAL. PostgreSQL keeps
+// With filtered set, it also removes the history files above leader that have neither a label nor local WAL.
+// PostgreSQL keeps
 // every history file that it has read from the archive, so they may be strays from before the filter was installed.
 func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
 	if err := fsutil.RemoveFile(dir.WALFile(AbandonedMarker)); err != nil {
+		return err
+	}
+	if err := Label(dir, c.Checkpoint.Timeline, ""); err != nil {
 		return err
 	}
 	segments, err := dir.ListWALSegments(c.SegmentSize)
@@ -96,7 +100,8 @@ func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filt
 		return err
 	}
 	return removeAbove(dir, max(leader, Current(c)), func(f wal.HistoryFile) bool {
-		mayBeStray := filtered && len(segments[f.Timeline]) == 0
+		isForeign := len(segments[f.Timeline]) == 0 && !isLabeled(f)
+		mayBeStray := filtered && isForeign
 		return mayBeStray || isPlaceholder(f)
 	})
 }

@@ -3,8 +3,6 @@ package agent_test
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -48,15 +46,9 @@ func refuse(n *bubbleNode) {
 	})
 }
 
-func (n *bubbleNode) state(t *testing.T) string {
-	b, err := os.ReadFile(filepath.Join(n.stateDir, "state.json"))
-	require.NoError(t, err)
-	return string(b)
-}
-
-// A promotion that pre_promote refused leaves no intent. After another member is promoted to the same timeline number,
+// A promotion that pre_promote refused leaves no trace. After another member is promoted to the same timeline number,
 // a restart of this server does not attribute that promotion to this node.
-func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
+func TestRefusedPromotionLeavesNoTrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
@@ -65,7 +57,6 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 		refuse(refuses)
 		b.ask(b.leader().name, refuses.name)
 		b.until("the member refuses the promotion", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
-		require.NotContains(t, refuses.state(t), `"intent"`)
 		b.ask("", other.name)
 		b.until("another member is the leader", 40*time.Second, func() bool {
 			l := b.leader()
@@ -84,8 +75,7 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 	})
 }
 
-// The intent is on disk before the guard is asked. If the guard refuses, nothing is promoted, and the intent is dropped
-// before the server follows another member.
+// If the guard refuses, nothing is promoted, and the server follows another member with its data.
 func TestRefusedByTheGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -97,12 +87,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 		var asked atomic.Int32
 		n.guard.OnPromote = func() error {
 			asked.Add(1)
-			require.Contains(t, n.state(t), `"intent"`, "the intent must be durable before the promotion")
 			return fence.ErrNoEpoch
-		}
-		other.guard.OnPromote = func() error {
-			require.Contains(t, other.state(t), `"intent"`, "the intent must be durable before the promotion")
-			return nil
 		}
 		old := b.leader()
 		b.ask(old.name, n.name)
@@ -110,7 +95,6 @@ func TestRefusedByTheGuard(t *testing.T) {
 			return b.leader() != nil && b.leader() != n && b.leader().fake.State().Timeline == 2 && b.healthy()
 		})
 		require.EqualValues(t, 3, asked.Load())
-		require.NotContains(t, n.state(t), `"intent"`)
 		copies := calls(n, "Clone")
 		require.NoError(t, n.guard.Stop(t.Context(), fence.ModeFast))
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return !b.healthy() })
@@ -126,8 +110,8 @@ type crashing struct {
 	then  func()
 }
 
-func (c *crashing) Promote(ctx context.Context) error {
-	if err := c.Fake.Promote(ctx); err != nil || !c.armed.Swap(false) {
+func (c *crashing) Promote(ctx context.Context, id string) error {
+	if err := c.Fake.Promote(ctx, id); err != nil || !c.armed.Swap(false) {
 		return err
 	}
 	c.then()
@@ -186,7 +170,6 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		require.Equal(t, copies+1, calls(n, "Clone"))
 		require.Equal(t, b.leader().name, n.named())
-		require.NotContains(t, n.state(t), `"intent"`)
 	})
 }
 

@@ -1,0 +1,63 @@
+package timelines
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Label makes the history file of the next promotion carry id. An empty id withdraws the label.
+//
+// PostgreSQL creates that file from a copy of the parent's, before it writes any WAL on the new timeline. A comment at the
+// end of the parent's file is therefore inherited atomically: after any crash, the timeline has its identity or does not
+// exist. The server may still switch to any timeline from current on, so all of them get the comment.
+func Label(dir *datadir.Dir, current wal.Timeline, id string) error {
+	for tl := Newest(dir, current); tl >= max(current, 1); tl-- {
+		if err := labelFile(dir, tl, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func labelFile(dir *datadir.Dir, tl wal.Timeline, id string) error {
+	path := historyPath(dir, tl)
+	old, err := os.ReadFile(path)
+	switch missing := errors.Is(err, fs.ErrNotExist); {
+	case missing && tl == 1: // Timeline 1 needs no history file, but PostgreSQL copies it if there is one.
+	case missing, string(old) == placeholder:
+		return nil
+	case err != nil:
+		return err
+	}
+	content := string(old)
+	lastLine := strings.LastIndexByte(strings.TrimSuffix(content, "\n"), '\n') + 1
+	if strings.HasPrefix(content[lastLine:], wal.PromotionCommentPrefix) {
+		content = content[:lastLine]
+	}
+	if id != "" {
+		if content != "" && !strings.HasSuffix(content, "\n") {
+			content += "\n"
+		}
+		content += wal.PromotionComment(id)
+	}
+	switch content {
+	case string(old):
+		return nil
+	case "":
+		return fsutil.RemoveFile(path)
+	}
+	_, err = fsutil.WriteFile(path, []byte(content), dir.FileMode())
+	return err
+}
+
+// isLabeled reports whether a member's promotion created the timeline of f.
+func isLabeled(f wal.HistoryFile) bool {
+	h, err := wal.ParseHistory(f.Timeline, []byte(f.Content))
+	return err == nil && h.PromotionID(f.Timeline) != ""
+}
