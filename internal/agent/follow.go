@@ -104,7 +104,7 @@ func (n *Node) roleName(r postgres.Role) string {
 // the end of the WAL read.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
-	stamp := record.Stamp()
+	stamp := n.peers.CurrentStamp()
 	running := n.guard.Postmaster.Running
 	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
 		var err error

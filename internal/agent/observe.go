@@ -88,6 +88,9 @@ func (n *Node) observeReplacedData() {
 	default:
 		recovered := n.lineage.RecoveredManually(string(known.Lease.Metadata))
 		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.ResumedPausedEpoch())
+		// Tools also remove the keys of a stopped cluster and start its primary first. Asynchronous mode allows for that.
+		mayStartAlone := n.config.SynchronousMode == "" && len(known.Lease.Members) <= 1 && !n.store.Initialize.Present
+		n.dataReplaced = n.dataReplaced || mayStartAlone && known.StoppedAsLastLeader()
 	}
 	known.SetHasClusterData(hasData && isSameSystem && !n.dataReplaced)
 }

@@ -212,6 +212,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.Superseded = g.Superseded
 	p.HoldsLease = g.LeaseLeft > 0
 	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.GivesVotes()
+	p.Streaming = s.ReplicationState == cluster.ReplicationStreaming
 	p.Granting = g.Failsafe != nil && g.Failsafe.GrantedTo != ""
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End

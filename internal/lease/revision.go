@@ -2,6 +2,7 @@ package lease
 
 import (
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"slices"
 )
@@ -14,7 +15,8 @@ import (
 type Revision struct {
 	Incarnations []string `json:"incarnations,omitempty"` // see Record.Incarnations
 	Stamp        Stamp    `json:"stamp"`
-	Nonce        string   `json:"nonce"`
+	// Guard is a digest of the holder's nonce. Revisions are published, and the nonce authenticates requests for grants.
+	Guard string `json:"guard"`
 }
 
 // maxIncarnations is the number of incarnations that a record lists. A backup from an earlier one looks like the DCS of
@@ -25,7 +27,7 @@ const maxIncarnations = 16
 func (r Record) Stamp() Stamp { return Stamp{r.Epoch, r.Counter} }
 
 // Revision returns the record's revision.
-func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), r.Nonce} }
+func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), digest(r.Nonce)} }
 
 // IsRestored reports whether the record was written back from a member's copy, and no holder has renewed or acquired it
 // since. Another member may have a newer one.
@@ -33,10 +35,15 @@ func (r Record) IsRestored() bool { return r.Epoch != 0 && r.RestoredAt == r.Sta
 
 // WithNewIncarnation returns r as the beginning of an incarnation. It supersedes every write of the earlier ones.
 func (r Record) WithNewIncarnation() Record {
-	sum := sha256.Sum256(fmt.Append(nil, r.Nonce, r.Session, r.Stamp())) // The nonce is random.
+	id := digest(r.Nonce + r.Session + r.Stamp().String()) // The nonce is random.
 	kept := r.Incarnations[max(len(r.Incarnations)-maxIncarnations+1, 0):]
-	r.Incarnations = append(slices.Clip(kept), fmt.Sprintf("%x", sum[:6]))
+	r.Incarnations = append(slices.Clip(kept), id)
 	return r
+}
+
+func digest(s string) string {
+	sum := sha256.Sum256([]byte(s))
+	return hex.EncodeToString(sum[:6])
 }
 
 func (r Revision) incarnation() string {
@@ -48,7 +55,7 @@ func (r Revision) incarnation() string {
 
 // Equal reports whether r and o are the same write.
 func (r Revision) Equal(o Revision) bool {
-	sameHolder := r.incarnation() == o.incarnation() && r.Nonce == o.Nonce
+	sameHolder := r.incarnation() == o.incarnation() && r.Guard == o.Guard
 	return sameHolder && r.Stamp == o.Stamp
 }
 
@@ -60,7 +67,7 @@ func (r Revision) Supersedes(o Revision) bool {
 	case r.Stamp.Epoch != o.Stamp.Epoch:
 		return r.Stamp.Epoch > o.Stamp.Epoch
 	}
-	return r.Nonce == o.Nonce && r.Stamp.Counter > o.Stamp.Counter
+	return r.Guard == o.Guard && r.Stamp.Counter > o.Stamp.Counter
 }
 
 // ParseStamp parses the output of Stamp.String.

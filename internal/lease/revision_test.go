@@ -17,7 +17,7 @@ func (m *member) record() lease.Record {
 
 func TestSupersedes(t *testing.T) {
 	at := func(epoch, counter uint64, nonce string, incarnations ...string) lease.Revision {
-		return lease.Revision{Incarnations: incarnations, Stamp: lease.Stamp{Epoch: epoch, Counter: counter}, Nonce: nonce}
+		return lease.Revision{Incarnations: incarnations, Stamp: lease.Stamp{Epoch: epoch, Counter: counter}, Guard: nonce}
 	}
 	for name, tc := range map[string]struct {
 		a, b    lease.Revision

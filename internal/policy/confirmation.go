@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -65,18 +66,19 @@ func Objections(v *View, remembered []string, maxAge time.Duration) (objections 
 }
 
 // MayHaveBeenReplaced reports whether a quorum of standbys may have replaced this leader before its deadline (rule R15).
-// That is ruled out once every quorum has a member that has read the same lease record and has not disconnected.
+// That is ruled out once every quorum has a member that still streams from it. Both ends must say so, because a primary can
+// take a minute to notice a closed connection. The configuration proves nothing, because it may have changed since.
 func MayHaveBeenReplaced(v *View) bool {
 	sync := v.Cluster.Sync
-	if WhyNoEarlyFailover(sync, Config{Dynamic: v.Cluster.Config.Dynamic}, v.Self.Name) != "" {
+	if v.Lease.NoDeadline || !strings.EqualFold(sync.Leader, v.Self.Name) {
 		return false
 	}
 	unknown := len(sync.Standbys)
 	for i := range v.Peers {
 		p := &v.Peers[i]
 		responded := p.Reachable && p.Age <= v.Lease.VersionAge
-		follows := p.Patroni || p.Record == RecordSame && !p.Disconnected
-		if sync.IsVoter(p.Name) && responded && follows {
+		follows := p.Patroni || p.Record == RecordSame && p.Streaming
+		if isConnected := p.Connected && sync.IsVoter(p.Name); isConnected && responded && follows {
 			unknown--
 		}
 	}
@@ -99,9 +101,13 @@ func whyRecordMayBeOutdated(v View) string {
 		"pgregent failover --candidate %s --force"
 	doubt, forced := v.Doubt, failoverRequestedAfterRestore(v)
 	newer := memberWithRecord(v, RecordRenewed)
+	successor := forgottenSuccessor(v)
 	switch {
 	case newer != "" && !forced:
 		return fmt.Sprintf("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
+	case successor != "" && !forced:
+		return fmt.Sprintf("the DCS was restored or has lost its keys, and %s has a timeline that no member's copy knows; "+
+			"choose the leader with pgregent failover --candidate NAME --force", successor)
 	case doubt.StateLost && !forced:
 		return fmt.Sprintf("the DCS was restored or has lost its keys, and %s; start that member, "+remedy, doubt.Why, v.Self.Name)
 	case doubt.Remaining > 0:
@@ -110,6 +116,22 @@ func whyRecordMayBeOutdated(v View) string {
 	case doubt.InMinority && !forced:
 		return fmt.Sprintf("most members have not confirmed that the lease is free (%s); start that member, "+remedy, doubt.Why,
 			v.Self.Name)
+	}
+	return ""
+}
+
+// forgottenSuccessor returns a member whose data shows a promotion after the restored lease record, or "". That member has lost
+// its copy of the record, but may have acknowledged commits.
+func forgottenSuccessor(v View) string {
+	hasOwnTimelines := !v.Lease.Metadata.StandbyLeader && !hasReplacedData(v)
+	if !v.Lease.Restored || !hasOwnTimelines {
+		return ""
+	}
+	known := max(v.Server.Branch.End.Timeline, v.Lease.Metadata.Promotion.Timeline, v.Cluster.History.Timeline())
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.End.Timeline > known {
+			return p.Name
+		}
 	}
 	return ""
 }

@@ -26,6 +26,9 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 	case v.Doubt.StateLost: // See MayHaveBeenReplaced.
 		d.PollPeers = true
 		d.Wake = minWakeInterval(d.Wake, leaderlessCycleInterval)
+		if v.Doubt.Remaining == 0 {
+			return d // Grants would only keep a primary running whose commits hang.
+		}
 	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):

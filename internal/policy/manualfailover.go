@@ -101,6 +101,10 @@ func whyFailoverRefused(v View, c Config, d Decision) string {
 		return ""
 	}
 	switch d.Reason {
+	case ReasonWaitMembers:
+		if needsOperator := v.Doubt.StateLost || v.Doubt.InMinority; needsOperator && !failoverRequestedAfterRestore(v) {
+			return "the request is older than the doubt about the lease record; " + d.Detail
+		}
 	case ReasonNotEligible, ReasonWaitTarget, ReasonRestored, ReasonForeignData, ReasonDataProblem:
 		return d.IneligibilityDetail()
 	}

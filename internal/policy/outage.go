@@ -25,5 +25,13 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 		d.Detail += "; starting PostgreSQL read-only, without an upstream"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
+	// Other members may reach the DCS, and may need this one for their quorum.
+	holderMayBeGone := v.Lease.mayAcquire() && v.Failsafe.GrantedTo == ""
+	if holderMayBeGone && QuorumMustDisconnect(v, c) && !c.Dynamic.Pause {
+		if leave, ok := leaveExpiredEpoch(v, c); ok {
+			return leave
+		}
+		d.PollPeers = !peersFresh(v)
+	}
 	return d
 }

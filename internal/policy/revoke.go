@@ -35,6 +35,9 @@ func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
 	// A holder that runs on failsafe grants cannot renew the record, so a standby that left it could not return.
 	onGrants := func(p Peer) bool { return p.HoldsLease || p.Granting }
 	holderIsGone := v.Lease.Acquirable || v.Lease.NeedVotes && peersFresh(v) && !slices.ContainsFunc(v.Peers, onGrants)
+	if v.Store.Failed { // Only the members that can read the record know whether it has expired.
+		holderIsGone = slices.ContainsFunc(v.Peers, isDisconnected) && !slices.ContainsFunc(v.Peers, onGrants)
+	}
 	if !isNeeded || !hasPosition || !holderIsGone {
 		return Decision{}, false
 	}

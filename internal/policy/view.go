@@ -308,6 +308,7 @@ type Peer struct {
 	Patroni           bool          // not a pgregent member
 	Detail            string        // why it is ineligible or unreachable, if known
 	HoldsLease        bool          // it reports an open epoch; false for Patroni members
+	Streaming         bool          // it reports that its WAL receiver is streaming
 	Granting          bool          // it has an active failsafe grant
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool          // it reports that its data is from before the cluster's major upgrade

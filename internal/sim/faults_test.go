@@ -121,7 +121,7 @@ func codeBugs() []codeBug {
 		{"a standby does not save its disconnection", "internal/agent/follow.go", "n.host.Call(func() { err = n.failsafe.Voter().RecordDisconnect(stamp) })\n", "",
 			again},
 		{"a disconnection from an older record is counted", "internal/agent/peers/poller.go",
-			"g.DisconnectedFrom == record.Stamp()", "g.DisconnectedFrom.Epoch == record.Epoch", behind},
+			"g.DisconnectedFrom == current", "g.DisconnectedFrom.Epoch == current.Epoch", behind},
 		{"a standby reconnects before the record has changed", "internal/agent/follow.go",
 			"n.failsafe.Voter().MustNotStream(r.Stamp()) {", "false {", soon},
 		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",

@@ -243,7 +243,7 @@ func TestUpgradeByOtherTools(t *testing.T) {
 
 		old.Start()
 		rig.Eventually(t, 60*time.Second, "the old primary waits for its successor", func() bool {
-			return old.Reason() == policy.ReasonNotEligible && old.HasProblem(problem.NoLeader, "--candidate "+old.Name)
+			return old.Reason() == policy.ReasonWaitMembers && old.HasProblem(problem.NoLeader, "--candidate "+old.Name)
 		})
 		u.primary.Start()
 		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problem.SystemIDMismatch) })

@@ -39,6 +39,8 @@ type knownState struct {
 	Keys     map[string]string `json:"keys"`              // the values of trackedKeys; an absent key has no entry
 	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
+	// PatroniLed reports whether the last leader ran Patroni, so that Lease is obsolete.
+	PatroniLed bool `json:"patroni_led,omitempty"`
 	// MembersComplete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that
 	// may have been restored.
 	MembersComplete bool `json:"members_complete,omitempty"`
@@ -127,6 +129,10 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	changed = t.observeMembers(c.Members, confirmed && c.Leader.Name != "") || changed
 	if confirmed && !t.MembersComplete {
 		t.MembersComplete = true
+		changed = true
+	}
+	if _, hasLeader := c.Member(c.Leader.Name); hasLeader && t.PatroniLed != c.HasPatroniLeader() {
+		t.PatroniLed = !t.PatroniLed
 		changed = true
 	}
 	t.Lease.Counter = record.Counter

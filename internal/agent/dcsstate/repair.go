@@ -58,7 +58,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 		return t.Lease.Revision().Supersedes(record.Revision())
 	}
 	switch c := Decode(snap); {
-	case c.HasPatroniLeader(): // It needs no record, and may have created the cluster again.
+	case c.HasPatroniLeader(), t.PatroniLed: // Patroni needs no record, and may have created the cluster again.
 		return false
 	case c.Initialize.Valid():
 		return t.MatchesSystemID(c.Initialize.SystemID)

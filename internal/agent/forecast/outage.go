@@ -40,17 +40,14 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	}
 }
 
-// leaveExpiredEpoch simulates that the members disconnect from a holder whose lease has expired (rule R15). A member that
-// cannot read the DCS does not learn of the expiry.
+// leaveExpiredEpoch simulates that the members disconnect from a holder whose lease has expired (rule R15).
 func (w *simulation) leaveExpiredEpoch(v *policy.View) {
 	if v.Now < v.Lease.TTL || !policy.QuorumMustDisconnect(*v, w.policyConfig) {
 		return
 	}
 	v.Server.Disconnected = true
 	for i := range v.Peers {
-		v.Peers[i].Disconnected = slices.ContainsFunc(w.survivors, func(o *simMember) bool {
-			return o.Member == v.Peers[i].Name && o.Status.Pgregent != nil && o.Status.Pgregent.DCSReadError == ""
-		})
+		v.Peers[i].Disconnected = v.Peers[i].Reachable
 	}
 }
 

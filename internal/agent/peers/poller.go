@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/failsaferpc"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -194,11 +195,26 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 	return nil
 }
 
+// CurrentStamp returns the stamp of the lease record, or zero if there is none. During a DCS outage, that is the newest
+// renewal of the same holder that any member reports.
+func (p *Poller) CurrentStamp() lease.Stamp {
+	record, _, _, _ := p.lease.Record()
+	stamp := record.Stamp()
+	if p.store.ReadErr == nil {
+		return stamp
+	}
+	for _, a := range p.responses {
+		if p.compareRecord(a) == policy.RecordRenewed && a.status.Pgregent.LeaseRevision.Stamp.Compare(stamp) > 0 {
+			stamp = a.status.Pgregent.LeaseRevision.Stamp
+		}
+	}
+	return stamp
+}
+
 // hasDisconnected reports whether a response says that its member has disconnected from the holder of the current record.
 func (p *Poller) hasDisconnected(a response) bool {
-	record, _, ok, _ := p.lease.Record()
-	if g := a.status.Pgregent; ok && g != nil {
-		return g.DisconnectedFrom == record.Stamp()
+	if g, current := a.status.Pgregent, p.CurrentStamp(); g != nil && current.Epoch != 0 {
+		return g.DisconnectedFrom == current
 	}
 	return false
 }
@@ -214,7 +230,7 @@ func (p *Poller) compareRecord(a response) policy.KnownRecord {
 		return policy.RecordSame
 	case !theirs.Supersedes(ours):
 		return policy.RecordOlder
-	case theirs.Nonce == ours.Nonce:
+	case theirs.Guard == ours.Guard:
 		return policy.RecordRenewed
 	}
 	return policy.RecordLaterLeader

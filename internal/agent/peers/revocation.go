@@ -222,13 +222,13 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
 	// disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
-	if r.DisconnectedFrom != record.Stamp() || v.Server.Streaming && r.server.ObservedSince(r.disconnectedAt) {
+	isObserved := r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
+	streamsAgain := isObserved && v.Server.Streaming // A Patroni leader does not change the record.
+	if streamsAgain || r.DisconnectedFrom != r.peers.CurrentStamp() {
 		r.DisconnectedFrom = lease.Stamp{}
 	}
-	if ok {
-		hasFinalPosition := r.server.Responding && r.server.ObservedSince(r.disconnectedAt) || v.Server.Process == policy.ProcessNone
-		v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && hasFinalPosition
-	}
+	hasFinalPosition := isObserved || v.Server.Process == policy.ProcessNone
+	v.Server.Disconnected = r.DisconnectedFrom != lease.Stamp{} && hasFinalPosition
 	if !r.monitoring {
 		r.lease.SetRevoked(false)
 		return
