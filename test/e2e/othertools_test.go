@@ -246,6 +246,9 @@ func TestUpgradeByOtherTools(t *testing.T) {
 			return old.Reason() == policy.ReasonWaitMembers && old.HasProblem(problem.NoLeader, "--candidate "+old.Name)
 		})
 		u.primary.Start()
+		// The old primary has written the keys back, and the upgraded one has replaced them with its newer copy.
+		rig.Eventually(t, 60*time.Second, "the pause is back", func() bool { return u.primary.Reason() == policy.ReasonPaused })
+		runPgregent(t, u.primary, "resume")
 		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problem.SystemIDMismatch) })
 		require.Equal(t, u.primary, u.AwaitLeader())
 
