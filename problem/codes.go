@@ -32,6 +32,8 @@ const (
 	BackupRestored       Code = "backup_restored"
 	RecoveryFailed       Code = "recovery_failed"
 	DiskFull             Code = "disk_full"
+	DiskFailed           Code = "disk_failed"
+	DiskSlow             Code = "disk_slow"
 	InitdbFailed         Code = "initdb_failed"
 	BootstrapFailed      Code = "bootstrap_failed"
 	CloneFailed          Code = "clone_failed"

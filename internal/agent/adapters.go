@@ -13,7 +13,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
-	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -36,7 +35,8 @@ func (d Deps) withAdapters() Deps {
 	}
 	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
 	d.Machine = machineAdapter{d.Machine, d.Host}
-	d.Disk = &diskAdapter{d.Disk, d.Host, d.Trusted}
+	d.Disk = &diskAdapter{d.Disk, d.Host}
+	d.DataDisk = &diskAdapter{d.DataDisk, d.Host}
 	return d
 }
 
@@ -221,20 +221,13 @@ func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
 func (g guardAdapter) Close() error { return g.guard.Close() }
 
 type diskAdapter struct {
-	disk    component.Disk
-	host    sched.Host
-	trusted bool
+	disk component.Disk
+	host sched.Host
 }
 
 // Load does not yield. The node calls it only during startup, or without the host.
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
-	if journal.IsEventLogFile(name) { // The event log is not worth waiting for a stalled disk.
-		_, err := callOrAbandon(ctx, d.host, d.trusted, 0, func() (struct{}, error) {
-			return struct{}{}, d.disk.Save(ctx, name, b)
-		})
-		return err
-	}
 	return sched.CallErr(d.host, func() error { return d.disk.Save(ctx, name, b) })
 }

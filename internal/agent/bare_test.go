@@ -14,7 +14,7 @@ import (
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
 	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
-		Disk: dirDisk{stateDir: t.TempDir()}})
+		Disk: dirDisk{dir: t.TempDir()}, DataDisk: dirDisk{dir: t.TempDir()}})
 	n.host.Go(func() {
 		for n.host.Await(t.Context(), sched.NoTimeout, n.inbox.HasPending) {
 			n.inbox.Drain()

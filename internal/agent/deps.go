@@ -24,11 +24,10 @@ type Deps struct {
 	Peers    peers.Client
 	Machine  fencing.Machine
 	Scripts  Scripts // may be nil
-	// Disk holds persistent state. Votes is the same disk for failsafe grants and votes. It is used without the host,
-	// so that members get a response whatever the node is doing.
-	Disk, Votes component.Disk
-	// Trusted declares that Peers and Disk never panic, and return as soon as their context is done, as the simulator's
-	// do. Calls to them then need no separate activity that the node can abandon.
+	// Disk is the state directory. DataDisk holds the agent's files in the data directory.
+	Disk, DataDisk component.Disk
+	// Trusted declares that Peers never panics, and returns as soon as its context is done, as the simulator's does.
+	// Calls to it then need no separate activity that the node can abandon.
 	Trusted bool
 	// Watch starts to report DCS changes until ctx is done. It returns a function that waits until the watch has ended.
 	Watch func(ctx context.Context, changed func(record bool)) (ended func())

@@ -11,7 +11,7 @@ import (
 
 // SetWriteCopy replaces the function that writes the copy of the dynamic configuration. Call it before Run.
 func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) error) {
-	disk := n.deps.Disk.(*diskAdapter)
+	disk := n.deps.DataDisk.(*diskAdapter)
 	files := disk.disk.(dirDisk)
 	files.writeCopy = f
 	disk.disk = files

@@ -107,9 +107,7 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 	stamp := n.peers.CurrentStamp()
 	running := n.guard.Postmaster.Running
 	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
-		var err error
-		n.host.Call(func() { err = n.failsafe.Voter().RecordDisconnect(stamp) })
-		if err != nil {
+		if err := n.failsafe.Voter().RecordDisconnect(ctx, stamp, n.server.Data == postgres.DataReady); err != nil {
 			return err
 		}
 		if running { // A stopped server gets its upstream from upstreamOf when it starts.

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/callbackrunner"
@@ -44,6 +45,7 @@ type Node struct {
 	problems     *component.Problems
 	counters     component.Counters
 	logLimiter   component.LogLimiter
+	stateDir     *statedir.Dir
 	tracer       *journal.Tracer
 	writeTracker *journal.WriteTracker
 
@@ -109,7 +111,10 @@ func NewOn(c Config, deps Deps) *Node {
 	}
 	self := component.Identity{Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.APIURL, ConnURL: c.ConnURL,
 		Instance: deps.Instance, PID: deps.PID}
-	env := component.NewEnv(self, deps.Host, c.Log.With("member", c.Name), deps.Disk)
+	stateDir := statedir.New(deps.Host, deps.Disk)
+	env := component.NewEnv(self, deps.Host, c.Log.With("member", c.Name), stateDir)
+	env.LoopDisk = stateDir.ForLoop()
+	env.DataDisk = deps.DataDisk
 	n := &Node{
 		cfg:          c,
 		deps:         deps,
@@ -118,6 +123,7 @@ func NewOn(c Config, deps Deps) *Node {
 		inbox:        env.Inbox,
 		problems:     env.Problems,
 		counters:     env.Counters,
+		stateDir:     stateDir,
 		tracer:       journal.NewTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 	}
@@ -147,13 +153,12 @@ func NewOn(c Config, deps Deps) *Node {
 	n.slots = replication.NewSlots(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers, n.archive)
 	n.walAvailability = replication.NewWALAvailability(env, n.store, n.config, n.postgres, n.server)
 	n.replay = replication.NewReplay(env, n.store, n.config, n.postgres, n.server)
-	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, deps.Votes,
-		n.publisher.notifyLeaseDeadline)
+	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, n.publisher.notifyLeaseDeadline)
 
 	n.pageSender = prewarm.NewSender(env, n.store, n.config, n.postgres, n.server, deps.Peers)
 	n.pageLoader = prewarm.NewLoader(env, n.store, n.config, n.postgres, n.server)
 
-	n.tasks = newTasks(env, n.config, n.server, n.guard, n.tracer)
+	n.tasks = newTasks(env, n.stateDir, n.config, n.server, n.guard, n.tracer)
 	n.preparer = newPreparer(env)
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.requests = newRequests(env, n.config, n.server)
@@ -229,6 +234,7 @@ func (n *Node) serve(ctx context.Context) error {
 	n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return n.server.ObserverDone })
 	n.config.AwaitDynamicFileSave()
 	n.store.Tracker.AwaitSave(context.WithoutCancel(ctx))
+	n.stateDir.Close()
 	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
 	_ = n.guard.Close()
 	return err
@@ -354,6 +360,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publishMemberState(ctx)
 	}
+	n.stateDir.Probe(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -53,6 +54,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()
+	n.problems.ReplaceForSource(component.SourceStateDirectory, n.stateDir.Problems(n.cfg.StateDir))
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()
 	// PostgreSQL is running again after an operator's request.

@@ -19,16 +19,18 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
 func newNode(c Config) *Node {
-	client, disk := c.newDCSClient(), dirDisk{stateDir: c.StateDir, dataDir: c.Postgres.Paths().DataDir, writeCopy: writeAndRename}
+	client := c.newDCSClient()
 	return NewOn(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
-		Machine: &machine{cfg: c}, Scripts: c.Scripts, Disk: disk, Votes: disk,
+		Machine: &machine{cfg: c}, Scripts: c.Scripts,
+		Disk: dirDisk{c.StateDir, writeAndRename}, DataDisk: dirDisk{c.Postgres.Paths().DataDir, writeAndRename},
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 	})
@@ -117,25 +119,22 @@ func (m *machine) KillAll() error {
 	return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program)
 }
 
-// dirDisk is the Disk used in production. Files are in the state directory, except settings.DynamicConfigFileName,
-// which is in the data directory.
+// dirDisk is the Disk used in production.
 type dirDisk struct {
-	stateDir, dataDir string
-	writeCopy         func(ctx context.Context, path string, b []byte) error
+	dir       string
+	writeCopy func(ctx context.Context, path string, b []byte) error // writes settings.DynamicConfigFileName
 }
 
-func (f dirDisk) path(name string) string {
-	if name == settings.DynamicConfigFileName {
-		return filepath.Join(f.dataDir, name)
-	}
-	return filepath.Join(f.stateDir, name)
-}
+func (f dirDisk) path(name string) string { return filepath.Join(f.dir, name) }
 
 func (f dirDisk) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
 
 func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	if name == settings.DynamicConfigFileName {
 		return f.writeCopy(ctx, f.path(name), b)
+	}
+	if name == statedir.ProbeFileName {
+		return overwriteFile(f.path(name), b)
 	}
 	if journal.IsEventLogFile(name) { // No space is reserved for events.
 		tmp := f.path(name) + ".tmp"

@@ -115,6 +115,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.lease.FillDCSWriteStatus(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.IsRolledBack(v)
+	r.DiskStalled = n.stateDir.Stalled()
 	r.Superseded = n.lineage.Superseded
 	r.ReceiveRate = n.server.ReceiveRate()
 	r.Warmth = n.pageLoader.Warmth()
@@ -286,7 +287,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		ExitReason:           n.server.ExitCause(),
 		PostmasterStart:      n.server.PostmasterStart,
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
-		GrantedAt:            n.failsafe.Voter().SavedState().LastGrantedAt(),
+		GrantedAt:            n.failsafe.Voter().Snapshot().LastGrantedAt(),
 		UnreadySlots:         n.slots.UnreadySlots(),
 		CommitsWait:          n.syncRep.CommitsWait(),
 	})

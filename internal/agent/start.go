@@ -105,6 +105,9 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 
 // launchPostmaster starts the configured server through the guard and waits until it accepts connections.
 func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch uint64) error {
+	if err := n.stateDir.Flush(ctx); err != nil { // The next agent must know, for example, that clients are rejected.
+		return err
+	}
 	cmd, err := n.postgres.Command(ctx, role)
 	if err != nil {
 		return classifyStartError(ctx, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -28,6 +29,7 @@ type tasks struct {
 	host     sched.Host
 	log      *slog.Logger
 	inbox    *component.Inbox
+	stateDir *statedir.Dir
 	problems *component.Problems
 	counters component.Counters
 	config   *settings.Config
@@ -41,12 +43,13 @@ type tasks struct {
 	lastStepDown stepDown
 }
 
-func newTasks(env component.Env, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
+func newTasks(env component.Env, stateDir *statedir.Dir, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
 	trace *journal.Tracer) *tasks {
 	return &tasks{
 		host:     env.Host,
 		log:      env.Log,
 		inbox:    env.Inbox,
+		stateDir: stateDir,
 		problems: env.Problems,
 		counters: env.Counters,
 		config:   config,
@@ -101,7 +104,13 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	t.tracer.StartPhase(string(kind))
 	t.logTaskStart(next)
 	t.host.Go(func() {
-		err := f(call, next)
+		var err error
+		if kind.NeedsStateDirectory() { // The loop does not wait for its writes, so the task does.
+			err = t.stateDir.Flush(call)
+		}
+		if err == nil {
+			err = f(call, next)
+		}
 		cancel()
 		t.inbox.Post(func() { t.recordTaskEnd(next, err) })
 	})

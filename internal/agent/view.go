@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // buildPolicyView assembles the policy's input from all components.
@@ -27,6 +28,7 @@ func (n *Node) buildPolicyView() policy.View {
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
 			Ineligible:            n.ineligibleReason(), StepDown: n.preferOtherLeaderReason(), Unfenced: n.guard.UnfencedReason(),
 			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),
+			DiskFailed:     n.stateDir.Failed(),
 		},
 		Store: policy.Store{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
 			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
@@ -156,6 +158,9 @@ func (n *Node) ineligibleReason() string {
 			why = append(why, w)
 		}
 	}
+	if n.stateDir.Failed() { // A leader must be able to restart PostgreSQL.
+		why = append(why, n.stateDir.Problems(n.cfg.StateDir)[0].Cause)
+	}
 	if w := n.cfg.Fence.Watchdog; w.Mode == fence.WatchdogRequired {
 		if err := w.Usable(n.config.TTL, n.config.LoopWait); err != nil {
 			why = append(why, "watchdog.mode is required: "+err.Error())
@@ -177,6 +182,9 @@ func (n *Node) missingScriptsMessage() string {
 
 // preferOtherLeaderReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) preferOtherLeaderReason() string {
+	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // of the state directory or of the embedded etcd
+		return cause
+	}
 	if n.server.DiskProblem != "" {
 		return n.server.DiskProblem
 	}

@@ -46,9 +46,10 @@ type PgregentStatus struct {
 	Detail            string             `json:"detail"`
 	Task              string             `json:"task,omitempty"` // the running task
 	Progress          *postgres.Progress `json:"task_progress,omitempty"`
-	Ineligible        string             `json:"ineligible,omitempty"`  // why this node must not become the leader; empty if it is eligible
-	LastResort        bool               `json:"last_resort,omitempty"` // despite Ineligible, it becomes the leader if no other member can
-	Problems          []string           `json:"problems,omitempty"`    // conditions that need attention, one sentence each
+	Ineligible        string             `json:"ineligible,omitempty"`   // why this node must not become the leader; empty if it is eligible
+	LastResort        bool               `json:"last_resort,omitempty"`  // despite Ineligible, it becomes the leader if no other member can
+	DiskStalled       bool               `json:"disk_stalled,omitempty"` // a write to its state directory is overdue
+	Problems          []string           `json:"problems,omitempty"`     // conditions that need attention, one sentence each
 	Epoch             uint64             `json:"epoch,omitempty"`
 	DCSAge            float64            `json:"dcs_age"`                       // seconds since the last successful DCS read; negative if none
 	LeaseLeft         float64            `json:"lease_left,omitempty"`          // seconds until the leader is fenced unless it renews
@@ -209,6 +210,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 		p.ReadySlotNames = slices.Sorted(maps.Keys(g.Slots))
 	}
 	p.RolledBack = g.RolledBack
+	p.DiskStalled = g.DiskStalled
 	p.Superseded = g.Superseded
 	p.HoldsLease = g.LeaseLeft > 0
 	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.GivesVotes()

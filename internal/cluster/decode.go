@@ -264,6 +264,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true
+	m.DiskFailed = o["disk_failed"] == true
 	m.Preparing = asString(o["preparing"])
 	m.Recovering = o["recovering"] == true
 	m.Upgrade = decodeMemberUpgrade(o["upgrade"])

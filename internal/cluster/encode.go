@@ -114,6 +114,7 @@ type memberJSON struct {
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	DiskFull             bool                     `json:"disk_full,omitempty"`
 	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
+	DiskFailed           bool                     `json:"disk_failed,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
@@ -150,6 +151,7 @@ func EncodeMember(m Member) []byte {
 		Incomplete:     m.Incomplete,
 		DiskFull:       m.DiskFull,
 		DiskUnwritable: m.DiskUnwritable,
+		DiskFailed:     m.DiskFailed,
 		Stopping:       m.Stopping,
 		Preparing:      m.Preparing,
 		Recovering:     m.Recovering,

@@ -350,6 +350,9 @@ func (l *Lease) tallyVotes(b *Ballot, list FailsafeList) {
 	}
 }
 
+// DiscardVotes begins a new round of votes. Those of different rounds must not be combined; see VoteWindow.
+func (l *Lease) DiscardVotes() { l.votes = nil }
+
 // AddVotes records votes for a version of the record. They are ignored unless that is the version last read.
 func (l *Lease) AddVotes(version dcs.Version, members ...string) {
 	if !l.hasObserved || version != l.recordItem.Version {

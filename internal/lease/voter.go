@@ -7,11 +7,11 @@ import (
 )
 
 // Voter is one member's failsafe state: the grants that it gives to a holder that cannot reach the DCS (R12), and the
-// votes that it gives to candidates (R13). It performs no I/O and reads no clock. The caller must persist State before
-// sending a positive response (R14). Voter is not safe for concurrent use.
+// votes that it gives to candidates (R13). It performs no I/O and reads no clock. The caller saves State, but
+// need not wait for that before it sends a grant or a vote (R14). Voter is not safe for concurrent use.
 type Voter struct {
 	state     VoterState
-	startedAt time.Duration // any grant that state does not show was given before this time
+	startedAt time.Duration // any grant or vote that state does not show was given before this time
 }
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
@@ -19,7 +19,7 @@ type Voter struct {
 type VoterState struct {
 	Boot string `json:"boot"`
 	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
-	// no longer matter. Until it is set, the member gives no grants, and votes only after a delay.
+	// no longer matter. Until it is set, the member gives no grants.
 	Joined bool  `json:"joined"`
 	Closed Stamp `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
 	Known  Stamp `json:"known,omitzero"`  // the newest stamp for which a grant was given
@@ -75,7 +75,7 @@ func (v *Voter) restartGrant(from time.Duration) {
 // State returns the state to persist.
 func (v *Voter) State() VoterState { return v.state }
 
-// HasJoined reports whether this voter may give grants, and votes without a delay.
+// HasJoined reports whether this voter may give grants.
 func (v *Voter) HasJoined() bool { return v.state.Joined }
 
 // Join activates a voter without state, after a record was read whose list does not contain this member (R14). It
@@ -116,6 +116,18 @@ const patroniNoncePrefix = "accepted:"
 // not exhaust the epochs. Refusing a grant or a vote is always safe.
 const maxEpochJump = 1 << 20
 
+const (
+	// VoteWindow is the time within which a candidate must have requested and received all votes that it counts (R13).
+	VoteWindow = 800 * time.Millisecond
+	// GrantDelay is how long a voter gives no grants after its start, because it may have forgotten a vote (R14). It
+	// outlasts VoteWindow on clocks that run up to 10% fast or slow.
+	//
+	// Safety: each voter had no active grant when it voted, and gives none until the window has ended. At the last vote,
+	// the holder therefore has neither a valid renewal nor a quorum of grants. Its deadline has passed, and its guard
+	// never extends such a deadline, so a later grant is harmless.
+	GrantDelay = time.Second
+)
+
 // Grant handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
 // indicates that this member's own guard has no open epoch.
 func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterResponse {
@@ -126,6 +138,8 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 		return v.refusal(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
 		return v.refusal(0, "this member is the leader")
+	case now < v.startedAt+GrantDelay:
+		return v.refusal(0, "this member has just started, and may have voted before")
 	case q.Stamp.Compare(v.state.Closed) <= 0:
 		return v.refusal(0, fmt.Sprintf("this member has voted to replace the holder of lease version %v, and the "+
 			"request's version (%v) is not newer", v.state.Closed, q.Stamp))
@@ -178,18 +192,17 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 // not above the stamp gets no grant. A stamp below VoterState.Known is refused, because that version of the record is
 // gone.
 //
-// Safety (R14): a voter without state votes once it has run for the candidate's waiting time. A forgotten grant is older
-// than that, and lets the holder serve no longer than a renewal of the same age (R4b, R4d). A forgotten vote cannot be
-// broken, because this voter gives no grants.
+// Safety (R14): a voter votes only once it has run for the candidate's waiting time. A grant that was lost or never saved
+// is older than that, and lets the holder serve no longer than a renewal of the same age (R4b, R4d).
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
 	forgottenGrantLeft := v.startedAt + time.Duration(q.TTL) - now
 	switch to, left := v.ActiveGrant(now); {
-	case !v.state.Joined && (q.TTL <= 0 || forgottenGrantLeft > 0):
-		return v.refusal(max(forgottenGrantLeft, 0), "this member has no failsafe voter state, and an earlier grant may not have expired")
 	case !closed:
 		return v.refusal(0, "this member is the leader")
 	case left > 0:
 		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
+	case q.TTL <= 0 || forgottenGrantLeft > 0:
+		return v.refusal(max(forgottenGrantLeft, 0), "this member has started recently, and an earlier grant may not have expired")
 	case v.whyImplausible(q.Stamp) != "":
 		return v.refusal(0, v.whyImplausible(q.Stamp))
 	case q.Stamp.Compare(v.state.Known) < 0:

@@ -13,7 +13,7 @@ import (
 )
 
 func joined() *lease.Voter {
-	v := lease.NewVoter("boot 1", 0)
+	v := lease.NewVoter("boot 1", -time.Hour)
 	v.Join(lease.Stamp{})
 	return v
 }
@@ -24,7 +24,7 @@ func ask(nonce string, epoch, counter uint64) lease.GrantRequest {
 }
 
 func ballot(epoch, counter uint64) lease.VoteRequest {
-	return lease.VoteRequest{Candidate: "t", Stamp: lease.Stamp{Epoch: epoch, Counter: counter}}
+	return lease.VoteRequest{Candidate: "t", Stamp: lease.Stamp{Epoch: epoch, Counter: counter}, TTL: lease.Seconds(8 * time.Second)}
 }
 
 func TestVoter(t *testing.T) {
@@ -121,6 +121,7 @@ func TestVoter(t *testing.T) {
 func TestVoteWithLostState(t *testing.T) {
 	const s = time.Second
 	q := ballot(1, 1)
+	q.TTL = 0
 	v := lease.NewVoter("boot 1", 100*s)
 	require.False(t, v.Vote(200*s, true, q).Yes, "the request has no ttl")
 	q.TTL = lease.Seconds(8 * s)
@@ -140,8 +141,8 @@ func TestVoterWithLostState(t *testing.T) {
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes, "a restart must not revive an expired grant")
 	require.True(t, v.Join(lease.Stamp{Epoch: 2, Counter: 5}))
 	require.False(t, v.Join(lease.Stamp{Epoch: 9, Counter: 5}))
-	require.False(t, v.Grant(0, true, ask("a", 2, 5)).Yes)
-	require.True(t, v.Grant(0, true, ask("a", 2, 6)).Yes)
+	require.False(t, v.Grant(time.Minute, true, ask("a", 2, 5)).Yes)
+	require.True(t, v.Grant(time.Minute, true, ask("a", 2, 6)).Yes)
 }
 
 func TestVoterRestarts(t *testing.T) {
@@ -170,7 +171,8 @@ func TestVoterExhaustively(t *testing.T) {
 	const unit = 8 * time.Second
 	steps := []string{"grant a 1", "grant a 2", "grant b 3", "vote 1", "vote 2", "tick", "restart", "reboot"}
 	type world struct {
-		voter          lease.VoterState
+		voter          lease.Voter
+		started        time.Duration
 		now, boot      time.Duration
 		boots          int
 		granted        string
@@ -189,26 +191,29 @@ func TestVoterExhaustively(t *testing.T) {
 			n := w
 			n.log += step + "; "
 			name := fmt.Sprintf("boot %d", n.boots)
-			v := lease.LoadVoter(n.voter, name, n.boot, n.now)
+			v := &n.voter
 			var nonce string
 			var c uint64
 			switch {
 			case step == "tick":
 				n.now += unit / 2
 			case step == "restart":
+				n.started = n.now
+				v = lease.LoadVoter(v.State(), name, n.boot, n.now)
 			case step == "reboot":
 				n.boots++
 				n.boot = n.now
 				if n.granted != "" {
 					n.until = n.now + unit // the elapsed time is unknown
 				}
-				v = lease.LoadVoter(n.voter, fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
+				n.started = n.now
+				v = lease.LoadVoter(v.State(), fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
 			case step[0] == 'g':
 				_, err := fmt.Sscanf(step, "grant %s %d", &nonce, &c)
 				require.NoError(t, err)
 				yes := v.Grant(n.now, true, ask(nonce, c, 1)).Yes
 				free := n.granted == nonce || n.now >= n.until
-				if want := c > n.closed && free && c >= n.grants; yes != want {
+				if want := c > n.closed && free && c >= n.grants && n.now >= n.started+lease.GrantDelay; yes != want {
 					require.Equal(t, want, yes, n.log)
 				}
 				if yes {
@@ -218,17 +223,28 @@ func TestVoterExhaustively(t *testing.T) {
 				_, err := fmt.Sscanf(step, "vote %d", &c)
 				require.NoError(t, err)
 				yes := v.Vote(n.now, true, ballot(c, 1)).Yes
-				if want := n.now >= n.until && c >= n.grants; yes != want {
+				if want := n.now >= max(n.until, n.started+unit) && c >= n.grants; yes != want {
 					require.Equal(t, want, yes, n.log)
 				}
 				if yes {
 					n.closed = max(n.closed, c)
 				}
 			}
-			n.voter = v.State()
+			n.voter = *v
 			play(n, depth-1)
 		}
 	}
-	play(world{voter: joined().State(), boots: 1}, 6)
+	play(world{voter: *joined(), started: -time.Hour, boots: 1}, 6)
 	require.Equal(t, 262144, played)
+}
+
+// A vote that was never saved still binds for as long as a candidate can combine it with another (R14).
+func TestUnsavedVoteOutlastsWindow(t *testing.T) {
+	v := joined()
+	saved := v.State()
+	require.True(t, v.Vote(0, true, ballot(1, 1)).Yes)
+	v = lease.LoadVoter(saved, "boot 1", 0, 0)
+	windowOnFastClock := lease.VoteWindow * 11 / 9
+	require.False(t, v.Grant(windowOnFastClock, true, ask("a", 1, 1)).Yes)
+	require.True(t, v.Grant(lease.GrantDelay, true, ask("a", 1, 1)).Yes)
 }

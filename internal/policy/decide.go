@@ -55,6 +55,9 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := abortStalledPromotion(v, c); ok {
 		return d
 	}
+	if d, ok := abortDemotionOnFailedDisk(v); ok {
+		return d
+	}
 	if v.Task.Kind != TaskNone {
 		return decideWhileTaskRuns(v)
 	}

@@ -72,6 +72,7 @@ type FailsafeListLeader struct {
 // give a grant, if it contains a Patroni member.
 //
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
+// So does a member whose disk has failed, because its agent could not start again.
 //
 // A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
 func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
@@ -89,8 +90,9 @@ func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h FailsafeListLeader) (m
 	self := h.Self
 	for i := range c.Members {
 		m := &c.Members[i]
-		canGrant := m.APIURL != "" && !m.NoVote && !m.Stopping
-		if m.Name == self || !canGrant {
+		canGrant := m.APIURL != "" && !m.NoVote
+		leaving := m.Stopping || m.DiskFailed
+		if m.Name == self || !canGrant || leaving {
 			continue
 		}
 		members = append(members, m.Name)

@@ -123,6 +123,10 @@ func decidePromotion(v View, c Config) Decision {
 		d.Detail = "releasing the lease instead of promoting: " + v.LastTask.Failed
 		return abandonPromotion(v, c, d, v.LastTask.Failed)
 	}
+	if v.Self.DiskFailed {
+		d.Detail = "releasing the lease instead of promoting: " + textDiskFailed
+		return abandonPromotion(v, c, d, textDiskFailed)
+	}
 	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
 		d.Reason = ReasonDataIncomplete
 		d.Detail = describeIncompleteData(v) + "; releasing the lease instead of promoting"

@@ -96,6 +96,8 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		return "it reports itself as ineligible" + detail, false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL is not responding", false
+	case p.DiskStalled && planned:
+		return "a write to its state directory is overdue", true
 	case !p.InRecovery && planned:
 		return "its PostgreSQL is not a replica", false
 	case !p.Patroni && p.StoreAge > c.Dynamic.TTL:

@@ -138,6 +138,10 @@ func timeUntilRetry(v View, kind TaskKind) time.Duration {
 // startTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a
 // failure.
 func startTaskUnlessBackingOff(v View, kind TaskKind, d Decision, a Action) Decision {
+	if v.Self.DiskFailed && kind.NeedsStateDirectory() {
+		d.Detail += "; waiting, because " + textDiskFailed
+		return d
+	}
 	if wait := timeUntilRetry(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last attempt failed (%s); retrying in %v", d.Detail,
 			v.Retries.lastAttempt(kind).Failed, roundForDisplay(wait))

@@ -64,6 +64,8 @@ type Self struct {
 	CanReplaceRewind      bool // the settings allow a base backup in place of pg_rewind
 	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
 	Ineligible string
+	// DiskFailed reports that the state directory completes no writes. Ineligible and StepDown are then set too.
+	DiskFailed bool
 	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that
 	// fails to start or keeps crashing.
 	StepDown       string
@@ -302,6 +304,7 @@ type Peer struct {
 	ReadySlots        int     // its Server.ReadySlots; 0 if unknown
 	Tags              cluster.Tags
 	Ineligible        bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	DiskStalled       bool          // a write to its state directory is overdue, so a promotion would have to wait
 	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
 	ReplayingLocalWAL bool          // it is still replaying its local WAL, which may end beyond End
 	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members

@@ -74,6 +74,8 @@ func Configurations() []Configuration {
 		{"slow-checkpoints", 15, focus("slow-checkpoint")},
 		{"prewarm", 15, Options{Prewarm: true, Focus: []string{"switchover", "failover", "kill", "kill-postgres", "stop"}}},
 		{"broken-servers", 30, focus("break", "kill-postgres", "switchover", "kill")},
+		{"disks", 20, Options{Init: true, Only: true, Focus: []string{"hang-disk", "slow-disk", "kill", "kill-agent", "stop",
+			"switchover", "restart-postgres", "cut", "dcs-outage", "voter-restart"}}},
 
 		{"synchronous-on", 10, leaderFaults(on)},
 		{"synchronous-on-strict", 10, leaderFaults(on + strict)},

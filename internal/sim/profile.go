@@ -43,6 +43,7 @@ func allFaultKinds() []faultKind {
 		{"parameter-too-low", 1},
 		// Disks.
 		{"wipe", 1}, {"roll-back", 1}, {"lose-state", 1}, {"lose-voter-state", 1}, {"lose-events", 1},
+		{"hang-disk", 2}, {"slow-disk", 1},
 		// The network.
 		{"cut", 2}, {"cut-dcs", 3}, {"cut-pair", 2}, {"cut-members", 2}, {"brief-partition", 2}, {"slow-dcs", 2},
 		{"slow-wal", 2}, {"slow-cut", 1}, {"lose-reply", 3}, {"ttl-lost", 1}, {"lose-site", 2},

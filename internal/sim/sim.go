@@ -157,7 +157,9 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 		g.isolatePrimary(kind)
 	case "lose-site":
 		g.loseSite(n.Site(), m.Site())
-	case "slow-dcs", "slow-wal":
+	case "hang-disk":
+		g.runCommand("hang-disk %s %v", a, randomDuration(r, time.Second, 40*time.Second))
+	case "slow-dcs", "slow-wal", "slow-disk":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
 		rate := 0.9 + 0.2*r.Float64()

@@ -38,7 +38,7 @@ func (e *evaluation) hasProblem(m Member, codes ...problem.Code) bool {
 func severityOf(code problem.Code) Severity {
 	switch code {
 	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
-		problem.DiskFull, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
+		problem.DiskFull, problem.DiskFailed, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
 		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired,
 		problem.RelationFilesMissing:
 		return Critical

@@ -25,16 +25,16 @@ func logSize(c Config) int64 {
 	return info.Size()
 }
 
-// rotateLog rotates the log if it is too large, and reports whether it did. It copies and truncates the file, because
+// rotateLog rotates the log if it is too large. It copies and truncates the file, because
 // the server keeps it open as its standard error.
-func rotateLog(c Config) bool {
+func rotateLog(c Config) {
 	if logSize(c) < maxLogSize {
-		return false
+		return
 	}
 	if text, err := os.ReadFile(c.LogFile()); err == nil {
 		_ = os.WriteFile(c.LogFile()+".1", text, 0o600) // on a full disk, truncating matters more
 	}
-	return os.Truncate(c.LogFile(), 0) == nil
+	_ = os.Truncate(c.LogFile(), 0)
 }
 
 // lastFatalLogEntry returns why the server exited, according to the part of its log that starts at offset.

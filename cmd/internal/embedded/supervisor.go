@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -42,6 +43,9 @@ type Supervisor struct {
 
 	adopted atomic.Bool
 	problem atomic.Pointer[problem.Problem] // nil unless the server has failed and is not serving again yet
+
+	disk        diskwait.Gate // of the data directory
+	diskProblem problem.Code  // as last logged; only Run uses it
 }
 
 // NewSupervisor checks the configuration and returns a Supervisor. The error matches ErrRemoved if the member must not
@@ -152,9 +156,10 @@ func (s *Supervisor) runOnce(ctx context.Context) error {
 		case <-p.exited:
 			return errors.New(lastFatalLogEntry(s.config, logStart))
 		case <-tick.C:
-			if rotateLog(s.config) {
+			if logSize(s.config) < logStart { // It was rotated.
 				logStart = 0
 			}
+			s.checkDisk()
 			s.clearFailureIfServing(ctx)
 		}
 	}
@@ -183,7 +188,12 @@ func (s *Supervisor) start() (*process, error) {
 	// In a session of its own, etcd does not get the terminal's SIGINT, which would stop it before the agent has
 	// released its lease.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if out, err := openLog(s.config); err == nil { // etcd is more important than its log
+	var out *os.File
+	open := func() (err error) {
+		out, err = openLog(s.config)
+		return err
+	}
+	if s.disk.Do(open) == nil { // etcd is more important than its log
 		defer func() { _ = out.Close() }()
 		cmd.Stdout = out
 		cmd.Stderr = out
@@ -235,10 +245,12 @@ func (s *Supervisor) clearFailureIfServing(ctx context.Context) {
 // Adopted reports whether the current server was started by an earlier agent. It is safe for concurrent use.
 func (s *Supervisor) Adopted() bool { return s.adopted.Load() }
 
-// Problems reports a server that has exited and is not serving again yet. It is safe for concurrent use.
+// Problems reports a server that has exited and is not serving again yet, and a disk that is slow or has failed. It is
+// safe for concurrent use.
 func (s *Supervisor) Problems() []problem.Problem {
+	all := s.diskProblems()
 	if p := s.problem.Load(); p != nil {
-		return []problem.Problem{*p}
+		all = append(all, *p)
 	}
-	return nil
+	return all
 }

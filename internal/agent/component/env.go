@@ -26,19 +26,23 @@ type Env struct {
 	Self     Identity
 	Host     sched.Host
 	Log      *slog.Logger
-	Disk     Disk
+	Disk     Disk // the state directory
+	LoopDisk Disk // the same, for writes from the HA loop; see statedir.Dir.ForLoop
+	DataDisk Disk // the data directory
 	Inbox    *Inbox
 	Problems *Problems
 	Counters Counters
 }
 
-// NewEnv returns an Env with an empty inbox, no problems and no counters.
+// NewEnv returns an Env with an empty inbox, no problems and no counters, in which disk holds all files.
 func NewEnv(self Identity, host sched.Host, log *slog.Logger, disk Disk) Env {
 	return Env{
 		Self:     self,
 		Host:     host,
 		Log:      log,
 		Disk:     disk,
+		LoopDisk: disk,
+		DataDisk: disk,
 		Inbox:    &Inbox{host: host},
 		Problems: &Problems{log: log, now: host.Now},
 		Counters: Counters{},
@@ -49,7 +53,7 @@ func NewEnv(self Identity, host sched.Host, log *slog.Logger, disk Disk) Env {
 type Disk interface {
 	// Load returns the content last saved under name, or an error that wraps fs.ErrNotExist.
 	Load(name string) ([]byte, error)
-	// Save returns once the file would survive a power failure. It changes nothing after ctx is done.
+	// Save returns once the file would survive a power failure. After an error, the write may still take effect.
 	Save(ctx context.Context, name string, b []byte) error
 }
 

@@ -38,6 +38,7 @@ const (
 	SourceDisks
 	SourcePostgres
 	SourceSenders
+	SourceStateDirectory
 	SourceWarnings
 )
 
@@ -123,6 +124,14 @@ func compareProblems(a activeProblem, b problem.Problem) int {
 // Has reports whether there is a problem with the code.
 func (p *Problems) Has(code problem.Code) bool {
 	return slices.ContainsFunc(p.active, func(a activeProblem) bool { return a.Code == code })
+}
+
+// Cause returns the cause of the first problem with the code, or "" if there is none.
+func (p *Problems) Cause(code problem.Code) string {
+	if i := slices.IndexFunc(p.active, func(a activeProblem) bool { return a.Code == code }); i >= 0 {
+		return p.active[i].Cause
+	}
+	return ""
 }
 
 // All returns the problems, sorted by code and subject.

@@ -44,7 +44,8 @@ type Mode struct {
 	lease              *leaseholder.Holder
 	peers              *peers.Poller
 	slots              *replication.Slots
-	voterDisk          component.Disk        // used without the host
+	disk               component.Disk
+	dataDisk           component.Disk
 	onDeadlineExtended func(until time.Time) // called when grants have extended the deadline
 
 	voter atomic.Pointer[Voter] // nil before Open
@@ -75,7 +76,7 @@ type Mode struct {
 
 // New returns a Mode that refuses all requests until Open is called.
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, server *pgserver.Server,
-	guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, slots *replication.Slots, votes component.Disk, extended func(until time.Time)) *Mode {
+	guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, slots *replication.Slots, extended func(until time.Time)) *Mode {
 	return &Mode{
 		self:               env.Self,
 		host:               env.Host,
@@ -90,7 +91,8 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, serv
 		lease:              lease,
 		peers:              peers,
 		slots:              slots,
-		voterDisk:          votes,
+		disk:               env.Disk,
+		dataDisk:           env.DataDisk,
 		onDeadlineExtended: extended,
 		votesRequestedAt:   -time.Hour,
 	}
@@ -134,8 +136,8 @@ func (f *Mode) HandlePatroniRequest(leader string) (wal.LSN, error) {
 
 // Open loads the request filter and the voter's state.
 func (f *Mode) Open() {
-	f.filter.Store(openRequestFilter(f.voterDisk, f.host, f.log, f.config.TTL))
-	f.voter.Store(openVoter(f.voterDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL))
+	f.filter.Store(openRequestFilter(f.disk, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.disk, f.dataDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
 // Voter returns the voter, or nil before open.
@@ -184,7 +186,7 @@ func (f *Mode) UpdateFromDCS() {
 // forgetUnreachableStamp makes the voter forget a stamp that the lease record has not reached, once a holder has written
 // the record after the voter learned of that stamp.
 func (f *Mode) forgetUnreachableStamp(record lease.Record) {
-	newest := f.Voter().SavedState().NewestStamp()
+	newest := f.Voter().Snapshot().NewestStamp()
 	switch isUsable := record.Epoch != 0 && !record.IsRestored(); {
 	case !isUsable || newest.Compare(record.Stamp()) <= 0:
 		f.stampAhead = lease.Stamp{}
@@ -248,7 +250,7 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 			v.Refused = f.voteRefusals
 		}
 	}
-	m := f.Voter().savedState.Load()
+	m := f.Voter().Snapshot()
 	v.GrantedTo, v.GrantRemaining = m.ActiveGrant(now)
 	v.GrantedToPatroni = m.GrantedToPatroni(now)
 	v.VoterStateLost = f.VoterStateLost()
@@ -257,7 +259,7 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 
 // VoterStateLost reports whether this member has lost the record of its grants (R14).
 func (f *Mode) VoterStateLost() bool {
-	return f.config.FailsafeMode && !f.Voter().savedState.Load().HasJoined()
+	return f.config.FailsafeMode && !f.Voter().Snapshot().HasJoined()
 }
 
 // recipient is the recipient of a failsafe request. If neither flag is set, its software is unknown.
@@ -405,6 +407,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		return
 	}
 	f.voteInProgress, f.votesRequestedAt = true, f.host.Now()
+	f.lease.DiscardVotes()
 	v := f.Voter()
 	left := len(b.Members)
 	var refused []policy.Refusal
@@ -426,9 +429,12 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		f.host.Go(func() {
 			var a lease.VoterResponse
 			if m.name == f.self.Name {
-				f.host.Call(func() { a = v.HandleVoteRequest(b.Request) }) // This writes to disk.
+				a = v.HandleVoteRequest(b.Request)
 			} else {
 				a = f.requestVote(ctx, m, b.Request)
+			}
+			if a.Yes && f.host.Now()-f.votesRequestedAt > lease.VoteWindow {
+				a = lease.VoterResponse{Why: "its vote arrived too late", Known: a.Known}
 			}
 			f.inbox.Post(func() { got(m.name, a) })
 		})

@@ -113,7 +113,7 @@ func (f *requestFilter) update(state *filterState) {
 		defer f.saving.Store(false)
 		data, err := json.Marshal(state.knownPeers)
 		if err == nil {
-			f.host.Call(func() { err = f.disk.Save(context.Background(), peersFileName, data) })
+			err = f.disk.Save(context.Background(), peersFileName, data)
 		}
 		if err != nil {
 			f.log.Warn("failed to save known failsafe peers", "file", peersFileName, "error", err)

@@ -26,7 +26,7 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 		VotesWithoutState: v.VoterStateLost && f.Voter().votesWithoutState(),
 	}
 	if len(record.Members) > 0 {
-		voter := f.Voter().savedState.Load().State()
+		voter := f.Voter().Snapshot().State()
 		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != record.Nonce
 		status.RefusesHolder = grantedToOther || voter.Closed.Compare(record.Stamp()) > 0
 	}
@@ -41,7 +41,7 @@ func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
 		return
 	}
 	record, _, _, _ := f.lease.Record()
-	grant := f.Voter().savedState.Load().State().Grant
+	grant := f.Voter().Snapshot().State().Grant
 	leader := f.store.Leader.Name
 	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce
 	var faults []string

@@ -22,22 +22,22 @@ import (
 // independent of the loop, which may be blocked on the DCS. The loop passes its state in atomic flags, which err on the
 // side of refusing.
 //
-// mu is held during disk writes, so the loop never acquires it (invariant I21). The loop reads savedState, and its
-// writes run in the background.
+// Grants and votes do not wait for the disk (invariant I21, rule R14), and mu is never held during a write.
 type Voter struct {
-	disk  component.Disk
-	scope string
-	clock interface{ Now() time.Duration }
-	// runInBackground runs a write on behalf of the loop without blocking it.
-	runInBackground func(func())
-	log             *slog.Logger
+	disk     component.Disk
+	dataDisk component.Disk
+	scope    string
+	host     sched.Host
+	log      *slog.Logger
 
 	mu       sync.Mutex
 	voter    *lease.Voter
 	systemID string // the system identifier that the state belongs to, if known
 
-	savedState       atomic.Pointer[lease.Voter] // the last saved state; immutable
-	observedSystemID atomic.Pointer[string]
+	// Used only under the host.
+	saveFailed bool
+	// disconnectedInDataDir is the content of DisconnectFileName when the agent started.
+	disconnectedInDataDir lease.Stamp
 
 	// Set by the loop.
 	failsafeEnabled  atomic.Bool  // failsafe mode is on, as last read
@@ -46,10 +46,8 @@ type Voter struct {
 	isPrimary        atomic.Bool  // PostgreSQL runs as primary here
 	hasOwnData       atomic.Bool  // the data directory has data that was not restored from a backup
 	mayBeReplacement atomic.Bool  // see voterFile
-	replacementSaved atomic.Bool  // mayBeReplacement is on disk, or is being written
 	lsn              atomic.Uint64
 	acquiring        atomic.Bool // an acquisition is in progress
-	joining          atomic.Bool
 
 	patroniRequestsInFlight atomic.Int32 // number of HandlePatroniRequest calls in progress
 }
@@ -68,13 +66,17 @@ type voterFile struct {
 // voterFileName holds the voterFile in the state directory.
 const voterFileName = "voter.json"
 
-var errSaveVoter = errors.New("failed to save failsafe state")
+// DisconnectFileName is the file in the data directory that holds the stamp of a disconnection if the state directory
+// could not.
+const DisconnectFileName = "pgregent.disconnected.json"
 
 // openVoter loads the voter's state. If it is missing, corrupt or from another scope, the member gives no grants until
 // the leader has added it to the failsafe list again (R14).
-func openVoter(d component.Disk, scope, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
-	v := &Voter{disk: d, scope: scope, clock: host, log: log, voter: lease.NewVoter(boot, host.Now())}
-	v.runInBackground = func(write func()) { host.Go(func() { host.Call(write) }) }
+func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
+	v := &Voter{disk: d, dataDisk: dataDisk, scope: scope, host: host, log: log, voter: lease.NewVoter(boot, host.Now())}
+	if b, err := dataDisk.Load(DisconnectFileName); err == nil {
+		_ = json.Unmarshal(b, &v.disconnectedInDataDir) // The file is replaced atomically.
+	}
 	v.patroniLeaderTTL.Store(int64(ttl))
 	v.failsafeEnabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
 	b, err := d.Load(voterFileName)
@@ -97,29 +99,28 @@ func openVoter(d component.Disk, scope, boot string, host sched.Host, log *slog.
 		log.Error("failed to load failsafe state; no grants until the leader adds this member to the failsafe list again",
 			"file", voterFileName, "error", err)
 	}
-	v.publishSavedState()
 	return v
 }
 
-func (v *Voter) publishSavedState() {
-	c, systemID := *v.voter, v.systemID
-	v.savedState.Store(&c)
-	v.observedSystemID.Store(&systemID)
-}
-
-// save writes the state durably and then publishes it. The caller holds mu.
-func (v *Voter) save() error {
+// save writes the current state durably. It runs under the host, which keeps the writes in order.
+func (v *Voter) save(ctx context.Context) error {
+	v.mu.Lock()
 	b, err := json.Marshal(voterFile{Version: 1, Scope: v.scope, SystemID: v.systemID, State: v.voter.State(),
 		MayBeReplacement: v.mayBeReplacement.Load() && !v.voter.HasJoined()})
+	v.mu.Unlock()
 	if err == nil {
-		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))
+		err = v.disk.Save(ctx, voterFileName, append(b, '\n'))
 	}
-	v.publishSavedState() // Publish even on failure: the restrictions still apply, and nothing was granted.
-	if err != nil {
+	if err != nil && !v.saveFailed {
 		v.log.Error("failed to save failsafe state", "error", err)
-		return errSaveVoter
 	}
-	return nil
+	v.saveFailed = err != nil
+	return err
+}
+
+// saveInBackground starts a save. If that fails, the next read of the lease record repeats it.
+func (v *Voter) saveInBackground() {
+	v.host.Go(func() { _ = v.save(context.Background()) })
 }
 
 var errMemberStarting = errors.New("this member is starting")
@@ -129,7 +130,7 @@ func (v *Voter) isServing() bool { return v != nil && v.failsafeEnabled.Load() }
 
 // refuse returns a negative answer without changing any state.
 func (v *Voter) refuse(err error) lease.VoterResponse {
-	return lease.VoterResponse{Why: err.Error(), Known: v.savedState.Load().State().Known}
+	return lease.VoterResponse{Why: err.Error(), Known: v.Snapshot().State().Known}
 }
 
 func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
@@ -140,18 +141,15 @@ func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.Vot
 		return lease.VoterResponse{Why: api.ErrFailsafeOff.Error()}
 	}
 	v.mu.Lock()
-	defer v.mu.Unlock()
-	a := f(v.clock.Now())
+	a := f(v.host.Now())
+	v.mu.Unlock()
 	if a.Yes {
-		if err := v.save(); err != nil {
-			a.Yes, a.Why = false, err.Error()
-		}
+		v.saveInBackground()
 	}
 	return a
 }
 
-// HandleGrantRequest implements rule R12. It reads the time before it saves the state. The holder counts from before
-// its request, so a slow disk shortens the grant's useful life and never extends what the holder assumes.
+// HandleGrantRequest implements rule R12.
 func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		return v.voter.Grant(now, v.epochClosed.Load() && !v.isPrimary.Load(), q)
@@ -166,9 +164,9 @@ var errMayBeReplacement = errors.New("this member has neither failsafe voter sta
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		if !v.voter.HasJoined() && !v.votesWithoutState() {
-			return v.refuse(errMayBeReplacement)
+			return lease.VoterResponse{Why: errMayBeReplacement.Error(), Known: v.voter.State().Known}
 		}
-		if q.TTL > 0 { // A forgotten consent to a Patroni leader lasts for the configured ttl.
+		if q.TTL <= 0 || !v.voter.HasJoined() { // A lost consent to a Patroni leader lasts for the configured ttl.
 			q.TTL = max(q.TTL, lease.Seconds(v.patroniLeaderTTL.Load()))
 		}
 		return v.voter.Vote(now, v.epochClosed.Load(), q)
@@ -178,21 +176,11 @@ func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 // votesWithoutState reports whether this member may vote before it has joined.
 func (v *Voter) votesWithoutState() bool { return v.hasOwnData.Load() && !v.mayBeReplacement.Load() }
 
-// markPossibleReplacement keeps this member from voting until it has joined, even after it has been cloned. The write runs
-// in the background, and the next call repeats it if it fails.
+// markPossibleReplacement keeps this member from voting until it has joined, even after it has been cloned.
 func (v *Voter) markPossibleReplacement() {
-	if v.savedState.Load().HasJoined() {
-		return
+	if !v.Snapshot().HasJoined() && !v.mayBeReplacement.Swap(true) {
+		v.saveInBackground()
 	}
-	v.mayBeReplacement.Store(true)
-	if !v.replacementSaved.CompareAndSwap(false, true) {
-		return
-	}
-	v.runInBackground(func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.replacementSaved.Store(v.save() == nil)
-	})
 }
 
 // HandlePatroniRequest agrees not to challenge a Patroni leader for one ttl. It and BeginAcquire exclude each other
@@ -217,40 +205,54 @@ func (v *Voter) HandlePatroniRequest(leader string) (wal.LSN, error) {
 	if !a.Yes {
 		return 0, errors.New(a.Why)
 	}
+	// Unlike a grant, the consent also forbids acquisitions that need no votes, so a restart must not lose it.
+	var err error
+	v.host.Do(func() { err = v.save(context.Background()) })
+	if err != nil {
+		return 0, fmt.Errorf("failed to save failsafe state: %w", err)
+	}
 	return wal.LSN(v.lsn.Load()), nil
 }
 
 // RecordDisconnect durably records that this replica must not stream from the holder of the record with that stamp
-// (rule R15).
-func (v *Voter) RecordDisconnect(stamp lease.Stamp) error {
+// (rule R15). It must be called under the host. hasData reports whether the data directory holds a cluster.
+//
+// Safety: if the state directory has failed, the stamp is saved in the data directory, and the next agent obeys both
+// files. That directory has to work in any case, because the disconnection changes PostgreSQL's configuration.
+func (v *Voter) RecordDisconnect(ctx context.Context, stamp lease.Stamp, hasData bool) error {
 	v.mu.Lock()
-	defer v.mu.Unlock()
 	v.voter.MarkDisconnected(stamp)
-	return v.save()
+	v.mu.Unlock()
+	if err := v.save(ctx); err == nil || !hasData || ctx.Err() != nil {
+		return err
+	}
+	b, err := json.Marshal(stamp)
+	if err != nil {
+		return err
+	}
+	return v.dataDisk.Save(ctx, DisconnectFileName, b)
 }
 
 // MustNotStream reports whether this replica must not stream from the holder of the record with that stamp.
 func (v *Voter) MustNotStream(stamp lease.Stamp) bool {
-	return v.savedState.Load().MustNotStream(stamp)
+	inDataDir := stamp == v.disconnectedInDataDir && stamp != lease.Stamp{}
+	return inDataDir || v.Snapshot().MustNotStream(stamp)
 }
 
-// forgetAfter calls lease.Voter.ForgetAfter in the background, unless the voter's newest stamp has changed meanwhile.
+// forgetAfter calls lease.Voter.ForgetAfter, unless the voter's newest stamp has changed meanwhile.
 func (v *Voter) forgetAfter(current, newest lease.Stamp) {
-	v.runInBackground(func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		if v.voter.NewestStamp() == newest {
-			v.voter.ForgetAfter(current)
-			_ = v.save() // The error is logged, and the old state on disk only causes refusals.
-		}
-	})
+	v.mu.Lock()
+	if v.voter.NewestStamp() == newest {
+		v.voter.ForgetAfter(current)
+	}
+	v.mu.Unlock()
+	v.saveInBackground()
 }
 
 // BeginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
 func (v *Voter) BeginAcquire() error {
 	v.acquiring.Store(true)
-	s := v.savedState.Load()
-	if v.patroniRequestsInFlight.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
+	if v.patroniRequestsInFlight.Load() > 0 || v.Snapshot().GrantedToPatroni(v.host.Now()) {
 		v.acquiring.Store(false)
 		return errors.New("this member has agreed that a Patroni leader continues in failsafe mode")
 	}
@@ -263,30 +265,30 @@ func (v *Voter) EndAcquire() { v.acquiring.Store(false) }
 // MarkEpochOpening must be called before the guard opens an epoch: when in doubt, the voter gives no vote or grant.
 func (v *Voter) MarkEpochOpening() { v.epochClosed.Store(false) }
 
-// SavedState returns the last saved state, which must not be modified. It does not block.
-func (v *Voter) SavedState() *lease.Voter { return v.savedState.Load() }
+// Snapshot returns a copy of the current state.
+func (v *Voter) Snapshot() *lease.Voter {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return new(*v.voter)
+}
 
 // observeLeaseRecord processes a lease record that was read. listed reports whether its failsafe list includes this
 // member. State that belongs to another cluster is discarded. A major upgrade changes the system identifier but continues
 // the lease, so state that belongs to formerSystemID is kept. Any write runs in the background.
 func (v *Voter) observeLeaseRecord(systemID, formerSystemID string, stamp lease.Stamp, listed bool) {
-	other := systemID != "" && *v.observedSystemID.Load() != systemID
-	if (!other && (listed || v.savedState.Load().HasJoined())) || !v.joining.CompareAndSwap(false, true) {
-		return
+	v.mu.Lock()
+	changed := systemID != "" && v.systemID != systemID
+	if changed {
+		if v.systemID != "" && v.systemID != formerSystemID {
+			v.voter = lease.NewVoter(v.voter.State().Boot, v.host.Now())
+		}
+		v.systemID = systemID
 	}
-	v.runInBackground(func() {
-		defer v.joining.Store(false)
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		if other {
-			if v.systemID != "" && v.systemID != formerSystemID {
-				v.voter = lease.NewVoter(v.voter.State().Boot, v.clock.Now())
-			}
-			v.systemID = systemID
-		}
-		if !listed {
-			v.voter.Join(stamp)
-		}
-		_ = v.save() // The error is logged, and the next read retries.
-	})
+	if !listed && v.voter.Join(stamp) {
+		changed = true
+	}
+	v.mu.Unlock()
+	if changed || v.saveFailed {
+		v.saveInBackground()
+	}
 }

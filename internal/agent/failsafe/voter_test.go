@@ -17,18 +17,22 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
+// inlineHost completes background writes before the call that starts them returns.
+type inlineHost struct{ sched.Host }
+
+func (h inlineHost) Go(work func()) { h.Do(work) }
+
 func openTestVoter(dir, boot string, clock dcs.Clock) *Voter {
-	v := openVoter(testDisk(dir), "demo", boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v := openVoter(testDisk(dir), testDisk(dir), "demo", boot, inlineHost{sched.New(clock)}, slog.New(slog.DiscardHandler), 8*time.Second)
 	v.epochClosed.Store(true)
 	return v
 }
 
-func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
+func joinedVoter(t *testing.T, dir string, clock *memory.ManualClock) *Voter {
 	v := openTestVoter(dir, "boot", clock)
 	v.observeLeaseRecord("7000000000000000001", "", lease.Stamp{Epoch: 1, Counter: 1}, false)
-	require.Eventually(t, func() bool {
-		return v.savedState.Load().HasJoined() && !v.joining.Load()
-	}, 5*time.Second, time.Millisecond)
+	require.True(t, v.Snapshot().HasJoined())
+	clock.Advance(time.Minute)
 	return v
 }
 
@@ -37,19 +41,20 @@ func grantRequest(nonce string, counter uint64) lease.GrantRequest {
 		TTL: lease.Seconds(8 * time.Second)}
 }
 
-// Grants and votes are saved before the response (R14), so a reopened voter knows them.
+// Grants and votes are saved, so a reopened voter knows them.
 func TestVoterRemembers(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	v := joinedVoter(t, dir, clock)
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 	clock.Advance(3 * time.Second)
 	v = openTestVoter(dir, "boot", clock)
-	_, left := v.savedState.Load().ActiveGrant(clock.Now())
+	_, left := v.Snapshot().ActiveGrant(clock.Now())
 	require.Equal(t, 5*time.Second, left)
 	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
-	clock.Advance(5 * time.Second)
+	clock.Advance(8 * time.Second)
 	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	v = openTestVoter(dir, "boot", clock)
+	clock.Advance(lease.GrantDelay)
 	require.False(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes, "a vote must survive a restart")
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 3)).Yes)
 	require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
@@ -58,16 +63,29 @@ func TestVoterRemembers(t *testing.T) {
 	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
-// A voter that cannot save its state grants nothing.
+// A voter that cannot save its state still gives grants, but no consent to a Patroni leader.
 func TestVoterThatCannotWrite(t *testing.T) {
-	dir := t.TempDir()
-	v := joinedVoter(t, dir, memory.NewManualClock())
+	dir, clock := t.TempDir(), memory.NewManualClock()
+	v := joinedVoter(t, dir, clock)
 	require.NoError(t, os.RemoveAll(dir))
-	a := v.HandleGrantRequest(grantRequest("n", 2))
-	require.False(t, a.Yes)
-	require.Equal(t, errSaveVoter.Error(), a.Why)
+	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
 		"the restrictions of an unsaved state must still apply")
+	clock.Advance(time.Minute)
+	_, err := v.HandlePatroniRequest("p")
+	require.ErrorIs(t, err, os.ErrNotExist)
+}
+
+// A disconnection that the state directory could not save survives a restart (R15).
+func TestDisconnectInDataDirectory(t *testing.T) {
+	dataDir, clock, stamp := t.TempDir(), memory.NewManualClock(), lease.Stamp{Epoch: 1, Counter: 2}
+	v := openTestVoter(dataDir, "boot", clock)
+	v.disk = testDisk(filepath.Join(dataDir, "missing"))
+	require.Error(t, v.RecordDisconnect(t.Context(), stamp, false))
+	require.NoError(t, v.RecordDisconnect(t.Context(), stamp, true))
+	v = openTestVoter(dataDir, "boot", clock)
+	require.True(t, v.MustNotStream(stamp))
+	require.False(t, v.MustNotStream(lease.Stamp{Epoch: 1, Counter: 3}))
 }
 
 func TestVoterFlags(t *testing.T) {
@@ -100,13 +118,14 @@ func TestVoterFlags(t *testing.T) {
 
 // State from another cluster is discarded.
 func TestVoterOfAnotherCluster(t *testing.T) {
-	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
+	clock := memory.NewManualClock()
+	v := joinedVoter(t, t.TempDir(), clock)
 	require.True(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
 	v.observeLeaseRecord("7000000000000000002", "", lease.Stamp{Epoch: 1, Counter: 1}, true)
-	require.Eventually(t, func() bool { return !v.joining.Load() }, time.Minute, time.Millisecond)
-	require.False(t, v.savedState.Load().HasJoined(), "a listed member must be added to the failsafe list again")
+	clock.Advance(time.Minute)
+	require.False(t, v.Snapshot().HasJoined(), "a listed member must be added to the failsafe list again")
 	v.observeLeaseRecord("7000000000000000002", "", lease.Stamp{Epoch: 1, Counter: 1}, false)
-	require.Eventually(t, func() bool { return v.savedState.Load().HasJoined() }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return v.Snapshot().HasJoined() }, time.Minute, time.Millisecond)
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 }
 
@@ -114,7 +133,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 func TestAcceptExcludesAcquire(t *testing.T) {
 	dir := t.TempDir()
 	for range 30 {
-		v := joinedVoter(t, dir, dcs.ProcessClock())
+		v := joinedVoter(t, dir, memory.NewManualClock())
 		done := make(chan bool)
 		go func() { _, err := v.HandlePatroniRequest("p"); done <- err == nil }()
 		took := v.BeginAcquire() == nil
@@ -153,7 +172,6 @@ func TestClonedReplacementDoesNotVote(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	q := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}, TTL: lease.Seconds(8 * time.Second)}
 	v := openTestVoter(dir, "boot", clock)
-	v.runInBackground = func(write func()) { write() }
 	v.markPossibleReplacement()
 	for range 2 {
 		v.hasOwnData.Store(true)
@@ -168,8 +186,8 @@ func TestClonedReplacementDoesNotVote(t *testing.T) {
 func TestVoterIgnoresAnotherScope(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	require.True(t, joinedVoter(t, dir, clock).HandleGrantRequest(grantRequest("n", 2)).Yes)
-	v := openVoter(testDisk(dir), "other", "boot", sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v := openVoter(testDisk(dir), testDisk(dir), "other", "boot", inlineHost{sched.New(clock)}, slog.New(slog.DiscardHandler), 8*time.Second)
 	v.epochClosed.Store(true)
-	require.Zero(t, v.SavedState().State().Known)
+	require.Zero(t, v.Snapshot().State().Known)
 	require.False(t, v.HandleGrantRequest(grantRequest("n", 3)).Yes)
 }

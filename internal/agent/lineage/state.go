@@ -85,7 +85,8 @@ func loadState(d component.Disk) (*persistentState, error) {
 	return s, nil
 }
 
-// save writes the state durably.
+// save writes the state. If the disk is slow, the state is durable only after statedir.Dir.Flush, which precedes every
+// start and promotion of PostgreSQL and every task that changes its data.
 func (s *persistentState) save() error {
 	s.saveFailed = true
 	b, err := json.Marshal(s)

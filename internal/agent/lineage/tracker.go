@@ -33,7 +33,7 @@ func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard
 	return &Tracker{
 		self:   env.Self,
 		log:    env.Log,
-		disk:   env.Disk,
+		disk:   env.LoopDisk,
 		server: server,
 		guard:  guard,
 	}

@@ -426,7 +426,7 @@ func (c *Sync) targetState() syncrep.Target {
 	var standbys []syncrep.Standby
 	var caughtUp []string
 	for _, s := range c.eligibleStandbys() {
-		standbys = append(standbys, syncrep.Standby{Name: s.name, Site: s.site, NoFailover: s.tags.NoFailover(), Stalled: s.stalled})
+		standbys = append(standbys, syncrep.Standby{Name: s.name, Site: s.site, NoFailover: s.unpromotable, Stalled: s.stalled})
 		if s.Flushed >= c.catchUpLSN {
 			caughtUp = append(caughtUp, s.name)
 		}
@@ -467,6 +467,8 @@ type standby struct {
 	tags     cluster.Tags
 	diskFull bool
 	stalled  bool // it is connected but confirms no WAL
+	// unpromotable indicates the tag nofailover or a failed disk. It is synchronous only if there are too few others.
+	unpromotable bool
 	postgres.Walsender
 }
 
@@ -480,7 +482,8 @@ func (c *Sync) eligibleStandbys() []standby {
 		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, standby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
-				stalled: c.senderProgress[idOfSender(s)].stalled, Walsender: s})
+				unpromotable: m.Tags.NoFailover() || m.DiskFailed,
+				stalled:      c.senderProgress[idOfSender(s)].stalled, Walsender: s})
 			most = max(most, at(s))
 		}
 	}
@@ -496,7 +499,7 @@ func (c *Sync) eligibleStandbys() []standby {
 		return slices.Index([]string{"sync", "quorum", "potential", "async"}, s.SyncState)
 	}
 	slices.SortFunc(all, func(a, b standby) int {
-		return cmp.Or(compareTrueLast(a.tags.NoFailover(), b.tags.NoFailover()),
+		return cmp.Or(compareTrueLast(a.unpromotable, b.unpromotable),
 			compareTrueLast(a.stalled, b.stalled),
 			compareTrueLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),

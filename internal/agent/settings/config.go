@@ -82,7 +82,7 @@ func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 	return &Config{
 		host:           env.Host,
 		log:            env.Log,
-		disk:           env.Disk,
+		disk:           env.DataDisk,
 		inbox:          env.Inbox,
 		problems:       env.Problems,
 		store:          store,

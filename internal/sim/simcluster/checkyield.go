@@ -4,8 +4,8 @@ package simcluster
 // dependencies yield on their own, but in production it would stall or crash the agent. Its ID is S1.
 
 // checkYields is called on entry to every method of a simulated dependency that blocks in production. It checks that
-// the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler, and
-// neither has an HTTP handler, which the simulation runs outside a coroutine. It also counts the call.
+// the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler.
+// It also counts the call.
 func (a *agent) checkYields(method string) {
 	if a.w.callCounts == nil {
 		a.w.callCounts = map[string]int{}

@@ -77,6 +77,8 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"break":             breakServer,
 		"repair":            nodesCommand(repairPostgres),
 		"fill-disk":         nodesCommand(func(n *Node) { n.postgresFault = faultDiskFull; n.wakeHALoop() }),
+		"hang-disk":         durationCommand(func(n *Node, d time.Duration) { n.stateDiskHungUntil = n.w.now + d }),
+		"slow-disk":         durationCommand(func(n *Node, d time.Duration) { n.stateDiskDelay = d }),
 		"unmount":           nodesCommand(func(n *Node) { n.tablespaceUnmounted = true; n.wakeHALoop() }),
 		"mount":             nodesCommand(func(n *Node) { n.tablespaceUnmounted = false; n.wakeHALoop() }),
 		"data-size":         dataSizeCommand,

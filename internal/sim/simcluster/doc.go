@@ -153,6 +153,8 @@
 //	slow-status a 1s           every observation of a's server takes that long; 0s ends that
 //	logical-slot a             a has a logical replication slot; on a standby, it is ready for a failover
 //	fill-disk a                a's disk is nearly full; repair a makes room
+//	hang-disk a 30s            writes to a's state directory hang for that long
+//	slow-disk a 3s             each of them takes that long; 0s ends that
 //	data-size a 4000           a has 4000 MB of data instead of 1500, which matters when a member is rewound to it
 //	unmount a                  a tablespace of a is unavailable until mount a
 //	write a 100                a client writes 100 bytes of WAL at a; prints "a acknowledges 1@0/30000C4", "a waits for a

@@ -120,6 +120,9 @@ func (k *coroutine) isReady() bool { return k.timedOut || k.waitCondition() || k
 
 func (h *coroutineHost) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	h.checkNotInCall("Await")
+	if a := h.p.n.agent; a != nil && a.host == h {
+		defer a.checkLoopWait(timeout)()
+	}
 	return h.block(ctx, timeout, done)
 }
 

@@ -43,8 +43,8 @@ func TestIdleCost(t *testing.T) {
 		"Store.Commit":         6.5,
 		"Guard.Extend":         6.5,
 		"Guard.State":          cycles + 12,
-		"Peers.Status":         1, // the reachability check
-		"Disk.Save":            1.5,
+		"Peers.Status":         1,            // the reachability check
+		"Disk.Save":            cycles + 1.5, // the probe, and the leader's event log
 	}
 	for name, c := range map[string]struct {
 		options  Options

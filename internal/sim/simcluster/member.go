@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -42,7 +41,9 @@ type agent struct {
 	currentSecond          time.Duration
 	decisionCount          int // number of decisions so far
 	stopRequested          bool
-	readsAtReplaceDecision int // the number of DCS reads when it first decided to replace its data, or -1
+	loop                   *coroutine    // runs the HA loop
+	lastWake               time.Duration // of the last decision
+	readsAtReplaceDecision int           // the number of DCS reads when it first decided to replace its data, or -1
 }
 
 func (n *Node) startAgent() {
@@ -73,7 +74,7 @@ func (n *Node) startAgent() {
 		},
 	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: hostProcesses{a},
-		Scripts: scripts{n}, Disk: stateFiles{n}, Votes: stateFiles{n}, Trusted: true,
+		Scripts: scripts{n}, Disk: stateFiles{n}, DataDisk: dataFiles{stateFiles{n}}, Trusted: true,
 		Decide: a.decide, Decode: n.w.decoder.Decode,
 		Instance: n.host + "#" + strconv.Itoa(n.agentCount), PID: n.agentCount,
 		Watch: func(_ context.Context, changed func(bool)) func() {
@@ -137,6 +138,7 @@ func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgre
 // decide calls the policy, and logs and checks its decision.
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	a.checkBusyLoop()
+	a.loop = a.host.current
 	d := a.w.opt.Decide(v, c)
 	a.decisionCount++
 	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {
@@ -146,6 +148,7 @@ func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 		a.readsAtReplaceDecision = a.store.readCount
 	}
 	a.lastDetail = d.Detail
+	a.lastWake = d.Wake
 	if d.Reason != a.lastReason {
 		a.lastReason = d.Reason
 		a.w.logf(a.n, "%s%s", d.Reason, a.w.detailSuffix(d.Detail))
@@ -214,26 +217,6 @@ func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// stateFiles is the agent's state directory.
-type stateFiles struct{ n *Node }
-
-func (f stateFiles) Load(name string) ([]byte, error) {
-	b, ok := f.n.stateFiles[name]
-	if !ok {
-		return nil, fs.ErrNotExist
-	}
-	return b, nil
-}
-
-func (f stateFiles) Save(_ context.Context, name string, b []byte) error {
-	f.n.agent.checkYields("Disk.Save")
-	if f.n.stateFiles == nil {
-		f.n.stateFiles = map[string][]byte{}
-	}
-	f.n.stateFiles[name] = b
-	return nil
-}
-
 // scripts simulates the user's scripts. pre_promote fails if the scenario says so.
 type scripts struct{ n *Node }
 
@@ -264,12 +247,20 @@ func (a *agent) sendToPeer(url string, loss float64, respond func(to *Node), res
 		if !w.canReach(a.n, to) || !to.AgentRunning() {
 			return
 		}
-		to.agent.run(func() {
+		to.agent.serve(func() {
 			respond(to)
 			if w.canReach(a.n, to) && !w.chance(loss) {
 				a.postAfter(w.networkDelay(), responded)
 			}
 		})
+	})
+}
+
+// serve runs the handler of a request, which starts without the scheduler and may block.
+func (a *agent) serve(handle func()) {
+	a.run(func() {
+		a.host.resume(a.host.newCoroutine(func() { a.host.Call(handle) }))
+		a.host.resumeReady()
 	})
 }
 

@@ -42,8 +42,10 @@ type Node struct {
 	isWitness        bool          // the node only votes in the embedded DCS
 	swappedAt        time.Duration // when Patroni last replaced pgregent, or the reverse; 0: never
 
-	etcdStopped     bool          // its etcd was stopped with the agent
-	etcdFrozenUntil time.Duration // until then, its etcd is frozen
+	etcdStopped        bool          // its etcd was stopped with the agent
+	stateDiskHungUntil time.Duration // writes to the state directory do not return before this time
+	stateDiskDelay     time.Duration // the duration of each such write
+	etcdFrozenUntil    time.Duration // until then, its etcd is frozen
 
 	// credential says where the member may run. It is nil unless the cluster was created with the word pki.
 	credential *binding.Binding

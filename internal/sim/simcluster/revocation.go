@@ -3,6 +3,7 @@ package simcluster
 import (
 	"encoding/json"
 
+	"github.com/pgregent/pgregent/internal/agent/failsafe"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -40,6 +41,10 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 // mustNotStream reports whether the node's persisted state forbids streaming from the holder of the record with this
 // stamp.
 func (n *Node) mustNotStream(stamp lease.Stamp) bool {
+	var inDataDir lease.Stamp
+	if json.Unmarshal(n.stateFiles[failsafe.DisconnectFileName], &inDataDir) == nil && inDataDir == stamp {
+		return true
+	}
 	var f struct{ State lease.VoterState }
 	return json.Unmarshal(n.stateFiles["voter.json"], &f) == nil && f.State.Disconnected == stamp
 }

@@ -288,6 +288,7 @@ func (s *Scenario) endFaults(*arguments) {
 	for _, n := range w.nodes {
 		n.Heal()
 		n.endReplayFault()
+		n.stateDiskHungUntil, n.stateDiskDelay = 0, 0
 		n.pendingFailures, n.tags, n.postgresFault = nil, nil, 0
 		n.reloadTags()
 		if n.agent != nil && n.agent.stopRequested {

@@ -13,17 +13,21 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// Dir locates a data directory and the directories that belong to it. All paths are absolute. A Dir holds no other
-// state, and is safe for concurrent use.
+// Dir locates a data directory and the directories that belong to it. All paths are absolute. A Dir is safe
+// for concurrent use.
 type Dir struct {
 	Path           string // the data directory
 	StateDir       string // pgregent's own files, outside Path
 	ConfigDir      string // the directory of postgresql.conf; often Path
 	ConfigBaseName string // the name of postgresql.conf without ".conf"
+
+	// StateDisk bounds the wait for writes to StateDir, so that the server can be configured and stopped while they hang.
+	StateDisk diskwait.Gate
 }
 
 // State returns the state of the data directory, the reason if it is unusable, and its pg_control.

@@ -26,21 +26,23 @@ func (d *Dir) WriteMarker(name, text string) error {
 	if err := d.WriteStateFile(name, []byte(text+"\n")); err != nil {
 		return fmt.Errorf("write marker file: %w", err)
 	}
-	return fsutil.Sync(filepath.Dir(d.StateDir))
+	return d.StateDisk.Do(func() error { return fsutil.Sync(filepath.Dir(d.StateDir)) })
 }
 
 // WriteStateFile writes a file in StateDir.
 func (d *Dir) WriteStateFile(name string, content []byte) error {
-	if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
-		return fmt.Errorf("create state directory: %w", err)
-	}
-	_, err := fsutil.WriteFile(filepath.Join(d.StateDir, name), content, 0o600)
-	return err
+	return d.StateDisk.Do(func() error {
+		if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
+			return fmt.Errorf("create state directory: %w", err)
+		}
+		_, err := fsutil.WriteFile(filepath.Join(d.StateDir, name), content, 0o600)
+		return err
+	})
 }
 
 // RemoveMarker durably removes a marker file. A missing one is not an error.
 func (d *Dir) RemoveMarker(name string) error {
-	return fsutil.RemoveFile(filepath.Join(d.StateDir, name))
+	return d.StateDisk.Do(func() error { return fsutil.RemoveFile(filepath.Join(d.StateDir, name)) })
 }
 
 // ReadMarker reads a marker file. An unreadable marker counts as found.
@@ -57,7 +59,7 @@ func (d *Dir) ReadMarker(name string) (text string, found bool) {
 func (d *Dir) CreateSecretFile(content string) (path string, remove func(), err error) {
 	name := "pgpass-" + rand.Text()
 	path = filepath.Join(d.StateDir, name)
-	return path, func() { _ = os.Remove(path) }, d.WriteStateFile(name, []byte(content))
+	return path, func() { _ = d.StateDisk.Do(func() error { return os.Remove(path) }) }, d.WriteStateFile(name, []byte(content))
 }
 
 // RemoveStalePassFiles deletes the temporary password files left by a killed agent.

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -29,6 +30,7 @@ const startMark = " pgregent: starting PostgreSQL as "
 type Log struct {
 	path    string
 	dataDir string
+	disk    diskwait.Gate // bounds the wait for writes, during which mu is held
 
 	mu sync.Mutex
 	// startOffsets holds the offsets at which the output of the latest start begins, for this file and for the logging
@@ -51,19 +53,22 @@ func (l *Log) CancelledWaits() uint64 { return l.cancelledWaits.Load() }
 func (l *Log) MarkServerStart(role postgres.Role) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_ = os.MkdirAll(filepath.Dir(l.path), 0o700)
 	l.rotate(MaxSize)
 	as := "a replica"
 	if role == postgres.RolePrimary {
 		as = "the primary"
 	}
 	line := time.Now().UTC().Format("2006-01-02 15:04:05.000 UTC") + startMark + as + "\n"
-	if err := fsutil.AppendText(l.path, line); fsutil.IsDiskFull(err) {
+	_ = l.disk.Do(func() error {
+		_ = os.MkdirAll(filepath.Dir(l.path), 0o700)
+		if err := fsutil.AppendText(l.path, line); !fsutil.IsDiskFull(err) {
+			return err
+		}
 		// On a full disk, make room for the reason why the server does not start.
 		_ = os.Remove(l.path + ".1")
 		_ = os.Truncate(l.path, 0)
-		_ = fsutil.AppendText(l.path, line)
-	}
+		return fsutil.AppendText(l.path, line)
+	})
 	l.startOffsets = map[string]int64{l.path: fsutil.FileSize(l.path)}
 	for _, file := range l.collectorFiles() {
 		l.startOffsets[file] = fsutil.FileSize(file)
@@ -134,10 +139,13 @@ func (l *Log) rotate(limit int64) {
 	if fsutil.FileSize(l.path) <= limit {
 		return
 	}
-	if err := fsutil.CopyFile(l.path+".1", l.path); err != nil {
-		_ = os.Remove(l.path + ".1")
-	}
-	if os.Truncate(l.path, 0) == nil {
+	err := l.disk.Do(func() error {
+		if err := fsutil.CopyFile(l.path+".1", l.path); err != nil {
+			_ = os.Remove(l.path + ".1")
+		}
+		return os.Truncate(l.path, 0)
+	})
+	if err == nil {
 		if l.scannedOffsets != nil {
 			l.scannedOffsets[l.path] = 0
 		}

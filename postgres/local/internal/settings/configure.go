@@ -189,7 +189,11 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 	if ran := m.configAfterCrash(c, wanted); ran != nil {
 		return ran, nil, nil
 	}
-	r, err := m.newDryRun(c)
+	var r *dryRun
+	err := m.dir.StateDisk.Do(func() (err error) {
+		r, err = m.newDryRun(c)
+		return err
+	})
 	if err != nil {
 		return m.configWithoutDryRun(c, wanted, err)
 	}

@@ -1,12 +1,14 @@
 package settings
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -105,7 +107,8 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 	if m.client.Credentials(pgclient.Replication).Password != "" {
 		passfile = m.cfg.PGPass
 	}
-	if err := m.client.WriteReceiverPassFile(); err != nil {
+	// A failed disk must not keep the replica on its old upstream, even if it then cannot log in to the new one.
+	if err := m.dir.StateDisk.Do(m.client.WriteReceiverPassFile); err != nil && !errors.Is(err, diskwait.ErrFailed) {
 		return nil, err
 	}
 	login := m.client.ConnInfo(m.client.Credentials(pgclient.Replication), up.Host, up.Port, passfile)
