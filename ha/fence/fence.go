@@ -153,6 +153,7 @@ type State struct {
 	Postmaster     Postmaster    `json:"postmaster"`
 	Orphans        int           `json:"orphans"` // processes that outlived the postmaster
 	LastExit       Exit          `json:"last_exit"`
+	Memo           string        `json:"memo,omitempty"` // of the last Term
 	// Mechanisms lists the active fencing mechanisms.
 	Mechanisms []Mechanism `json:"rungs,omitempty"`
 	// Bounded reports whether a primary stops by the deadline whatever happens to the agent.

@@ -316,6 +316,7 @@ func (g *guard) currentState() *State {
 	s.Epoch = r.Epoch
 	s.Open = r.Open
 	s.Deadline = r.Deadline
+	s.Memo = r.Memo
 	s.Postmaster = r.Postmaster
 	s.Orphans = r.Orphans
 	s.LastExit = r.LastExit

@@ -151,7 +151,7 @@ func (g *guard) openEpoch(t Term) error {
 
 // extendDeadline moves the deadline of the open epoch.
 func (g *guard) extendDeadline(t Term) error {
-	if err := g.applyEffectsOrFail(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil {
+	if err := g.applyEffectsOrFail(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil || t.MemoOnly {
 		return err
 	}
 	return g.feedWatchdog(t)

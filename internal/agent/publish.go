@@ -136,7 +136,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	defer n.syncRep.ReportBlockedCommits()
 	n.reportRefusedRejoin()
 	if n.store.ReadErr != nil {
-		if n.tasks.Current == nil {
+		if n.tasks.Current == nil && n.store.HasRead { // Without a read, the members' slots would look obsolete.
 			n.slots.Reconcile(ctx)
 		}
 		return

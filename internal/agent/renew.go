@@ -52,6 +52,11 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
 	}
+	if step.ChangesList {
+		if err := n.lease.UpdateGuardMemo(ctx); err != nil {
+			return err
+		}
+	}
 	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)

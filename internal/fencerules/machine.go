@@ -87,6 +87,7 @@ func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	}
 	m.state.Epoch = t.Epoch
 	m.state.Open = true
+	m.state.Memo = t.Memo
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
@@ -106,6 +107,10 @@ func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 	}
 	if now >= m.state.Deadline {
 		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
+	}
+	m.state.Memo = t.Memo
+	if t.MemoOnly {
+		return nil, nil
 	}
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates

@@ -64,6 +64,10 @@ type Term struct {
 	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
 	// deadline.
 	NoCandidates bool `json:"alone,omitempty"`
+	// Memo is kept for the next agent, which finds it in the guard's state. The guard does not interpret it.
+	Memo string `json:"memo,omitempty"`
+	// MemoOnly means that an extension replaces the memo and nothing else.
+	MemoOnly bool `json:"memo_only,omitempty"`
 }
 
 // Paused reports whether there is no deadline because the cluster is paused.
@@ -78,6 +82,7 @@ type State struct {
 	Postmaster Postmaster
 	Orphans    int // processes that outlived the postmaster
 	LastExit   Exit
+	Memo       string // of the last Term
 }
 
 // Postmaster describes the guarded postmaster.

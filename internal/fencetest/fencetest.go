@@ -140,7 +140,10 @@ func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	if !g.isEpochOpen(t.Epoch) {
 		return fence.ErrNoEpoch
 	}
-	g.state.Deadline = t.Deadline
+	g.state.Memo = t.Memo
+	if !t.MemoOnly {
+		g.state.Deadline = t.Deadline
+	}
 	return nil
 }
 

@@ -38,11 +38,11 @@ func (r Record) FailsafeList() FailsafeList { return FailsafeList{r.Members, r.U
 
 // pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
 type pendingRenewal struct {
-	// replacedVersion is the version that the renewal replaces. Once that is gone, the renewal has been applied or
+	// ReplacedVersion is the version that the renewal replaces. Once that is gone, the renewal has been applied or
 	// never will be.
-	replacedVersion dcs.Version
-	list            FailsafeList
-	ttl             time.Duration
+	ReplacedVersion dcs.Version   `json:"replaced_version"`
+	List            FailsafeList  `json:"list"`
+	TTL             time.Duration `json:"ttl"`
 }
 
 // SetDesiredList sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
@@ -104,7 +104,7 @@ func (l *Lease) trackPendingRenewal(r Record) {
 func (l *Lease) possibleLists() (lists []FailsafeList, ttl time.Duration) {
 	lists, ttl = []FailsafeList{l.record.FailsafeList()}, time.Duration(l.record.TTL)
 	for _, s := range l.pendingRenewals {
-		lists, ttl = append(lists, s.list), min(ttl, s.ttl)
+		lists, ttl = append(lists, s.List), min(ttl, s.TTL)
 	}
 	return lists, ttl
 }
@@ -154,9 +154,8 @@ const patroniMinTTL = 20 * time.Second
 // StartGrantRound starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl
 // is the maximum duration of a grant.
 //
-// The epoch must be open, and the last known record must be this node's. This process must also have acquired or
-// renewed the lease itself: an earlier process may have sent a renewal with another list that is still in flight, and
-// only a later version of the record invalidates it (R11).
+// The epoch must be open, and the last known record must be this node's. This process must also have written the record
+// or resumed from a Memo, because an earlier process may have sent a renewal with another list that is still in flight.
 func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	if !l.hasObserved {
 		return nil, ErrNotObserved
@@ -164,7 +163,7 @@ func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	if !l.epochOpen || !l.holdsRecord() {
 		return nil, ErrNotHeld
 	}
-	if l.ownLeaderKeyVersion == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
+	if !l.knowsPendingRenewals() {
 		return nil, ErrNotRenewed
 	}
 	lists, least := l.possibleLists()

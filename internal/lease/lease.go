@@ -61,6 +61,7 @@ type Lease struct {
 	listCopy        []string         // the copy of the list in the failsafe key
 	votes           map[string]bool  // for the version last read
 	mayRunPatroni   []string         // see SetMayRunPatroni
+	resumedFromMemo bool
 }
 
 // Identity identifies the node that a Lease acts for.
@@ -105,19 +106,23 @@ func (l *Lease) SetPredecessor(r Revision) { l.predecessor = r }
 // passed in the order in which their reads began.
 func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 	item, _ := snap.Item(KeyLease)
+	l.observeRecord(item, arrived)
+	l.leaderItem, _ = snap.Item(KeyLeader)
+}
+
+func (l *Lease) observeRecord(item dcs.Item, arrived time.Duration) {
 	if !l.hasObserved || item.Version != l.firstSeenVersion {
 		l.versionFirstSeenAt, l.firstSeenVersion = arrived, item.Version
 		l.votes = nil
 	}
 	// A renewal whose base version is gone has either been applied or never will be.
-	l.pendingRenewals = slices.DeleteFunc(l.pendingRenewals, func(s pendingRenewal) bool { return s.replacedVersion != item.Version })
+	l.pendingRenewals = slices.DeleteFunc(l.pendingRenewals, func(s pendingRenewal) bool { return s.ReplacedVersion != item.Version })
 	before := l.record.Epoch
 	l.setRecord(item)
 	if !l.hasObserved || l.record.Epoch != before {
 		l.epochFirstSeenAt = arrived
 	}
 	l.hasObserved = true
-	l.leaderItem, _ = snap.Item(KeyLeader)
 }
 
 func (l *Lease) setRecord(item dcs.Item) {
@@ -158,6 +163,8 @@ type Step struct {
 	Sent time.Duration
 	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent (R10).
 	Shorten time.Duration
+	// ChangesList indicates that the guard must have the new Memo before the transaction is sent (R11).
+	ChangesList bool
 
 	kind            stepKind
 	record          Record
@@ -204,6 +211,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 		step.writesLeaderKey = true
 	}
 	l.trackPendingRenewal(r)
+	step.ChangesList = !next.Equal(l.record.FailsafeList())
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
 

@@ -29,6 +29,7 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		if v.Doubt.Remaining == 0 {
 			return d // Grants would only keep a primary running whose commits hang.
 		}
+	case !v.Store.Known: // A restarted agent has the record from its guard, but does not know the other keys.
 	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
@@ -137,7 +138,9 @@ func requestGrants(v View, c Config, d Decision) Decision {
 	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
 	d.Wake = minWakeInterval(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
 	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", roundForDisplay(v.Lease.SinceRenewal))
-	if v.Store.Failed {
+	if !v.Store.Known {
+		why = "the DCS has been unreachable since the agent started"
+	} else if v.Store.Failed {
 		why = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
 	}
 	switch {

@@ -28,6 +28,9 @@ func (g *generator) injectFailsafeFault(kind string, n *simcluster.Node) bool {
 			g.runCommand("kill %s", n.Host())
 		case 1:
 			g.runCommand("cut %s", n.Host())
+		case 2:
+			g.runCommand("kill-agent %s", n.Host())
+			g.runCommand("restart %s", n.Host())
 		}
 		g.runCommand("run %v", randomDuration(r, time.Second, 2*ttl))
 		if r.IntN(2) == 0 {
@@ -70,6 +73,10 @@ func (g *generator) loseFailsafeListReply(p, q, s string, ttl time.Duration) {
 	g.runCommand("run %v", randomDuration(g.rng, 0, 3*time.Second))
 	g.runCommand("cut %s dcs", p)
 	g.runCommand("cut %s %s", p, q)
+	if g.rng.IntN(2) == 0 { // The next agent has to know both lists too.
+		g.runCommand("kill-agent %s", p)
+		g.runCommand("restart %s", p)
+	}
 	g.runCommand("run %v", randomDuration(g.rng, ttl, 3*ttl))
 }
 

@@ -78,6 +78,8 @@ func codeBugs() []codeBug {
 			failsafe("voter-flip")},
 		{"a restarted member trusts its saved grants", "internal/lease/voter.go", "q.TTL <= 0 || forgottenGrantLeft > 0",
 			"!v.state.Joined && forgottenGrantLeft > 0", scenario("disk_hung_grant_forgotten.txt")},
+		{"the guard learns of a new failsafe list too late", "internal/agent/renew.go", "if step.ChangesList {", "if false {",
+			scenario("failsafe_agent_restarts_list_in_doubt.txt")},
 		{"the HA loop waits for the disk", "internal/agent/node.go", "env.LoopDisk = stateDir.ForLoop()", "",
 			scenario("disk_hung_restart.txt")},
 		{"a disconnection is not saved in the data directory", "internal/agent/failsafe/voter.go",

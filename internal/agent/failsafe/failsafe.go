@@ -137,7 +137,11 @@ func (f *Mode) HandlePatroniRequest(leader string) (wal.LSN, error) {
 // Open loads the request filter and the voter's state.
 func (f *Mode) Open() {
 	f.filter.Store(openRequestFilter(f.disk, f.host, f.log, f.config.TTL))
-	f.voter.Store(openVoter(f.disk, f.dataDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL))
+	v := openVoter(f.disk, f.dataDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL)
+	// During a DCS outage the first HA cycle takes seconds, and the leader may need this member's grant before it ends.
+	v.epochClosed.Store(!f.guard.Open)
+	v.isPrimary.Store(f.guard.Postmaster.Running && f.guard.Postmaster.Primary)
+	f.voter.Store(v)
 }
 
 // Voter returns the voter, or nil before open.
@@ -270,14 +274,12 @@ type recipient struct {
 }
 
 func (f *Mode) recipients(names []string) []recipient {
+	urls := f.lease.APIURLs()
 	out := make([]recipient, 0, len(names))
 	for _, name := range names {
-		a := recipient{name: name, url: f.store.Failsafe.Members[name]}
+		a := recipient{name: name, url: urls[name]}
 		if m, ok := f.store.Member(name); ok {
 			a.runsPatroni, a.runsPgregent = m.Pgregent == "", m.Pgregent != ""
-			if m.APIURL != "" {
-				a.url = m.APIURL
-			}
 		}
 		out = append(out, a)
 	}

@@ -42,6 +42,7 @@ type Holder struct {
 	metadataErr        error
 	acquireBackoff     backoff
 	dcsWrites          dcsWrites
+	resumedAPIURLs     map[string]string // see APIURLs
 
 	confirmation           confirmation
 	resumedWithoutDeadline bool // see ResumedPausedEpoch
@@ -72,6 +73,7 @@ func (l *Holder) Reset() {
 	})
 	l.SetConfiguredTTL(l.config.TTL)
 	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
+	l.resumeFromGuardMemo()
 	l.resumedWithoutDeadline = l.guardHasNoDeadline()
 }
 
@@ -146,7 +148,7 @@ func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
 	// This matches the policy while a changed ttl has not yet reached the record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
-	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL,
+	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
 		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other)}
 }
 

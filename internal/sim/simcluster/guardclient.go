@@ -104,7 +104,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 		r := g.rules.State()
 		s = fence.State{
 			PID: n.guardCount, Nonce: g.nonce, PreviousNonces: n.guardNonces[:len(n.guardNonces)-1],
-			BootID: n.host + "#" + strconv.Itoa(n.bootCount), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline,
+			BootID: n.host + "#" + strconv.Itoa(n.bootCount), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline, Memo: r.Memo,
 			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Adopted,
 		}
 		return nil

@@ -53,7 +53,7 @@ func (c *Cluster) AwaitReady() *Node {
 
 // State reads the leader, config, sync and member keys from the DCS. A key that cannot be read counts as absent.
 func (c *Cluster) State() *cluster.Cluster {
-	keys := []string{cluster.KeyLeader, cluster.KeyConfig, cluster.KeySync}
+	keys := []string{cluster.KeyLeader, cluster.KeyConfig, cluster.KeySync, cluster.KeyFailsafe}
 	for _, d := range c.Nodes {
 		keys = append(keys, "members/"+d.Name)
 	}

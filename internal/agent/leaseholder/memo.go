@@ -1,0 +1,59 @@
+package leaseholder
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// guardMemo is the content of fence.Term.Memo, with which a restarted agent resumes failsafe mode without the DCS.
+type guardMemo struct {
+	lease.Memo
+	APIURLs map[string]string `json:"api_urls"`
+}
+
+// APIURLs returns the addresses at which members are asked for grants and votes, by name. Until the DCS has been read, they
+// are those that the previous agent knew.
+func (l *Holder) APIURLs() map[string]string {
+	if !l.store.HasRead {
+		return l.resumedAPIURLs
+	}
+	urls := map[string]string{}
+	maps.Copy(urls, l.store.Failsafe.Members)
+	for i := range l.store.Members {
+		if m := &l.store.Members[i]; m.APIURL != "" {
+			urls[m.Name] = m.APIURL
+		}
+	}
+	return urls
+}
+
+// UpdateGuardMemo passes the current memo to the guard, and leaves the deadline unchanged.
+func (l *Holder) UpdateGuardMemo(ctx context.Context) error {
+	if err := l.guard.SetDeadline(ctx, fence.Term{Epoch: l.Epoch(), Memo: l.encodeMemo(), MemoOnly: true}); err != nil {
+		return fmt.Errorf("pass the failsafe member list to the guard: %w", err)
+	}
+	return nil
+}
+
+func (l *Holder) encodeMemo() string {
+	m, ok := l.Memo()
+	if !ok {
+		return ""
+	}
+	b, _ := json.Marshal(guardMemo{m, l.APIURLs()}) // Without a memo, the next agent only requests no grants.
+	return string(b)
+}
+
+// resumeFromGuardMemo restores the previous agent's memo. An epoch without a deadline needs no grants.
+func (l *Holder) resumeFromGuardMemo() {
+	var m guardMemo
+	if !l.guardHasNoDeadline() && json.Unmarshal([]byte(l.guard.Memo), &m) == nil {
+		l.ResumeFromMemo(m.Memo, l.host.Now())
+		l.resumedAPIURLs = m.APIURLs
+	}
+}

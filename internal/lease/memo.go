@@ -1,0 +1,49 @@
+package lease
+
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+)
+
+// Memo is what a holder must know to request grants (R12). The guard keeps it for the next agent, which may start while
+// the DCS is unreachable (R11).
+//
+// Safety: the guard has the memo before a renewal is sent that changes the list or lowers the ttl. So the memo covers
+// every list and ttl that can be in effect, even through a request that outlives its sender. Its record may be outdated
+// in other respects, which only makes voters refuse sooner.
+type Memo struct {
+	Record        []byte           `json:"record"`
+	Version       dcs.Version      `json:"version"`
+	Pending       []pendingRenewal `json:"pending,omitempty"`
+	MayRunPatroni []string         `json:"may_run_patroni,omitempty"`
+}
+
+// Memo returns the memo of the open epoch. ok is false if this process could not request grants itself.
+func (l *Lease) Memo() (m Memo, ok bool) {
+	hasList := l.holdsRecord() && len(l.record.Members) > 0
+	if !hasList || !l.knowsPendingRenewals() {
+		return Memo{}, false
+	}
+	return Memo{l.recordItem.Value, l.recordItem.Version, l.pendingRenewals, l.mayRunPatroni}, true
+}
+
+// ResumeFromMemo continues from the previous agent's memo. It must follow ResumeEpoch and precede Observe. A memo of an
+// epoch that is not open is ignored.
+func (l *Lease) ResumeFromMemo(m Memo, now time.Duration) {
+	r, err := ParseRecord(m.Record)
+	isOpenEpoch := l.epochOpen && r.Epoch == l.epoch
+	if err != nil || !isOpenEpoch {
+		return
+	}
+	l.observeRecord(dcs.Item{Key: KeyLease, Value: m.Record, Version: m.Version}, now)
+	l.pendingRenewals = m.Pending
+	l.mayRunPatroni = m.MayRunPatroni
+	l.resumedFromMemo = true
+}
+
+// knowsPendingRenewals reports whether no unknown renewal of an earlier process can take effect. This process's first
+// renewal, which also rewrites the leader key (R6), invalidates them all.
+func (l *Lease) knowsPendingRenewals() bool {
+	return l.resumedFromMemo || l.ownLeaderKeyVersion != dcs.Absent
+}
