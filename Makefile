@@ -65,8 +65,13 @@ man: ## generate man pages in bin/man; for shell completion, see "pgregent compl
 packages: ## build the deb, rpm and SBOM in bin/packages: make packages VERSION=v0.2.0
 	@.ci/packages '$(VERSION)'
 
+.PHONY: model
+model: ## check the models of the protocol exhaustively (PROVE=full or short)
+	@.ci/deps model
+	PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1 .ci/gotest -parallel 2 -timeout 60m ./test/model
+
 .PHONY: prove
-prove: ## run the simulation, then the single-writer, durability and settings tests on real servers (PROVE=full or short)
+prove: model ## check the models, run the simulation, then the single-writer, durability and settings tests on real servers (PROVE=full or short)
 	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
 ifeq ($(PROVE),full)
 	@$(MAKE) -s explore FOR=2h EXPLORE='-seeds 100000'
