@@ -113,6 +113,9 @@ byte copies;        /* members that have the commit; 0 until it is acknowledged 
 #define HOLDS      (record && v[record].holder == me && !v[record].released)
 #define MAY_RENEW  (MAY_WRITE && HOLDS && lastWrite[me])
 
+/* The implementation omits these checks, so the other kinds of loss must be safe without them. */
+#define IF_UNNOTICED(name, condition) (LOSS != unnoticed || NEED(name, condition))
+
 /* A candidate has the responses of the members in the set "heard", which includes itself. */
 #define OBJECTS(m)     SUPERSEDES(copy[m], record) && RULE(R17_heed_newer_copy)
 #define IS_INFORMED(m) copy[m] == newest
@@ -131,10 +134,10 @@ byte copies;        /* members that have the commit; 0 until it is acknowledged 
 #define VACANT             (v[record].released || HOLDS)
 #define TIME_ALLOWS        (VACANT -> NEED(R17_wait, CONFIRMED || WAITED) : WAITED && !v[record].paused)
 #define VOTERS             (OPEN_EPOCHS -> votes : EVERYONE)
-#define VOTES_ALLOW        (MODE == plain || IS_QUORUM(VOTERS & heard) || (VACANT && NEED(R17_votes, CONFIRMED)))
+#define VOTES_ALLOW        (MODE == plain || IS_QUORUM(VOTERS & heard) || (VACANT && IF_UNNOTICED(R17_votes, CONFIRMED)))
 
 #define CAN_LEAVE(m)         copy[m] == record && !lastWrite[m] && IMPLIES(HAS(copies, m), HAS(copies, me))
-#define EXEMPT               (HOLDS && NEED(R17_no_exemption, CONFIRMED))
+#define EXEMPT               (HOLDS && IF_UNNOTICED(R17_no_exemption, CONFIRMED))
 #define SYNC_ALLOWS(leavers) (leavers -> IS_QUORUM(leavers) && (leavers & ~THOSE(CAN_LEAVE)) == 0 : EXEMPT)
 
 #define FREE(leavers) (MODE == synchronous -> SYNC_ALLOWS(leavers) : TIME_ALLOWS && VOTES_ALLOW)
@@ -146,7 +149,7 @@ byte copies;        /* members that have the commit; 0 until it is acknowledged 
 	NEED(R17_marked_needs_everyone, IMPLIES(marked, CONFIRMED)) && \
 	IMPLIES(!record && MODE != synchronous, SAME_SETTINGS(0)))
 #define MAY_RELEASE (MODE != synchronous && MAY_WRITE && !lastWrite[me] && HOLDS && UNOPPOSED && \
-	NEED(R17_no_release, CONFIRMED))
+	IMPLIES(marked, CONFIRMED) && IF_UNNOTICED(R17_no_release, CONFIRMED))
 
 #define MAY_VOTE  (!lastWrite[me] && restsOn != me && !(HAS(granted, me) && LOWER_STAMP) && NEED(R17_votes_after_wait, WAITED))
 #define MAY_GRANT (lastWrite[me] -> v[newest].members == SET(me) : HAS(v[newest].members & ~bound, me))
