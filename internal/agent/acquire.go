@@ -34,6 +34,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
 		return err
 	}
+	switchoverFrom := n.switchoverPredecessor()
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	deadline := n.lease.RecordOutcome(step, res, err)
 	if err != nil {
@@ -47,6 +48,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	n.store.MarkAcquired()
 	n.server.OnLeaseAcquired()
 	n.slots.OnLeaseAcquired()
+	n.syncRep.OnLeaseAcquired(switchoverFrom)
 	v.MarkEpochOpening()
 	term := n.lease.GuardTerm(deadline, sent)
 	if err := sched.WithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
@@ -127,4 +129,13 @@ func (n *Node) cleanPredecessor() string {
 		return ""
 	}
 	return r.Holder
+}
+
+// switchoverPredecessor returns the previous leader if it shut down cleanly on request, or "". Such a member restarts as a
+// standby at once, unlike one that crashed or whose agent is stopping.
+func (n *Node) switchoverPredecessor() string {
+	if metadata, _ := n.lease.Metadata(); metadata.Crashed || !n.store.Failover.Requested() {
+		return ""
+	}
+	return n.cleanPredecessor()
 }

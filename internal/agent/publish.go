@@ -185,7 +185,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	}
 	_, isLeader := n.lease.LatestEpoch()
 	if isLeader {
-		n.server.CheckpointAfterPromotion(ctx)
+		n.server.CheckpointAfterPromotion(ctx, n.syncRep.NeedsCheckpointer())
 	}
 	n.pageSender.Reconcile(ctx, isLeader)
 	n.replay.UnblockStreaming(ctx)

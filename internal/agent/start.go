@@ -25,7 +25,7 @@ import (
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
 	settings := n.settingsBetweenCycles(ctx, postgres.RolePrimary, true)
-	if n.store.Sync.Leader != "" {
+	if n.store.Sync.Leader != "" || n.config.SynchronousModeStrict {
 		if err := n.syncRep.SetStandbyNamesToVoters(ctx); err != nil {
 			return err
 		}

@@ -148,7 +148,8 @@ func (w *walk) step(v *visit, wanted Target) {
 	w.steps++
 	next := v.world
 	next.State = v.apply(NextStep(v.State, wanted))
-	if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
+	mustWait := w.mode.Strict || len(wanted.Active) > 0
+	if mustWait && v.Acks.Count > 0 && next.Acks.Count == 0 {
 		w.t.Fatalf("commits wait for no standby: %+v%v", next, v)
 	}
 	if fmt.Sprint(next.Acks) != fmt.Sprint(v.Acks) {

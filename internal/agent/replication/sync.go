@@ -38,8 +38,9 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
-	justUpgraded  bool      // see MarkUpgraded
-	namesResetFor time.Time // the postmaster for which resetStandbyNamesOnReplica has run
+	justUpgraded   bool // see MarkUpgraded
+	replicaNames   replicaNames
+	switchoverFrom string // see OnLeaseAcquired; empty once a standby has connected
 
 	syncState
 }
@@ -65,6 +66,7 @@ func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, 
 // syncState describes one run of the primary.
 type syncState struct {
 	postmasterStart      time.Time     // of the server that the other fields describe; zero if not the leader
+	primarySince         time.Duration // when this agent first saw it as the primary
 	acks                 syncrep.Acks  // the synchronous standbys in effect
 	standbyNames         string        // acks as a value of synchronous_standby_names
 	acksKnown            bool          // acks and catchUpLSN are known to be accurate
@@ -101,21 +103,6 @@ func (c *Sync) HoldClients(again bool) bool {
 // clients: every member that can replace it begins with the same data.
 func (c *Sync) MarkUpgraded(yes bool) { c.justUpgraded = yes }
 
-// relinkGracePeriod is how long commits wait for a standby to follow a major upgrade, unless the mode is strict.
-const relinkGracePeriod = 30 * time.Second
-
-// standbyGracePeriod returns how long commits wait for an absent synchronous standby, unless the mode is strict.
-func (c *Sync) standbyGracePeriod() time.Duration {
-	u := c.store.Upgrade
-	follows := func(m cluster.Member) bool {
-		return m.Name != c.self.Name && m.Name != u.Keep && !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
-	}
-	if u.State == cluster.UpgradeCommitted && !c.hadStandby && slices.ContainsFunc(c.store.Members, follows) {
-		return max(c.config.LoopWait, relinkGracePeriod)
-	}
-	return c.config.LoopWait
-}
-
 // admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
 func (c *Sync) admitClients(ready syncrep.Names) {
 	have := 0
@@ -146,8 +133,8 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
-		if !isLeader && !on && key.Leader == "" {
-			c.resetStandbyNamesOnReplica(ctx)
+		if !isLeader || c.config.StandbyCluster {
+			c.reconcileReplica(ctx)
 		}
 		return nil
 	}
@@ -179,22 +166,6 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	return nil
 }
 
-// resetStandbyNamesOnReplica removes the synchronous_standby_names that this server had as a synchronous primary.
-// Removing it only after the next promotion would block commits until the checkpointer has reloaded it (hazard B2).
-func (c *Sync) resetStandbyNamesOnReplica(ctx context.Context) {
-	s := c.server.Status
-	if !s.Responding || s.Role != postgres.RoleReplica || s.SyncNames == "" || c.namesResetFor.Equal(s.PostmasterStart) {
-		return
-	}
-	started := c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
-		_, err := c.postgres.SetSyncStandbys(ctx, "")
-		return err
-	})
-	if started { // One attempt suffices, because the leader also removes it. A remaining value is the configured one.
-		c.namesResetFor = s.PostmasterStart
-	}
-}
-
 // RecordSyncKeyWrite records the result of the write that Reconcile returned.
 func (c *Sync) RecordSyncKeyWrite(err error) {
 	c.syncKeyWriteFailed = err != nil
@@ -214,13 +185,14 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	c.admitClients(wanted.Ready)
 	if len(wanted.Active) > 0 {
 		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
+		c.switchoverFrom = ""
 	}
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.standbyLastSeenAt < c.standbyGracePeriod() {
+	if len(wanted.Active) == 0 && !wanted.Strict && c.awaitsStandby() {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
@@ -280,7 +252,7 @@ func (c *Sync) CommitsWait() bool {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	standbysAbsent := len(w.Active) == 0 && c.host.Now()-c.standbyLastSeenAt >= c.standbyGracePeriod()
+	standbysAbsent := len(w.Active) == 0 && !c.awaitsStandby()
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
@@ -353,6 +325,7 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 func (c *Sync) resetForNewPrimary(s postgres.Status) {
 	c.syncState = syncState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames, standbyLastSeenAt: c.host.Now(),
 		syncKeyWriteInDoubt: true} // An earlier agent may have a write in flight.
+	c.primarySince = c.host.Now()
 	c.senderChecks = map[string]*senderCheck{}
 	var err error
 	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {

@@ -1,0 +1,114 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Whether commits wait at all is a flag that only the checkpointer sets, when it reloads synchronous_standby_names. It does
+// not reload while a checkpoint or restartpoint writes at full speed (hazard B2). A change between two values that are not
+// empty does not involve it. So that no commit after a promotion is asynchronous, the setting is never empty on a standby,
+// and a new primary does not empty it while its first standby is on the way.
+
+// firstStandbyTimeout is how long a new primary waits for a standby that is on the way, unless the mode is strict.
+const firstStandbyTimeout = 30 * time.Second
+
+// replicaNames identifies the work that reconcileReplica has done.
+type replicaNames struct {
+	postmasterStart int64
+	value           string
+}
+
+// reconcileReplica makes synchronous_standby_names on a standby empty exactly if synchronous_mode is off, so that its
+// checkpointer has nothing to do at a promotion. The value has no effect until the promotion replaces it.
+func (c *Sync) reconcileReplica(ctx context.Context) {
+	s := c.server.Status
+	if !s.Responding || s.Role != postgres.RoleReplica {
+		return
+	}
+	want := replicaNames{postmasterStart: s.PostmasterStart.UnixMicro()}
+	if c.config.SynchronousMode != "" {
+		want.value = syncrep.StrictPlaceholder
+	} else if c.store.Sync.Leader != "" {
+		return // The leader has not turned the mode off yet.
+	}
+	// One attempt suffices. A value that remains comes from the configuration.
+	if (s.SyncNames == "") == (want.value == "") || c.replicaNames == want {
+		return
+	}
+	c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
+		_, err := c.postgres.SetSyncStandbys(ctx, want.value)
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.replicaNames = want
+			c.inbox.WakeLoop() // The slots and settings had to wait for this call.
+		}
+		return err
+	})
+}
+
+// OnLeaseAcquired records the member that has handed the lease over in a switchover, or "" if there is none.
+func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switchoverFrom }
+
+// awaitsStandby reports whether commits keep waiting although no standby streams, even if the mode is not strict.
+func (c *Sync) awaitsStandby() bool {
+	absentFor := c.host.Now() - c.standbyLastSeenAt
+	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isOnTheWay)
+	return absentFor < c.config.LoopWait || expected && absentFor < firstStandbyTimeout
+}
+
+// isOnTheWay reports whether a member can be expected to stream from this primary without a crash recovery, a rewind or
+// a clone. Waiting for those would lengthen the outage of a failover.
+func (c *Sync) isOnTheWay(m cluster.Member) bool {
+	if !c.mayBecomeSynchronous(m) {
+		return false
+	}
+	if u := c.store.Upgrade; u.State == cluster.UpgradeCommitted {
+		return m.Name != u.Keep // It is being relinked.
+	}
+	if c.acks.Count == 0 {
+		return false // Commits do not wait, and that must be reported.
+	}
+	if m.Name == c.switchoverFrom {
+		return true
+	}
+	// A standby that did not stream from the previous leader either says why in its problems.
+	healthy := c.acks.Members.Has(m.Name) || len(m.Problems) == 0
+	running := m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
+	return healthy && running
+}
+
+// mayBecomeSynchronous reports whether nothing in a member's key keeps it from becoming a synchronous standby of this node.
+func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
+	if m.Name == c.self.Name {
+		return false
+	}
+	allowed := !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
+	connects := !m.Tags.NoStream() && m.Unreached[c.self.Name] == ""
+	usable := !m.Stopping && !m.Incomplete
+	return allowed && connects && usable
+}
+
+// NeedsCheckpointer reports whether a new primary is about to empty synchronous_standby_names or to set it again. The
+// checkpoint after the promotion must wait meanwhile. It would keep commits blocked in the first case, and asynchronous in
+// the second.
+func (c *Sync) NeedsCheckpointer() bool {
+	mayBeEmpty := c.config.SynchronousMode != "" && !c.config.SynchronousModeStrict
+	established := c.hadStandby && c.acks.Count > 0
+	if !mayBeEmpty || established {
+		return false
+	}
+	comingUp := func(m cluster.Member) bool {
+		up := m.State == cluster.StateStarting || m.State == cluster.StateRunning && m.Role == cluster.RoleReplica
+		return up && c.mayBecomeSynchronous(m)
+	}
+	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.store.Members, comingUp)
+	// A member that has diverged cannot be rewound before the checkpoint, so the delay is limited.
+	return changeIsDue && c.host.Now()-c.primarySince < firstStandbyTimeout+c.config.LoopWait
+}
