@@ -54,8 +54,10 @@ func (r *recorder) trackLeader(m Cycle) {
 	}
 	r.lastLeader.lastDCSReadAt = now.lastDCSReadAt
 	now.dcsOutageStart, now.dcsOutageEnd, now.lastGrantRequestAt = r.lastLeader.dcsOutageStart, r.lastLeader.dcsOutageEnd, r.lastLeader.lastGrantRequestAt
-	if ok && member.State == cluster.StateRunning && now.keyVersion != r.lastLeader.keyVersion &&
-		(now.epoch != 0 || member.Role == cluster.RolePrimary) { // A Patroni member may have restarted as a replica.
+	// A leader that has restarted as a replica after a crash keeps renewing its lease, but accepts no writes.
+	inLeaderRole := member.Role == cluster.RolePrimary || now.epoch != 0 && member.Role == cluster.RoleStandbyLeader
+	serving := ok && member.State == cluster.StateRunning
+	if serving && inLeaderRole && now.keyVersion != r.lastLeader.keyVersion {
 		now.lastSeenAt = at
 		r.lastLeader = now
 	}
