@@ -144,10 +144,12 @@ func adoptExistingData(v View, c Config) Decision {
 	}
 	// A primary that was fenced during the DCS outage has been restarted read-only.
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
-	if !wasLeader && !v.Server.Restore.Present && !c.Dynamic.StandbyCluster {
+	isChosen := v.Server.Restore.Present || failoverRequestedAfterRestore(v)
+	if !wasLeader && !isChosen && !c.Dynamic.StandbyCluster {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
 			Detail: "the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
-				"the former primary first"}
+				"the former primary first, or accept the loss of its last commits with pgregent failover --candidate " +
+				v.Self.Name + " --force"}
 	}
 	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
 	if superseded && c.Dynamic.SynchronousMode != "" && !failoverRequestedAfterRestore(v) {

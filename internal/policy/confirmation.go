@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // A DCS that was restored from a backup may have forgotten a leader, and with it the members that have its commits. The
@@ -129,7 +131,10 @@ func forgottenSuccessor(v View) string {
 	}
 	known := max(v.Server.Branch.End.Timeline, v.Lease.Metadata.Promotion.Timeline, v.Cluster.History.Timeline())
 	for i := range v.Peers {
-		if p := &v.Peers[i]; p.End.Timeline > known {
+		p := &v.Peers[i]
+		epoch := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}.Epoch()
+		wasAbandoned := epoch != 0 && epoch <= v.Lease.RecordEpoch
+		if p.End.Timeline > known && !wasAbandoned {
 			return p.Name
 		}
 	}

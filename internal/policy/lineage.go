@@ -94,9 +94,8 @@ func effectiveMetadata(v View) cluster.LeaseMetadata {
 }
 
 // neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
-// on an earlier timeline, has no data, or is a replica whose history lacks the promotion.
-// Once another member may acquire the lease, the promotion can no longer
-// happen.
+// on an earlier timeline, has no data, or has a history that lacks the promotion. Once another member may acquire the
+// lease, the promotion can no longer happen.
 func neverPromoted(v View, announced cluster.Promotion) bool {
 	announcer := announced.Member()
 	if announcer == "" || !v.Lease.mayAcquire() && !v.Lease.Open || promotionWitnessed(v, announced) {
@@ -105,6 +104,7 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
 	branch := v.Server.Branch
 	isReplica := v.Server.Role == RoleReplica && v.Server.StartedAs != RolePrimary
+	isStopped := v.Server.Process == ProcessNone
 	if announcer != v.Self.Name {
 		p, ok := peerByName(v, announcer)
 		if !ok || !p.Reachable || p.Age > maxPeerAge {
@@ -113,11 +113,14 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 		end, primary, none = p.End, p.Running && !p.InRecovery, peerHasNoData(v, p)
 		branch = cluster.Branch{History: p.History, Promotions: p.Promotions}
 		isReplica = p.Running && p.InRecovery
+		isStopped = !p.Running && !p.HoldsLease
 	}
 	onEarlierTimeline := end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
 	// A member that has run on the timeline and was reinitialized since lacks the promotion too.
 	hasRunOnIt := flushedWAL(v).Members[announcer].Timeline >= announced.Timeline
-	onOtherTimeline := isReplica && !hasRunOnIt && branch.History.Tip >= announced.Timeline
+	// The history of a stopped server comes from pg_control, and is complete only if its WAL ends on the same timeline.
+	hasFullHistory := isReplica || isStopped && end.Timeline == branch.History.Tip
+	onOtherTimeline := hasFullHistory && !hasRunOnIt && branch.History.Tip >= announced.Timeline
 	lacksPromotion := !cluster.HasPromotion(branch.Promotions, announced.ID)
 	return none || lacksPromotion && (onEarlierTimeline || onOtherTimeline)
 }

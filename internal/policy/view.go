@@ -116,13 +116,14 @@ type Lease struct {
 	Orphan bool
 
 	// The lease record, regardless of its holder.
-	Present    bool
-	Holder     string
-	Held       bool // false if released
-	Restored   bool // written back from a member's copy, and not renewed since
-	Metadata   cluster.LeaseMetadata
-	VersionAge time.Duration // time since this node first saw this version of the record
-	EpochAge   time.Duration // time since this node first saw the record's epoch
+	Present     bool
+	Holder      string
+	Held        bool // false if released
+	RecordEpoch uint64
+	Restored    bool // written back from a member's copy, and not renewed since
+	Metadata    cluster.LeaseMetadata
+	VersionAge  time.Duration // time since this node first saw this version of the record
+	EpochAge    time.Duration // time since this node first saw the record's epoch
 	// HolderPresentFor is how long the holder's member key has existed without interruption, or 0 if unknown.
 	HolderPresentFor time.Duration
 	TTL              time.Duration

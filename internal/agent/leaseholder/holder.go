@@ -385,6 +385,7 @@ func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) p
 	}
 	if r, since, ok, _ := l.Record(); ok && !r.Void {
 		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld
+		v.RecordEpoch = r.Epoch
 		v.Restored = r.IsRestored()
 		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochFirstSeenAt()
 	}
