@@ -34,12 +34,11 @@ type Request struct {
 
 // Response is the response to a grant or vote request.
 type Response struct {
-	Version int         `json:"version"`
-	From    string      `json:"from"`
-	Yes     bool        `json:"yes"`
-	Why     string      `json:"why,omitempty"`
-	Left    float64     `json:"left,omitempty"` // seconds
-	Known   lease.Stamp `json:"known,omitzero"`
+	Version int     `json:"version"`
+	From    string  `json:"from"`
+	Yes     bool    `json:"yes"`
+	Why     string  `json:"why,omitempty"`
+	Left    float64 `json:"left,omitempty"` // seconds
 	// LSN is the member's received position. A leader without DCS access uses it to advance slots.
 	LSN wal.LSN `json:"lsn,omitempty"`
 }
@@ -107,7 +106,7 @@ func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) 
 	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != Version || r.From != q.To {
 		return GrantResponse{}, fmt.Errorf("%s: the response is not from member %q: %.200s", u, q.To, text)
 	}
-	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why, Known: r.Known,
+	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why,
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil
 }
 

@@ -39,10 +39,9 @@ type Grant struct {
 
 // VoterResponse is a Voter's response to a request.
 type VoterResponse struct {
-	Yes   bool
-	Why   string        // the reason for a refusal
-	Left  time.Duration // remaining time of a conflicting grant, or 0
-	Known Stamp         // the newest stamp that the voter knows
+	Yes  bool
+	Why  string        // the reason for a refusal
+	Left time.Duration // remaining time of a conflicting grant, or 0
 }
 
 // NewVoter returns a voter without state, for a new member or one that lost its state; the two are indistinguishable.
@@ -152,7 +151,7 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 	}
 	v.state.Known = maxStamp(v.state.Known, q.Stamp)
 	v.recordGrant(now, q.Holder, q.Nonce, time.Duration(q.TTL))
-	return VoterResponse{Yes: true, Known: v.state.Known}
+	return VoterResponse{Yes: true}
 }
 
 // whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
@@ -185,7 +184,7 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	}
 	v.recordGrant(now, leader, nonce, ttl)
-	return VoterResponse{Yes: true, Known: v.state.Known}
+	return VoterResponse{Yes: true}
 }
 
 // Vote handles a candidate's request for a vote (R13). A vote is binding: afterwards, a holder whose newest write is
@@ -209,7 +208,7 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 		return v.refusal(0, fmt.Sprintf("this member has seen a newer lease record (version %v)", v.state.Known))
 	}
 	v.state.Closed = maxStamp(v.state.Closed, q.Stamp)
-	return VoterResponse{Yes: true, Known: v.state.Known}
+	return VoterResponse{Yes: true}
 }
 
 // NewestStamp returns the newest stamp for which this voter has given a vote or a grant.
@@ -246,5 +245,5 @@ func (v *Voter) MustNotStream(stamp Stamp) bool {
 }
 
 func (v *Voter) refusal(left time.Duration, why string) VoterResponse {
-	return VoterResponse{Why: why, Left: left, Known: v.state.Known}
+	return VoterResponse{Why: why, Left: left}
 }

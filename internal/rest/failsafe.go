@@ -99,7 +99,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (fai
 		v = n.Vote(lease.VoteRequest{Candidate: q.From, Stamp: stamp, TTL: ttl})
 	}
 	return failsaferpc.Response{Version: failsaferpc.Version, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
-		Known: v.Known, LSN: r.Server.Position().LSN}, nil
+		LSN: r.Server.Position().LSN}, nil
 }
 
 // HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if isGrant is false,

@@ -436,7 +436,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 				a = f.requestVote(ctx, m, b.Request)
 			}
 			if a.Yes && f.host.Now()-f.votesRequestedAt > lease.VoteWindow {
-				a = lease.VoterResponse{Why: "its vote arrived too late", Known: a.Known}
+				a = lease.VoterResponse{Why: "its vote arrived too late"}
 			}
 			f.inbox.Post(func() { got(m.name, a) })
 		})

@@ -130,7 +130,7 @@ func (v *Voter) isServing() bool { return v != nil && v.failsafeEnabled.Load() }
 
 // refuse returns a negative answer without changing any state.
 func (v *Voter) refuse(err error) lease.VoterResponse {
-	return lease.VoterResponse{Why: err.Error(), Known: v.Snapshot().State().Known}
+	return lease.VoterResponse{Why: err.Error()}
 }
 
 func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
@@ -164,7 +164,7 @@ var errMayBeReplacement = errors.New("this member has neither failsafe voter sta
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		if !v.voter.HasJoined() && !v.votesWithoutState() {
-			return lease.VoterResponse{Why: errMayBeReplacement.Error(), Known: v.voter.State().Known}
+			return lease.VoterResponse{Why: errMayBeReplacement.Error()}
 		}
 		if q.TTL <= 0 || !v.voter.HasJoined() { // A lost consent to a Patroni leader lasts for the configured ttl.
 			q.TTL = max(q.TTL, lease.Seconds(v.patroniLeaderTTL.Load()))

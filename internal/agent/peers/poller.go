@@ -87,8 +87,10 @@ func (p *Poller) DiscardResponses() {
 // PollInBackground polls all other members concurrently, except the unreachable leader named by suspect, and wakes the
 // loop when all have responded or timed out. The timeout is short, so that a dead host does not prolong an election.
 // While the leader is unreachable even that is too long, so members that failed last time are polled separately, and
-// so are those that may have been lost with the leader's site and whose agreement is not needed.
-func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
+// so are those that may have been lost with the leader's site and whose agreement is not needed. The same
+// urgency applies once this member has disconnected from an expired leader, and waits for the others to do so.
+func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnected bool) {
+	urgent := suspect != "" || disconnected
 	pause := minPollInterval
 	if suspect != "" {
 		pause = overdueCheckInterval
@@ -106,7 +108,7 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string) {
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
 			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
-		case suspect != "" && p.responses[m.Name].err != nil, p.isNonVoterInSite(m, leader.Site):
+		case urgent && p.responses[m.Name].err != nil, p.isNonVoterInSite(m, leader.Site):
 			unreachable = append(unreachable, m)
 		default:
 			members = append(members, m)
