@@ -193,10 +193,10 @@ func (r *GrantRound) participants() []string {
 	return slices.Compact(all)
 }
 
-// AddGrant records a member's durable grant (R14).
+// AddGrant records a member's grant (R12).
 func (r *GrantRound) AddGrant(member string) { r.grants[member] = true }
 
-// AddPatroniConsent records the consent of a Patroni member, which gives no durable grants. It counts toward the quorum
+// AddPatroniConsent records the consent of a Patroni member, which gives no grants. It counts toward the quorum
 // only in unanimous lists.
 func (r *GrantRound) AddPatroniConsent(member string) { r.patroniConsents[member] = true }
 

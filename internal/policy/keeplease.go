@@ -43,7 +43,7 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 	if unreachable || RenewalOverdue(v) {
 		// This node may have been replaced before its deadline (rule R15). Its commits then hang, and a client that gives up
 		// waiting is told that they succeeded. The other members can tell it what the DCS cannot.
-		isReplaceable := WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name) == ""
+		isReplaceable := !v.Store.Known || WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name) == ""
 		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
 		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
 		return requestGrants(v, c, d)

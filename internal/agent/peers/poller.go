@@ -102,7 +102,7 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
 	leader, _ := p.store.Member(suspect)
-	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
+	for _, m := range p.knownMembers() {
 		switch {
 		case m.Name == p.self.Name:
 		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
@@ -119,11 +119,22 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 	p.pollUnreachable(ctx, unreachable)
 }
 
+// knownMembers returns the members sorted by name. A leader whose agent has restarted during a DCS outage knows them from
+// its guard.
+func (p *Poller) knownMembers() []cluster.Member {
+	if p.store.HasRead {
+		return p.store.KnownMembers(p.config.FailsafeMode)
+	}
+	var remembered cluster.Cluster
+	remembered.Failsafe.Members = p.lease.APIURLs()
+	return remembered.KnownMembers(true)
+}
+
 // pollLeaderSite polls the members that may have been lost with an unreachable leader's site. The election waits until
 // they have responded or timed out, so the earlier this starts, the better. It may be called during an HA cycle.
 func (p *Poller) pollLeaderSite(ctx context.Context, leader cluster.Member) {
 	var members []cluster.Member
-	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
+	for _, m := range p.knownMembers() {
 		isPeer := m.Name != p.self.Name && m.Name != leader.Name && m.APIURL != ""
 		if isPeer && p.isNonVoterInSite(m, leader.Site) {
 			members = append(members, m)
@@ -241,7 +252,7 @@ func (p *Poller) compareRecord(a response) policy.KnownRecord {
 // View returns the policy's view of the other members.
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
-	for _, m := range p.store.KnownMembers(p.config.FailsafeMode) {
+	for _, m := range p.knownMembers() {
 		if m.Name == p.self.Name {
 			continue
 		}
