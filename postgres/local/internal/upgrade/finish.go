@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // Finish implements postgres.Upgrader.FinishUpgrade. The steps are in the order of their urgency.
@@ -102,7 +103,7 @@ var stanzaOptionPattern = regexp.MustCompile(`^--(stanza|config|config-path|conf
 // stanzaUpgradeArgs returns the command line that upgrades the stanza of an archive_command, or nil if that is not a plain
 // call of pgBackRest.
 func stanzaUpgradeArgs(archiveCommand string) []string {
-	words, err := exec.Split(archiveCommand)
+	words, err := exec.Split(timelines.Unfiltered(archiveCommand))
 	if err != nil || len(words) == 0 || filepath.Base(words[0]) != "pgbackrest" || !slices.Contains(words, "archive-push") {
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 func TestStanzaUpgradeArgs(t *testing.T) {
@@ -16,5 +18,6 @@ func TestStanzaUpgradeArgs(t *testing.T) {
 		"":                  "",
 	} {
 		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(command), " "))
+		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(timelines.FilterArchive(command)), " "))
 	}
 }
