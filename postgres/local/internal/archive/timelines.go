@@ -12,7 +12,6 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -38,6 +37,10 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 		taken := a.hasTimeline(call, tl)
 		cancel()
 		if !taken {
+			if errors.Is(call.Err(), context.DeadlineExceeded) {
+				a.log.WarnContext(ctx, "the WAL archive did not respond; using a timeline number that it may already have",
+					"timeline", uint32(tl), "timeout", reserveTimeout)
+			}
 			break
 		}
 		a.log.WarnContext(ctx, "skipping a timeline number that the WAL archive already has", "timeline", uint32(tl))
@@ -62,8 +65,7 @@ func (a *Archiver) collides(ctx context.Context, file string) bool {
 	if a.conf.Archive().RestoreCommand == "" {
 		return false
 	}
-	_, err := a.programs.Run(ctx, programs.Invocation{Program: "/bin/sh", Args: []string{timelines.FilterScript, "verify", file},
-		Dir: a.dir.Path, InheritLocale: true})
+	err := a.programs.RunShell(ctx, a.dir.Path, "exec /bin/sh "+timelines.FilterScript+" verify %f", "%f", file)
 	var exit *exec.ExitError
 	return errors.As(err, &exit) && exit.ExitCode() == timelines.CollisionStatus
 }

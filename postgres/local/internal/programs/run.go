@@ -220,10 +220,12 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// RunShell substitutes the placeholders in a configured command and runs it in dir.
+// RunShell substitutes the placeholders in a configured command and runs it in the data directory dir. The command gets
+// the server's environment, because archive tools read settings such as PGBACKREST_STANZA from it.
 func (r *Runner) RunShell(ctx context.Context, dir, command string, placeholders ...string) error {
 	command = strings.NewReplacer(append([]string{"%%", "%"}, placeholders...)...).Replace(command)
-	_, err := r.Run(ctx, Invocation{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, InheritLocale: true})
+	_, err := r.Run(ctx, Invocation{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, InheritLocale: true,
+		Env: append(ServerEnv(os.Environ()), "PGDATA="+dir)})
 	return err
 }
 
