@@ -22,9 +22,9 @@ const (
 // startWatchingRestoreCommand lets a promotion go on without the archive if restore_command hangs, until stop is called.
 //
 // Safety: elections compare only the WAL that members have in pg_wal, so no guarantee depends on the archive. A backup
-// that is being restored has its WAL nowhere else, so it keeps waiting.
+// that is being restored and a standby cluster without a host have their WAL nowhere else, so they keep waiting.
 func (s *Server) startWatchingRestoreCommand(ctx context.Context, postmaster int) (stop func()) {
-	if access := s.conf.Archive(); access.RestoreCommand == "" || access.Restoring {
+	if access := s.conf.Archive(); access.RestoreCommand == "" || access.Followed {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)

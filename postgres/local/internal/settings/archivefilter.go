@@ -15,8 +15,6 @@ type ArchiveAccess struct {
 	RestoreCommand string
 	// Followed reports whether the archive determines the timeline, because the server has no leader to learn it from.
 	Followed bool
-	// Restoring reports whether the server is recovering a backup as an operator has requested.
-	Restoring bool
 }
 
 // Filtered reports whether the archive has history files that the server cannot see.
@@ -48,7 +46,6 @@ func (m *Manager) installTimelines(c *configChange, f confInputs) error {
 	access := ArchiveAccess{
 		RestoreCommand: timelines.Unfiltered(effective["restore_command"]),
 		Followed:       restoring || c.settings.FollowArchive,
-		Restoring:      restoring,
 	}
 	m.mu.Lock()
 	m.archive = access
@@ -59,7 +56,8 @@ func (m *Manager) installTimelines(c *configChange, f confInputs) error {
 	if isReplica {
 		f.recovery["restore_command"] = timelines.FilterRestore(access.RestoreCommand)
 	}
-	if command := effective["archive_command"]; command != "" {
+	// A copy of a command from an included file would override the operator's later edits of that file.
+	if command := f.parameters["archive_command"]; command != "" {
 		f.parameters["archive_command"] = timelines.FilterArchive(command)
 	}
 	return timelines.InstallFilter(m.dir, access.RestoreCommand, access.Followed)
