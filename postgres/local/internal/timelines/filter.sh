@@ -13,9 +13,15 @@ own=pg_wal/$timeline.history
 copy=pg_wal/pgregent.$timeline.archived
 abandoned=pg_wal/pgregent.archive-abandoned
 
+# The agent watches the other uses of restore_command, but not this one, which would block the archiver.
+deadline=
+if [ "$1" = archive ] && command -v timeout >/dev/null; then
+	deadline='timeout -s KILL 30'
+fi
+
 # fetch FILE PATH runs the configured restore_command.
 fetch() {
-	/bin/sh -c @RESTORE@
+	$deadline /bin/sh -c @RESTORE@
 }
 
 # entries prints the entries of a history file, each with the promotion that precedes it. Other comments do not count.
@@ -35,9 +41,11 @@ collides() {
 	fetch "$timeline.history" "$copy.$$" 2>/dev/null && mv -f "$copy.$$" "$copy" 2>/dev/null
 	fetched=$?
 	rm -f "$copy.$$"
-	if [ $fetched != 0 ] || matches; then
+	if [ ! -f "$copy" ] || matches; then
 		return 1
 	fi
+	# A failed fetch can also mean that the operator has removed the file, so an earlier copy counts only once.
+	[ $fetched = 0 ] || rm -f "$copy"
 	echo "pgregent: refusing $file: $timeline.history in the archive belongs to another server" >&2
 }
 

@@ -49,6 +49,9 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 		return err
 	}
 	contents := ancestorFiles(leader)
+	if err := writeMissing(dir, contents, Current(c)); err != nil {
+		return err
+	}
 	// In descending order, a running server sees none of the new files until all exist.
 	for tl := leader.Timeline; tl > Current(c); tl-- {
 		content, isAncestor := contents[tl]
@@ -60,6 +63,20 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryName(tl)+".ready"), nil, dir.FileMode())
 		}
 		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeMissing writes the history files up to timeline last that pg_wal lacks, as it does in a restored backup. A
+// promotion would otherwise create a history without ancestors.
+func writeMissing(dir *datadir.Dir, contents map[wal.Timeline]string, last wal.Timeline) error {
+	for tl, content := range contents {
+		if isNeeded := tl <= last && content != ""; !isNeeded || fsutil.Exists(historyPath(dir, tl)) {
+			continue
+		}
+		if _, err := fsutil.WriteFile(historyPath(dir, tl), []byte(content), dir.FileMode()); err != nil {
 			return err
 		}
 	}

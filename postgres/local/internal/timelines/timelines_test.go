@@ -1,0 +1,44 @@
+package timelines
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+const ownEntry = "1\t0/1000000\town\n"
+
+func newDirOnTimeline2(t *testing.T) *datadir.Dir {
+	t.Helper()
+	dir := &datadir.Dir{Path: t.TempDir()}
+	require.NoError(t, os.Mkdir(dir.Join("pg_wal"), 0o700))
+	require.NoError(t, os.WriteFile(historyPath(dir, 2), []byte(ownEntry), 0o600))
+	return dir
+}
+
+func TestWriteMissing(t *testing.T) {
+	dir := newDirOnTimeline2(t)
+	require.NoError(t, writeMissing(dir, map[wal.Timeline]string{1: "", 2: "b", 3: "c", 4: "d"}, 3))
+	require.NoFileExists(t, historyPath(dir, 1))
+	require.EqualValues(t, len(ownEntry), fsutil.FileSize(historyPath(dir, 2)))
+	require.EqualValues(t, 3, Newest(dir, 1))
+}
+
+func TestCollisionOutlastsOneFailedFetch(t *testing.T) {
+	dir := newDirOnTimeline2(t)
+	archive := func(restoreCommand string) error {
+		require.NoError(t, InstallFilter(dir, restoreCommand, false))
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", FilterScript, "archive", "00000002.history", "true")
+		cmd.Dir = dir.Path
+		return cmd.Run()
+	}
+	require.Error(t, archive("echo 1 0/2000000 foreign > %p"))
+	require.Error(t, archive("false"))
+	require.NoError(t, archive("false"))
+}
