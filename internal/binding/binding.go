@@ -33,7 +33,7 @@ type Machine struct {
 // Check returns an error that matches ErrMismatch if a credential that is bound to b must not be used at here.
 //
 // Only a property that is known on both sides can differ, and one common network adapter is enough. Otherwise a driver
-// that loads late or an added adapter would keep a member from starting after an ordinary reboot.
+// that loads late, an added adapter or a transient machine ID would keep a member from starting after an ordinary reboot.
 func (b Binding) Check(here Binding) error {
 	haveIDs := b.ID != "" && here.ID != ""
 	haveAdapters := len(b.HardwareAddresses) > 0 && len(here.HardwareAddresses) > 0
@@ -44,9 +44,11 @@ func (b Binding) Check(here Binding) error {
 		owner = fmt.Sprintf("the member %s, not to %s", b.Member, here.Member)
 	case b.DataDir != here.DataDir:
 		owner = fmt.Sprintf("the data directory %s, not to %s", b.DataDir, here.DataDir)
+	case shareAdapter:
+		return nil
 	case haveIDs && b.ID != here.ID:
 		owner = "a machine with another /etc/machine-id"
-	case haveAdapters && !shareAdapter:
+	case haveAdapters:
 		owner = "the machine with the MAC address " + strings.Join(b.HardwareAddresses, " or ")
 	default:
 		return nil

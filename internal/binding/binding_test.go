@@ -16,6 +16,7 @@ func TestCheck(t *testing.T) {
 	}{
 		"unchanged":            {bound, nil},
 		"one adapter replaced": {on("m", "b", "c"), nil},
+		"transient machine ID": {on("n", "a"), nil},
 		"nothing readable":     {on(""), nil},
 		"cloned root disk":     {on("m", "c"), ErrMismatch},
 		"another container":    {on("n"), ErrMismatch},

@@ -2,6 +2,7 @@ package pki
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -32,10 +33,13 @@ func (d Dir) Bind(member, dataDir string) error {
 }
 
 // CheckBinding returns an error that matches binding.ErrMismatch unless Bind was called on this machine with the same
-// arguments.
+// arguments. A failure to read an existing record is no mismatch, because it may be temporary.
 func (d Dir) CheckBinding(member, dataDir string) error {
 	var bound binding.Binding
 	text, err := os.ReadFile(d.bindingFile())
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("check the member's binding: %w", err)
+	}
 	if err == nil {
 		err = json.Unmarshal(text, &bound)
 	}
