@@ -22,6 +22,9 @@ const (
 	logsDir    = "rewound-logs"      // the server's logs, until the rewind ends
 )
 
+// spaceReserve is what copies must leave free, because the agent and the embedded DCS need space in the state directory.
+const spaceReserve = 256 << 20
+
 // Problems reports relation files that the source of a rewind lacked, until an operator removes their copies.
 func Problems(dir *datadir.Dir) []problem.Problem {
 	path := filepath.Join(dir.StateDir, missingDir)
@@ -53,7 +56,15 @@ func (r *Rewinder) findLogDir(ctx context.Context) string {
 // preserveDuring saves the losses, and then calls replace with the server's logs moved out of the way. The logs return
 // to logDir afterwards, where whatever rotates them finds them. If the agent dies first, they remain in logsDir.
 func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
+	if err := r.checkSpaceForLosses(losses); err != nil {
+		return fmt.Errorf("preserve the files that the rewind removes: %w", err)
+	}
 	stamp := time.Now().UTC().Format("20060102T150405.000Z")
+	// Until replace is called, the originals are intact, and the next attempt saves them again.
+	discard := func(cause error) error {
+		return errors.Join(cause, os.RemoveAll(filepath.Join(r.dir.StateDir, removedDir, stamp)),
+			os.RemoveAll(filepath.Join(r.dir.StateDir, missingDir, stamp)))
+	}
 	counts := map[string]int{}
 	for _, l := range losses {
 		root := filepath.Join(r.dir.StateDir, removedDir, stamp)
@@ -62,7 +73,7 @@ func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir str
 		}
 		// pg_rewind truncates a file in place, which would also truncate a hard link to it.
 		if err := duplicate(ctx, r.dir.Join(l.path), filepath.Join(root, l.path), !l.truncated); err != nil {
-			return fmt.Errorf("preserve %s: %w", l.path, err)
+			return discard(fmt.Errorf("preserve %s: %w", l.path, err))
 		}
 		counts[root]++
 	}
@@ -82,9 +93,28 @@ func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir str
 		_ = os.Remove(filepath.Dir(parked))
 	}()
 	if err := moveFiles(ctx, logs, parked); err != nil {
-		return fmt.Errorf("preserve the server's logs: %w", err)
+		return discard(fmt.Errorf("preserve the server's logs: %w", err))
 	}
 	return replace()
+}
+
+// checkSpaceForLosses checks that the losses that cannot be hard links fit into the state directory.
+func (r *Rewinder) checkSpaceForLosses(losses []loss) error {
+	state := fsutil.NearestExistingDir(r.dir.StateDir)
+	var total int64
+	for _, l := range losses {
+		if path := r.dir.Join(l.path); l.truncated || fsutil.OnDifferentFileSystems(path, state) {
+			total += fsutil.FileSize(path)
+		}
+	}
+	return checkSpace(state, total)
+}
+
+func checkSpace(dir string, size int64) error {
+	if need := uint64(size) + spaceReserve; size > 0 && datadir.FreeSpace(dir) < need {
+		return fmt.Errorf("copying needs %d MB of free space in %s", need>>20+1, dir)
+	}
+	return nil
 }
 
 // moveFiles moves the regular files under from to the same paths under to, and replaces files that exist there.
@@ -114,9 +144,8 @@ func duplicate(ctx context.Context, from, to string, mayLink bool) error {
 		return err
 	}
 	if !mayLink || os.Link(from, to) != nil {
-		// The agent and the embedded DCS cannot work without space in the state directory.
-		if need := 2 * uint64(info.Size()); datadir.FreeSpace(existing) < need {
-			return fmt.Errorf("a copy needs %d MB of free space in %s", need>>20+1, existing)
+		if err := checkSpace(existing, info.Size()); err != nil {
+			return err
 		}
 		err := errors.Join(fsutil.CopyFile(to, from), os.Chmod(to, info.Mode()), os.Chtimes(to, time.Time{}, info.ModTime()))
 		if err != nil {
