@@ -31,15 +31,14 @@ func TestGrantAndVote(t *testing.T) {
 	grant := lease.GrantRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
 		TTL: lease.Seconds(2500 * time.Millisecond)}
 
-	n.voterResponse = lease.VoterResponse{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
+	n.voterResponse = lease.VoterResponse{Yes: true}
 	p, err := failsaferpc.RequestGrant(t.Context(), client, srv.URL+"/patroni", q, grant)
 	require.NoError(t, err)
 	require.Equal(t, failsaferpc.GrantResponse{VoterResponse: n.voterResponse, LSN: n.report.Server.Current}, p)
 	require.NotZero(t, p.LSN)
 	require.Equal(t, []lease.GrantRequest{grant}, n.grants)
 
-	n.voterResponse = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
-		Known: lease.Stamp{Epoch: 9, Counter: 1}}
+	n.voterResponse = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second}
 	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Candidate: "b", Stamp: grant.Stamp, TTL: grant.TTL})
 	require.NoError(t, err)
 	require.Equal(t, n.voterResponse, a)

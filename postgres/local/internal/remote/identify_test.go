@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -47,7 +48,7 @@ func TestIdentifyDuringPromotion(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	runner := programs.New(log)
 	accounts := pgclient.Accounts{Replication: pgclient.Credentials{Username: "replicator", SSLMode: "disable"}}
-	in := New(nil, runner, pgclient.New(pgclient.Config{Accounts: accounts}, nil, runner, log), log)
+	in := New(&datadir.Dir{Path: t.TempDir()}, runner, pgclient.New(pgclient.Config{Accounts: accounts}, nil, runner, log), log)
 	info, err := in.Identify(t.Context(), postgres.Source{Host: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port})
 	require.NoError(t, err)
 	require.True(t, info.Replica)
