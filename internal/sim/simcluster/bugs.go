@@ -14,7 +14,7 @@ const (
 	BugNoKernelTimer    Bug = "no kernel timer"                                     // A2
 	BugNoDeathSignal    Bug = "no parent death signal"                              // A2
 	BugNoStandbySignal  Bug = "no standby.signal while stopped"                     // A17
-	BugKeepsStreaming   Bug = "a WAL receiver keeps streaming after a reload"       // R15
+	BugKeepsStreaming   Bug = "a WAL receiver keeps streaming unnoticed"            // R15
 	BugEarlyRelease     Bug = "the lease is released before the server has stopped" // R8
 )
 

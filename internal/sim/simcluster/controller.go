@@ -129,6 +129,10 @@ func (n *Node) observe(connErr error) postgres.Status {
 	}
 	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayLSN(), n.pg.streaming, n.disk.upstreamHost
 	s.FollowsPort = n.disk.upstreamPort
+	if n.w.hasBug(BugKeepsStreaming) && s.FollowsHost == "" {
+		// An agent that sees the receiver does not report a disconnection, so the bug would be harmless.
+		s.Streaming = false
+	}
 	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
 	if n.parameterTooLow {
 		s.InsufficientParameter, s.ReplayPaused = "max_connections is lower than the primary's", true
