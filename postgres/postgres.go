@@ -278,7 +278,8 @@ type TimelineInfo struct {
 	Position wal.Position // timeline and flushed end
 	History  wal.History
 	Replica  bool // the server is in recovery
-	// HistoryFile is the source of History. It is optional, and is passed back in Upstream.History.
+	// HistoryFile is the timeline history file from which History was parsed. It is optional. The agent passes it in
+	// Upstream.History when it configures a replica to follow this server.
 	HistoryFile wal.HistoryFile
 	// Host is the server that was chosen from the source's hosts: the primary, or else the most advanced replica.
 	Host string

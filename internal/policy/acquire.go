@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// Two questions precede an acquisition of the lease. Whether this node should be the next leader depends on the situation,
-// and is answered by an election, a bootstrap or an operator's request. Whether it may acquire the lease now is answered
-// here, in the same way for all of them.
+// An election, a bootstrap or an operator's request chooses the next leader. This file checks whether the chosen member may
+// acquire the lease now. The conditions are the same however it was chosen.
 
 // obstacle is what keeps a member from acquiring the lease.
 type obstacle int

@@ -154,7 +154,8 @@ func promotionWitnessed(v View, promotion cluster.Promotion) bool {
 func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) string {
 	lineage, confirmed := meta.Lineage(), wal.Timeline(0)
 	for _, p := range slices.Backward(lineage) {
-		// A replica can have WAL of a promotion that it has not replayed yet.
+		// A replica can know a promotion from WAL that it has not replayed yet. The promotion counts only once the replica's
+		// position is on that timeline or a later one.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
 		if slices.ContainsFunc(local, reached) {
 			confirmed = p.Timeline

@@ -97,7 +97,7 @@ func (s *session) removeJoiningMember(ctx context.Context, name string, o action
 	return done, err
 }
 
-// revokeAdmission deletes what a join has recorded about a name.
+// revokeAdmission frees a removed member's name for another join, and locks out a machine that is still joining under it.
 func (s *session) revokeAdmission(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()

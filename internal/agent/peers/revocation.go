@@ -223,7 +223,8 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	// disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
 	isObserved := r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
-	streamsAgain := isObserved && v.Server.Streaming // A Patroni leader does not change the record.
+	// The stamp alone does not show that a disconnection has ended, because a Patroni leader does not change the record.
+	streamsAgain := isObserved && v.Server.Streaming
 	if streamsAgain || r.DisconnectedFrom != r.peers.CurrentStamp() {
 		r.DisconnectedFrom = lease.Stamp{}
 	}

@@ -109,7 +109,8 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 
 // clusterCommand creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a
 // b c` only starts them. The suffix :patroni makes a Patroni member, :witness a witness, and @east puts a member in a
-// site. The word embedded gives each node a vote in the DCS, and pki a credential that is bound to its machine.
+// site. The argument `embedded` makes each node a voter of the DCS. The argument `pki` gives each node a credential that
+// works only on its own machine.
 // Arguments such as ttl=30 set the dynamic configuration.
 func (s *Scenario) clusterCommand(a *arguments) {
 	opt := s.opt

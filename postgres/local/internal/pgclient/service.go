@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// ReceiverService is the connection service that holds the WAL receiver's identity if Config.HideReceiverIdentity is set.
-// PostgreSQL logs this name when it cannot find the service.
+// ReceiverService names the entry of libpq's connection service file that holds the WAL receiver's identity when
+// Config.HideReceiverIdentity is set. PostgreSQL logs this name when it cannot find the service.
 //
 // A path in primary_conninfo would not hide anything, because a copy on the same machine, or on a clone of it, finds the
 // same file. libpq finds the service only through the postmaster's environment, which no file records.
