@@ -233,8 +233,12 @@ func (v *Voter) ForgetAfter(current Stamp) {
 // members. The holder gets no more grants either, because a candidate that relies on this member does not wait for its
 // deadline.
 func (v *Voter) MarkDisconnected(stamp Stamp) {
-	v.state.Disconnected, v.state.Closed = stamp, maxStamp(v.state.Closed, stamp)
+	v.state.Disconnected = stamp
+	v.RefuseGrantsUpTo(stamp)
 }
+
+// RefuseGrantsUpTo makes this voter refuse every holder whose newest write is not above stamp.
+func (v *Voter) RefuseGrantsUpTo(stamp Stamp) { v.state.Closed = maxStamp(v.state.Closed, stamp) }
 
 // MustNotStream reports whether this member must not stream from the holder of the record with this stamp.
 //

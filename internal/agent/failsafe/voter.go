@@ -99,6 +99,9 @@ func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, 
 		log.Error("failed to load failsafe state; no grants until the leader adds this member to the failsafe list again",
 			"file", voterFileName, "error", err)
 	}
+	// Safety: a candidate that relies on the disconnection does not wait for the holder's deadline, so grants must not
+	// extend it (R15).
+	v.voter.RefuseGrantsUpTo(v.disconnectedInDataDir)
 	return v
 }
 

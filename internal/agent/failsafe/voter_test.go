@@ -63,6 +63,21 @@ func TestVoterRemembers(t *testing.T) {
 	require.False(t, v.HandleVoteRequest(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
+// A disconnection that only the data directory holds also forbids grants after a restart (rule R15).
+func TestNoGrantAfterDisconnectionInDataDirectory(t *testing.T) {
+	dir, clock := t.TempDir(), memory.NewManualClock()
+	v := joinedVoter(t, dir, clock)
+	v.disk = testDisk(filepath.Join(dir, "missing"))
+	q := grantRequest("n", 3)
+	require.NoError(t, v.RecordDisconnect(t.Context(), q.Stamp, true))
+	v = openTestVoter(dir, "boot", clock)
+	clock.Advance(lease.GrantDelay)
+	require.True(t, v.MustNotStream(q.Stamp))
+	require.False(t, v.HandleGrantRequest(q).Yes)
+	require.False(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
+	require.True(t, v.HandleGrantRequest(grantRequest("n", 4)).Yes, "the holder has renewed its lease")
+}
+
 // A voter that cannot save its state still gives grants, but no consent to a Patroni leader.
 func TestVoterThatCannotWrite(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
