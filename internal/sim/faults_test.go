@@ -29,6 +29,10 @@ type trigger any
 // schedules produce.
 type scenario string
 
+func (s scenario) read() ([]byte, error) {
+	return os.ReadFile(filepath.Join("simcluster", "testdata", string(s)))
+}
+
 // root is the module's directory.
 const root = "../.."
 
@@ -153,7 +157,8 @@ func codeBugs() []codeBug {
 	}
 }
 
-// TestCodeBugsApply checks that the text that each bug replaces occurs exactly once in the current code.
+// TestCodeBugsApply checks that the text that each bug replaces occurs exactly once in the current code, and that
+// its scenario exists.
 func TestCodeBugsApply(t *testing.T) {
 	for _, f := range codeBugs() {
 		text, err := os.ReadFile(filepath.Join(root, f.file))
@@ -163,6 +168,11 @@ func TestCodeBugsApply(t *testing.T) {
 		if n := strings.Count(string(text), f.old); n != 1 {
 			t.Errorf("%s: %s contains %q %d times, want once; update the injected bug", f.what, f.file,
 				f.old, n)
+		}
+		if name, ok := f.play.(scenario); ok {
+			if _, err := name.read(); err != nil {
+				t.Errorf("%s: %v", f.what, err)
+			}
 		}
 	}
 }
@@ -259,7 +269,7 @@ func printFailures(trigger string) error {
 	}
 	var name scenario
 	if json.Unmarshal([]byte(trigger), &name) == nil {
-		text, err := os.ReadFile(filepath.Join("simcluster", "testdata", string(name)))
+		text, err := name.read()
 		report(sim.Replay(sim.ParseCommands(string(text))))
 		return err
 	}
