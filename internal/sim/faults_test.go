@@ -126,8 +126,9 @@ func codeBugs() []codeBug {
 		{"standbys keep streaming from an expired leader", "internal/policy/revoke.go", "return v.Lease.Held && hasStandbys &&",
 			"return false && hasStandbys &&", sim.Options{Unfenced: true, Synchronous: "synchronous_mode=quorum", Only: true,
 				Focus: []string{"freeze", "drift", "slow-wal"}}},
-		{"the revocation quorum is too small by one", "internal/policy/revoke.go", "return have > s.Quorum",
-			"return have >= s.Quorum", early},
+		// The revocation and the election both count the quorum, so the bug is in their common input.
+		{"a connected standby counts toward the quorum", "internal/agent/peers/poller.go",
+			"one.Reachable && p.hasDisconnected(a)", "one.Reachable", early},
 		{"a standby does not save its disconnection", "internal/agent/follow.go",
 			"n.failsafe.Voter().RecordDisconnect(ctx, stamp, n.server.Data == postgres.DataReady)", "error(nil)", again},
 		{"a disconnection from an older record is counted", "internal/agent/peers/poller.go",
