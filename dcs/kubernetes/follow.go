@@ -198,6 +198,7 @@ func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent 
 		f.store.detectLaggingWatches(now)
 		next = leaderPollInterval
 	}
+	c = new(*c) // A published view is read without the lock, so it must not be modified.
 	c.deriveItems(f.store.patroniLeaderExpired)
 	if it := c.items[annotationLeader]; strings.HasPrefix(it.Session, patroniSessionPrefix) {
 		next = min(next, leaderPollInterval)
