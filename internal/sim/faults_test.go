@@ -22,8 +22,38 @@ type codeBug struct {
 	play                 trigger
 }
 
-// trigger is what exposes a bug: the sim.Options of random schedules, or a scenario.
+// trigger is what exposes a bug: the sim.Options of random schedules, a scenario, or a secondDefense.
 type trigger any
+
+// secondDefense is the trigger of a bug whose effect another rule prevents as well. It removes that rule too, from
+// another file.
+type secondDefense struct {
+	file, old, new string
+	play           trigger
+}
+
+// inject returns the changed contents of the production files by absolute path, and what has to be played on them.
+func (f codeBug) inject() (files map[string]string, play trigger, err error) {
+	files, play = map[string]string{}, f.play
+	if d, ok := play.(secondDefense); ok {
+		if files, play, err = (codeBug{f.what, d.file, d.old, d.new, d.play}).inject(); err != nil {
+			return nil, nil, err
+		}
+	}
+	path, err := filepath.Abs(filepath.Join(root, f.file))
+	if err != nil {
+		return nil, nil, err
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	if n := strings.Count(string(text), f.old); n != 1 {
+		return nil, nil, fmt.Errorf("%s contains %q %d times, want once; update the injected bug", f.file, f.old, n)
+	}
+	files[path] = strings.Replace(string(text), f.old, f.new, 1)
+	return files, play, nil
+}
 
 // scenario names a file in simcluster/testdata. It triggers a bug that needs a longer sequence of faults than random
 // schedules produce.
@@ -79,7 +109,7 @@ func codeBugs() []codeBug {
 			"return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })",
 			"return s.client.Read(ctx)", focus()},
 		{"a vote is not binding", "internal/lease/voter.go", "v.state.Closed = maxStamp(v.state.Closed, q.Stamp)\n", "",
-			failsafe("voter-flip")},
+			secondDefense{"internal/agent/failsafe/failsafe.go", "f.lease.DiscardVotes()", "", failsafe("voter-flip")}},
 		{"a restarted member trusts its saved grants", "internal/lease/voter.go", "q.TTL <= 0 || forgottenGrantLeft > 0",
 			"!v.state.Joined && forgottenGrantLeft > 0", scenario("disk_hung_grant_forgotten.txt")},
 		{"the guard learns of a new failsafe list too late", "internal/agent/renew.go", "if step.ChangesList {", "if false {",
@@ -137,7 +167,7 @@ func codeBugs() []codeBug {
 			"n.failsafe.Voter().MustNotStream(r.Stamp()) {", "false {", soon},
 		{"an early failover ignores a change of the sync key", "internal/agent/acquire.go",
 			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
-			"", early},
+			"", secondDefense{"internal/agent/publish.go", "txn.Then = append(txn.Then, op)\n", "txn.Then = []dcs.Op{op}\n", early}},
 		{"a deposed leader updates the sync key", "internal/agent/publish.go", "txn.If = append(txn.If, dcs.Cond{Key: cluster.KeySync,",
 			"txn = dcs.Txn{}\n\ttxn.If = append(txn.If, dcs.Cond{Key: cluster.KeySync,", early},
 		{"a member that may run Patroni need not consent", "internal/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
@@ -162,15 +192,11 @@ func codeBugs() []codeBug {
 // its scenario exists.
 func TestCodeBugsApply(t *testing.T) {
 	for _, f := range codeBugs() {
-		text, err := os.ReadFile(filepath.Join(root, f.file))
+		_, play, err := f.inject()
 		if err != nil {
-			t.Fatal(err)
+			t.Errorf("%s: %v", f.what, err)
 		}
-		if n := strings.Count(string(text), f.old); n != 1 {
-			t.Errorf("%s: %s contains %q %d times, want once; update the injected bug", f.what, f.file,
-				f.old, n)
-		}
-		if name, ok := f.play.(scenario); ok {
+		if name, ok := play.(scenario); ok {
 			if _, err := name.read(); err != nil {
 				t.Errorf("%s: %v", f.what, err)
 			}
@@ -198,25 +224,20 @@ func TestCodeBugs(t *testing.T) {
 
 // detect builds the simulation with the bug, and runs it until the bug is detected.
 func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
-	path, err := filepath.Abs(filepath.Join(root, f.file))
+	files, trigger, err := f.inject()
 	if err != nil {
 		return "", err
 	}
-	text, err := os.ReadFile(path)
+	replacements := map[string]string{}
+	for path, text := range files {
+		replacements[path] = filepath.Join(dir, fmt.Sprintf("bad%d.go", len(replacements)))
+		if err := os.WriteFile(replacements[path], []byte(text), 0o600); err != nil {
+			return "", err
+		}
+	}
+	overlay, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "sim.test")
+	replace, err := json.Marshal(map[string]any{"Replace": replacements})
 	if err != nil {
-		return "", err
-	}
-	if strings.Count(string(text), f.old) != 1 {
-		return "", fmt.Errorf("the text to replace occurs %d times, want once; update the injected bug",
-			strings.Count(string(text), f.old))
-	}
-	bad, overlay, program := filepath.Join(dir, "bad.go"), filepath.Join(dir, "overlay.json"),
-		filepath.Join(dir, "sim.test")
-	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{path: bad}})
-	if err != nil {
-		return "", err
-	}
-	if err := os.WriteFile(bad, []byte(strings.Replace(string(text), f.old, f.new, 1)), 0o600); err != nil {
 		return "", err
 	}
 	if err := os.WriteFile(overlay, replace, 0o600); err != nil {
@@ -226,7 +247,7 @@ func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
 		".").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w: %s", err, out)
 	}
-	play, err := json.Marshal(f.play)
+	play, err := json.Marshal(trigger)
 	if err != nil {
 		return "", err
 	}
@@ -250,7 +271,7 @@ func (f codeBug) detect(ctx context.Context, dir string) (string, error) {
 		if alwaysPasses(r.Commands) {
 			cancel()
 			_ = run.Wait() // It was killed.
-			if name, ok := f.play.(scenario); ok {
+			if name, ok := trigger.(scenario); ok {
 				return fmt.Sprintf("%-4s by %s", r.Violations[0].ID, name), nil
 			}
 			return fmt.Sprintf("%-4s by seed %d", r.Violations[0].ID, r.Seed), nil
