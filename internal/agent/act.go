@@ -24,7 +24,7 @@ func (n *Node) executeDecision(ctx context.Context, v policy.View, d policy.Deci
 		if v.Lease.HolderUnreachableFor > 0 {
 			unreachable = v.Lease.Holder
 		}
-		n.peers.PollInBackground(ctx, unreachable, v.Server.Disconnected)
+		n.peers.PollInBackground(ctx, unreachable, v.Server.Disconnected, d.Wake)
 	}
 	if d.Probe != "" {
 		n.peers.ProbeTimeline(ctx, d.Probe, v.Server.Branch.End)

@@ -143,6 +143,9 @@ const (
 	maxRevokeInterval = time.Second
 )
 
+// minQuorumPollInterval applies right after this node has disconnected, because the others do so at about the same time.
+const minQuorumPollInterval = 10 * time.Millisecond
+
 // revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
 // is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
 // acquire the lease.
@@ -177,6 +180,7 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Server.Disconnected:
 		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"
+		d.Wake = min(d.Wake, max(minQuorumPollInterval, v.LastTask.Ago/4))
 	case revokeBackingOff(v) && v.LastTask.Failed != "":
 		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
 	case revokeBackingOff(v):

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -89,11 +90,13 @@ func (p *Poller) DiscardResponses() {
 // While the leader is unreachable even that is too long, so members that failed last time are polled separately, and
 // so are those that may have been lost with the leader's site and whose agreement is not needed. The same
 // urgency applies once this member has disconnected from an expired leader, and waits for the others to do so.
-func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnected bool) {
+//
+// nextCycle is the time until the policy decides again, or 0. With a suspect, polls may follow each other that quickly.
+func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnected bool, nextCycle time.Duration) {
 	urgent := suspect != "" || disconnected
 	pause := minPollInterval
 	if suspect != "" {
-		pause = overdueCheckInterval
+		pause = min(overdueCheckInterval, cmp.Or(nextCycle, pause))
 	}
 	if p.polling || (p.hasPolled && p.host.Now()-p.lastPollAt < pause) {
 		return
