@@ -35,6 +35,9 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.stateDir.Flush(ctx); err != nil { // The next agent must know whether clients are rejected.
 			return err
 		}
+		if n.config.StandbyCluster {
+			return errStandbyCluster
+		}
 		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -196,5 +197,32 @@ func TestWALPositionChangedDuringPrePromote(t *testing.T) {
 		require.EqualValues(t, 2, asked.Load())
 		require.Equal(t, 1, calls(n, "Promote"))
 		b.until("healthy", 20*time.Second, b.healthy)
+	})
+}
+
+// If the cluster becomes a standby cluster while pre_promote runs, the candidate is not promoted. It would accept writes next
+// to the remote primary.
+func TestStandbyClusterDuringPrePromote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, n := b.leader(), b.others()[0]
+		var started, ended atomic.Bool
+		n.scripts.set(func(s *bubbleScripts) {
+			s.prePromote = func(context.Context) error {
+				started.Store(true)
+				defer ended.Store(true)
+				<-time.After(5 * time.Second)
+				return nil
+			}
+		})
+		b.ask(old.name, n.name)
+		b.until("pre_promote runs", 20*time.Second, started.Load)
+		b.writeConfig(`{"standby_cluster": {"host": "remote"}}`)
+		b.until("the member is the standby leader", 30*time.Second, func() bool {
+			return ended.Load() && n.node.Report().Role == cluster.RoleStandbyLeader
+		})
+		require.Zero(t, calls(n, "Promote"))
 	})
 }

@@ -62,8 +62,8 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 // primary_start_timeout apply.
 var errStillStarting = errors.New("PostgreSQL was started but did not accept connections in time")
 
-// errStandbyCluster prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its
-// writes would be lost.
+// errStandbyCluster prevents a start as primary or a promotion if the cluster has become a standby cluster since the
+// decision. The writes would be lost. It is checked last, because the steps before can wait for a script or a disk.
 var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 
 // startWithTimeout is configureAndStart with a timeout. A server that is not ready by then keeps starting.
@@ -88,9 +88,6 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 		return classifyStartError(ctx, err)
 	}
 	defer n.postgres.MarkSettingsDue() // Rejected settings may become apparent only now.
-	if role == postgres.RolePrimary && n.config.StandbyCluster {
-		return errStandbyCluster
-	}
 	err := n.launchPostmaster(ctx, role, epoch)
 	if !errors.Is(err, postgres.ErrNotRunning) || ctx.Err() != nil {
 		return err
@@ -112,12 +109,16 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	if err != nil {
 		return classifyStartError(ctx, err)
 	}
-	if ctx.Err() != nil {
+	abandoned := ctx.Err()
+	if abandoned == nil && role == postgres.RolePrimary && n.config.StandbyCluster {
+		abandoned = errStandbyCluster
+	}
+	if abandoned != nil {
 		// Restore standby.signal, which a stopped data directory must have (hazard A17).
 		if role == postgres.RolePrimary {
 			_, err = n.postgres.Command(context.WithoutCancel(ctx), postgres.RoleReplica)
 		}
-		return errors.Join(ctx.Err(), err)
+		return errors.Join(abandoned, err)
 	}
 	n.tracer.StartPhase(journal.StepStart)
 	_, err = n.guard.Start(ctx, fence.StartRequest{

@@ -21,7 +21,6 @@ const (
 	exemptForcedFailover        Exemption = "forced-failover"
 	exemptSynchronousModeOff    Exemption = "synchronous-mode-off"
 	exemptStandbyCluster        Exemption = "standby-cluster"
-	exemptPromotionUnderWay     Exemption = "promotion-under-way"
 	exemptUpgradeReverted       Exemption = "upgrade-reverted"
 	exemptLastCopyDestroyed     Exemption = "last-copy-destroyed"
 	exemptPromotionErased       Exemption = "promotion-erased"
@@ -39,7 +38,7 @@ const (
 func Exemptions() []Exemption {
 	return []Exemption{
 		exemptUnfenceable, exemptPause, exemptRevoked, exemptLeaderKeyRemoved, exemptRecordOverwritten,
-		exemptForcedFailover, exemptSynchronousModeOff, exemptStandbyCluster, exemptPromotionUnderWay,
+		exemptForcedFailover, exemptSynchronousModeOff, exemptStandbyCluster,
 		exemptUpgradeReverted, exemptLastCopyDestroyed, exemptPromotionErased, exemptRolledBack,
 		exemptLastLeaderUnavailable, exemptReleaseOutdated, exemptPrimaryNotHealthy, exemptPatroniUnfenced,
 		exemptPatroniMixedWAL, exemptPatroniTarget, exemptPatroniStuck,

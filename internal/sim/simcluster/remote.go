@@ -2,7 +2,6 @@ package simcluster
 
 import (
 	"strconv"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -59,9 +58,8 @@ func standbyClusterCommand(a *arguments) {
 
 // checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
 func (w *World) checkStandbyCluster(n *Node, action string) {
-	const task = 2 * time.Second // allows for a promotion that had already begun
 	a, since := n.agent, w.standbyClusterSince
-	if since != 0 && a != nil && a.store.sawStandbyClusterAt > since && !w.exempt(exemptPromotionUnderWay, w.now-since <= task) {
+	if since != 0 && a != nil && a.store.sawStandbyClusterAt > since {
 		w.reportViolation("I12", "%s %s although the cluster has been a standby cluster for %v", n.host, action,
 			w.now-w.standbyClusterSince)
 	}
