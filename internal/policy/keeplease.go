@@ -75,7 +75,15 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 func renewalDue(v View, c Config) bool {
 	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
 		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
-			primaryStartUnpublished(v) || v.Failsafe.ListPending || v.Lease.Restored)
+			primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v) || v.Failsafe.ListPending || v.Lease.Restored)
+}
+
+// failoverRequestedSinceRenewal reports whether a manual failover was requested after the last renewal. If the leader
+// failed before the next one, the candidate would conclude that the operator knew of the failure and accepted the loss
+// of commits; see failoverOverridesChecks.
+func failoverRequestedSinceRenewal(v View) bool {
+	r := v.Cluster.Failover
+	return r.Forces(r.Candidate) && v.RequestedFor < v.Lease.SinceRenewal
 }
 
 // RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the

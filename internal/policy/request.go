@@ -29,10 +29,15 @@ func failoverOverridesChecks(v View, c Config) bool {
 	if !r.Forces(r.Candidate) {
 		return false
 	}
-	if v.Lease.Held || v.Lease.Metadata.End.LSN == 0 {
+	// One read can return both the request and the leader's reaction to it, so the request must be clearly newer.
+	isNewer := v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge
+	switch {
+	case v.Lease.Held:
+		return isNewer
+	case v.Lease.Metadata.End.LSN == 0:
 		return v.RequestedFor <= v.Lease.VersionAge
 	}
-	return v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge && v.Lease.VersionAge > releaseTargetTimeout(c)
+	return isNewer && v.Lease.VersionAge > releaseTargetTimeout(c)
 }
 
 // isForcedTakeover reports whether this node takes over regardless of the other members' WAL, because an operator
