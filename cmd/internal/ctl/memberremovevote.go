@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/join"
@@ -51,7 +52,8 @@ func (s *session) removeEmbeddedMember(ctx context.Context, name string, o actio
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	if err := client.Remove(ctx, name); err != nil {
+	// etcd may refuse the change for several seconds, which is long enough for a switchover or a failover.
+	if err := client.RemoveIf(ctx, name, func() error { return s.recheckNotNeeded(ctx, name) }); err != nil {
 		return err
 	}
 	if err := s.revokeAdmission(ctx, name); err != nil {
@@ -81,6 +83,9 @@ func (s *session) removeJoiningMember(ctx context.Context, name string, o action
 	}
 	_, present := s.clusterState.Member(name)
 	done = !present && !s.retainsMember(name)
+	if err := s.checkNotNeeded(name); err != nil { // A member can become the leader before it has a vote.
+		return false, fmt.Errorf("cannot remove member %s: %w", name, err)
+	}
 	if o.isDryRun {
 		s.app.printDryRun("revoke the access of %s to the embedded DCS", name)
 		return done, nil
@@ -88,6 +93,9 @@ func (s *session) removeJoiningMember(ctx context.Context, name string, o action
 	if !o.force {
 		question := fmt.Sprintf("Are you sure you want to revoke the access of %s to the embedded DCS?", name)
 		if err := s.app.confirmOrAbort(question, "Aborted member removal"); err != nil {
+			return false, err
+		}
+		if err := s.recheckNotNeeded(ctx, name); err != nil {
 			return false, err
 		}
 	}
@@ -113,13 +121,11 @@ func (s *session) revokeAdmission(ctx context.Context, name string) error {
 // checkVoteRemovable returns the reason why a member cannot leave the embedded DCS now, or nil. remaining holds the
 // other voters.
 func (s *session) checkVoteRemovable(name string, remaining embedded.Members) error {
-	c := s.clusterState
-	_, running := c.Member(name)
-	hasData := running || s.retainsMember(name) || c.Sync.IsVoter(name)
+	if err := s.checkNotNeeded(name); err != nil {
+		return err
+	}
 	healthy := len(slices.DeleteFunc(slices.Clone(remaining), func(m embedded.Member) bool { return !m.Healthy }))
 	switch {
-	case c.Leader.Name == name:
-		return errors.New("it is the leader; run pgregent switchover first")
 	case name == s.config.Name && s.config.PKI.Dir != "":
 		return errors.New("its certificate would be refused before the removal is complete; run the command on another member")
 	case s.config.IsWitness() && s.config.PKI.Dir != "":
@@ -127,8 +133,35 @@ func (s *session) checkVoteRemovable(name string, remaining embedded.Members) er
 	case healthy <= len(remaining)/2:
 		return fmt.Errorf("only %d of the other %d voters are healthy, so the DCS would lose its quorum; "+
 			"repair or remove the unhealthy ones first (see pgregent member list)", healthy, len(remaining))
+	}
+	return nil
+}
+
+// recheckNotNeeded is like checkNotNeeded, but reads the DCS first.
+func (s *session) recheckNotNeeded(ctx context.Context, name string) error {
+	if err := s.readCluster(ctx); err != nil {
+		return err
+	}
+	if err := s.checkNotNeeded(name); err != nil {
+		return fmt.Errorf("cannot remove member %s: %w", name, err)
+	}
+	return nil
+}
+
+// checkNotNeeded returns an error if a member is the leader or may be about to become it, or if the cluster is paused. A
+// removed leader cannot release its lease, and may have commits that no other member has.
+func (s *session) checkNotNeeded(name string) error {
+	c := s.clusterState
+	_, running := c.Member(name)
+	hasData := running || s.retainsMember(name) || c.Sync.IsVoter(name)
+	leaderIsChanging := c.Failover.Requested() && c.Failover.ScheduledAt.Before(time.Now())
+	switch {
+	case c.Leader.Name == name:
+		return errors.New("it is the leader; run pgregent switchover first")
 	case hasData && c.Leader.Name == "":
 		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+	case hasData && leaderIsChanging:
+		return errors.New("a switchover or failover is in progress; repeat the command when it is complete")
 	case hasData && c.Config.Pause:
 		return errors.New("the cluster is paused; run pgregent resume first")
 	}

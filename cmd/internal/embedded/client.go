@@ -116,6 +116,11 @@ func newClient(c Config, url string) (*Client, error) {
 //
 // A learner that has never started has no name. It is identified by its peer URL instead.
 func (c *Client) Remove(ctx context.Context, name string) error {
+	return c.RemoveIf(ctx, name, func() error { return nil })
+}
+
+// RemoveIf is like Remove, but calls check before each attempt. If check returns an error, RemoveIf returns it.
+func (c *Client) RemoveIf(ctx context.Context, name string, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	members, err := c.Members(ctx)
@@ -141,6 +146,9 @@ func (c *Client) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	for {
+		if err := check(); err != nil {
+			return err
+		}
 		attempt, cancel := context.WithTimeout(ctx, ProposalTimeout)
 		_, err := other.MemberRemove(attempt, target.ID)
 		cancel()

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -137,6 +138,29 @@ func TestRemoveRunningRaftLeader(t *testing.T) {
 	require.NoError(t, client.Remove(t.Context(), leader.Name))
 	leader.awaitRemoved()
 	awaitVoters(t, slices.DeleteFunc(all, func(n *node) bool { return n == leader })...)
+}
+
+// The caller's reason for a removal may lapse while etcd refuses it.
+func TestRemoveChecksBeforeEachAttempt(t *testing.T) {
+	t.Parallel()
+	all := newCluster(t, 3)
+	leader := raftLeader(t, all)
+	others := slices.DeleteFunc(all, func(n *node) bool { return n == leader })
+	others[0].kill()
+	leader.put("k", "v") // The raft leader notices the closed connection.
+	client, err := embedded.Dial(t.Context(), leader.Config)
+	require.NoError(t, err)
+	defer func() { _ = client.Close() }()
+	errNeeded := errors.New("the member is needed")
+	attempts := 0
+	err = client.RemoveIf(t.Context(), others[1].Name, func() error {
+		if attempts++; attempts > 1 {
+			return errNeeded
+		}
+		return nil
+	})
+	require.ErrorIs(t, err, errNeeded)
+	require.NotZero(t, leader.member(others[1].Name).ID)
 }
 
 func TestForceNewCluster(t *testing.T) {
