@@ -237,7 +237,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 	}
 	value := cluster.EncodeConfig(after)
 	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.changeAuthor(), have.Version, value))
-	err = s.writeKey(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
+	err = s.writeKey(ctx, cluster.KeyConfig, value, have.Version, errors.New("Config modification aborted due to concurrent changes"),
 		author)
 	if err == nil {
 		a.printOutcome("Configuration changed")

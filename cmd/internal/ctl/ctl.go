@@ -291,16 +291,16 @@ func (s *session) readCluster(ctx context.Context) error {
 	return nil
 }
 
-// writeKey sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
+// writeKey sets a key if it still has the given version, and otherwise returns the error conflict. The
 // operations in extraOps are part of the same transaction.
-func (s *session) writeKey(ctx context.Context, key string, value []byte, version uint64, conflict string,
+func (s *session) writeKey(ctx context.Context, key string, value []byte, version uint64, conflict error,
 	extraOps ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	_, err := s.store.Commit(call, dcs.Txn{If: []dcs.Cond{{Key: key, Version: dcs.Version(version)}},
 		Then: append([]dcs.Op{dcs.Put(key, value)}, extraOps...)})
 	if errors.Is(err, dcs.ErrConflict) {
-		return errors.New(conflict)
+		return conflict
 	}
 	return err
 }

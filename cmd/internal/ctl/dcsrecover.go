@@ -272,5 +272,6 @@ func (s *session) setFailsafe(ctx context.Context, on bool, marker dcs.Op) error
 	raw["failsafe_mode"] = on
 	value := cluster.EncodeConfig(raw)
 	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(s.app.changeAuthor(), have.Version, value))
-	return s.writeKey(ctx, cluster.KeyConfig, value, have.Version, "the configuration was changed concurrently", author, marker)
+	return s.writeKey(ctx, cluster.KeyConfig, value, have.Version, errors.New("the configuration was changed concurrently"),
+		author, marker)
 }

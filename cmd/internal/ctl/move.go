@@ -159,7 +159,9 @@ func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m 
 		a.printLine("%s Could not %s using Patroni api, falling back to DCS", timestampNow(), m.action)
 		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site, ScheduledAt: at},
 			s.clusterState.Failover.Version)
-		if err == nil && at.IsZero() && !a.patronictlMode {
+		// The conflicting request may be this one, if the member failed after it had stored it.
+		mayBeStored := err == nil || errors.Is(err, errConcurrentRequest)
+		if mayBeStored && at.IsZero() && !a.patronictlMode {
 			err = s.awaitLeaderChange(ctx, m)
 		}
 		return err == nil, err
@@ -306,8 +308,9 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, w
 	}
 }
 
+var errConcurrentRequest = errors.New("another switchover or failover request was made concurrently; nothing was changed")
+
 // writeFailover writes the request to the DCS for the leader to act on.
 func (s *session) writeFailover(ctx context.Context, f cluster.Failover, version uint64) error {
-	return s.writeKey(ctx, cluster.KeyFailover, cluster.EncodeFailover(f), version,
-		"another switchover or failover request was made concurrently; nothing was changed")
+	return s.writeKey(ctx, cluster.KeyFailover, cluster.EncodeFailover(f), version, errConcurrentRequest)
 }

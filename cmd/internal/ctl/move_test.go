@@ -96,3 +96,39 @@ func TestSwitchoverWarnsOfUnreadySlots(t *testing.T) {
 	s["pg2 /patroni"] = strings.Replace(s["pg2 /patroni"], `"version"`, `"slots":{"orders":3000},"version"`, 1)
 	require.NotContains(t, program(t, s)("switchover", "--dry-run"), "Warning: consumers")
 }
+
+// A leader that fails after it has stored a request does not respond. The command must not mistake its own request for
+// a concurrent one and report that nothing was changed.
+func TestLeaderFailsAfterStoringRequest(t *testing.T) {
+	server := memory.NewServer(dcs.Boottime())
+	put := func(key, value string) {
+		txn := dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}}
+		if _, err := server.Open("/service/demo").Commit(t.Context(), txn); err != nil {
+			t.Error(err)
+		}
+	}
+	api := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost { // b carries out the request and clears it.
+			put("failover", "{}")
+			put("leader", "b")
+		}
+		panic(http.ErrAbortHandler)
+	}))
+	defer api.Close()
+	for _, name := range []string{"a", "b", "c"} {
+		put("members/"+name, fmt.Sprintf(`{"api_url":%q,"state":"running"}`, api.URL))
+	}
+	switchover := func(candidate string) error {
+		put("leader", "a")
+		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard,
+			Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+			OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return server.Open("/service/demo"), nil },
+			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		}, false)...)
+		root.SetArgs([]string{"switchover", "--force", "--candidate", candidate})
+		return root.ExecuteContext(t.Context())
+	}
+	require.NoError(t, switchover("b"))
+	require.ErrorContains(t, switchover("c"), "b is the leader")
+}
