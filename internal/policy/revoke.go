@@ -178,6 +178,8 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		}
 	}
 	switch {
+	case LeaseRevoked(v, c): // That does not suffice if the lease was renewed during a pause.
+		d.Detail += "; " + v.Lease.AcquireDetail
 	case v.Server.Disconnected:
 		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"
 		d.Wake = min(d.Wake, max(minQuorumPollInterval, v.LastTask.Ago/4))
