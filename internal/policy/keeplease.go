@@ -78,12 +78,12 @@ func renewalDue(v View, c Config) bool {
 			primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v) || v.Failsafe.ListPending || v.Lease.Restored)
 }
 
-// failoverRequestedSinceRenewal reports whether a manual failover was requested after the last renewal. If the leader
-// failed before the next one, the candidate would conclude that the operator knew of the failure and accepted the loss
-// of commits; see failoverOverridesChecks.
+// failoverRequestedSinceRenewal reports whether a failover to another member was requested after the last renewal. If the
+// leader failed before the next one, the candidate would conclude that the operator knew of the failure and accepted the
+// loss of commits; see failoverOverridesChecks.
 func failoverRequestedSinceRenewal(v View) bool {
 	r := v.Cluster.Failover
-	return r.Forces(r.Candidate) && v.RequestedFor < v.Lease.SinceRenewal
+	return r.Forces(r.Candidate) && r.Candidate != v.Self.Name && v.RequestedFor < v.Lease.SinceRenewal
 }
 
 // RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the
