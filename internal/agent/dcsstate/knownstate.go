@@ -126,7 +126,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	changed := t.Scope != t.self.Scope
 	t.Scope = t.self.Scope
 	changed = t.observeKeys(snap, c) || changed
-	changed = t.observeMembers(c.Members, confirmed && c.Leader.Name != "") || changed
+	changed = t.observeMembers(c.Members, keyValue(snap, cluster.KeyRemoveMember), confirmed && c.Leader.Name != "") || changed
 	if confirmed && !t.MembersComplete {
 		t.MembersComplete = true
 		changed = true
@@ -224,8 +224,9 @@ func (t *Tracker) warnIfAsynchronous(next cluster.Dynamic) {
 }
 
 // observeMembers updates Members and reports whether the list changed. An absent member is dropped only while the
-// cluster has a leader, because it may otherwise be the one that knows the newest state.
-func (t *Tracker) observeMembers(members []cluster.Member, hasLeader bool) (changed bool) {
+// cluster has a leader, because it may otherwise be the one that knows the newest state. removed is the member that an
+// operator is removing, or "". It is not retained.
+func (t *Tracker) observeMembers(members []cluster.Member, removed string, hasLeader bool) (changed bool) {
 	now := t.host.Now()
 	if t.memberLastSeenAt == nil {
 		t.memberLastSeenAt = make(map[string]time.Duration)
@@ -246,7 +247,8 @@ func (t *Tracker) observeMembers(members []cluster.Member, hasLeader bool) (chan
 		if _, ok := t.memberLastSeenAt[name]; !ok {
 			t.memberLastSeenAt[name] = now // It was loaded from the file.
 		}
-		return hasLeader && now-t.memberLastSeenAt[name] > memberRetention
+		absentFor := now - t.memberLastSeenAt[name]
+		return hasLeader && (absentFor > memberRetention || name == removed && absentFor > 0)
 	})
 	return changed || len(t.Members) != count
 }

@@ -15,8 +15,8 @@ import (
 //  2. It drops its own slot.
 //  3. It deletes the request.
 //
-// Each step follows from the DCS content, so a new leader continues where the previous one stopped. The request affects
-// nothing else; see "Removing a member" in docs/safety.md.
+// Each step follows from the DCS content, so a new leader continues where the previous one stopped. "Removing a member"
+// in docs/safety.md says why this is safe.
 
 // memberRemovalRequest returns the pending request to remove a member, and the name of that member's slot.
 func (s *Slots) memberRemovalRequest() (request dcs.Item, slot string, ok bool) {
