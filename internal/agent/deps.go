@@ -26,6 +26,8 @@ type Deps struct {
 	Scripts  Scripts // may be nil
 	// Disk is the state directory. DataDisk holds the agent's files in the data directory.
 	Disk, DataDisk component.Disk
+	// ProbeDataDisk writes to the disks of the data directory and the WAL, and blocks while one hangs. It may be nil.
+	ProbeDataDisk func()
 	// Trusted declares that Peers never panics, and returns as soon as its context is done, as the simulator's does.
 	// Calls to it then need no separate activity that the node can abandon.
 	Trusted bool

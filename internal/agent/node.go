@@ -46,6 +46,7 @@ type Node struct {
 	counters     component.Counters
 	logLimiter   component.LogLimiter
 	stateDir     *statedir.Dir
+	dataDisk     dataDisk
 	tracer       *journal.Tracer
 	writeTracker *journal.WriteTracker
 
@@ -124,6 +125,7 @@ func NewOn(c Config, deps Deps) *Node {
 		problems:     env.Problems,
 		counters:     env.Counters,
 		stateDir:     stateDir,
+		dataDisk:     dataDisk{host: env.Host, write: deps.ProbeDataDisk},
 		tracer:       journal.NewTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 	}
@@ -361,6 +363,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		n.publishMemberState(ctx)
 	}
 	n.stateDir.Probe(n.config.LoopWait * 9 / 10)
+	n.dataDisk.probe(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again

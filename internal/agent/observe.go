@@ -54,7 +54,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()
-	n.problems.ReplaceForSource(component.SourceStateDirectory, n.stateDir.Problems(n.cfg.StateDir))
+	n.problems.ReplaceForSource(component.SourceDiskProbes, n.diskProblems())
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()
 	// PostgreSQL is running again after an operator's request.

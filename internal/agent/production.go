@@ -27,12 +27,14 @@ import (
 
 func newNode(c Config) *Node {
 	client := c.newDCSClient()
+	dataDir := c.Postgres.Paths().DataDir
 	return NewOn(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts,
-		Disk: dirDisk{c.StateDir, writeAndRename}, DataDisk: dirDisk{c.Postgres.Paths().DataDir, writeAndRename},
+		Disk: dirDisk{c.StateDir, writeAndRename}, DataDisk: dirDisk{dataDir, writeAndRename},
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
+		ProbeDataDisk: func() { probeDataDisk(dataDir, c.StateDir) },
 	})
 }
 

@@ -282,7 +282,7 @@ func (n *Node) localMember() cluster.Member {
 		Incomplete:           s.Incomplete != "",
 		DiskFull:             n.server.DiskProblem != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
-		DiskFailed:           n.stateDir.Failed(),
+		DiskFailed:           n.diskFailed(),
 		Stopping:             n.stopping && !isLeader && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),

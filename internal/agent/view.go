@@ -28,7 +28,7 @@ func (n *Node) buildPolicyView() policy.View {
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
 			Ineligible:            n.ineligibleReason(), StepDown: n.preferOtherLeaderReason(), Unfenced: n.guard.UnfencedReason(),
 			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),
-			DiskFailed:     n.stateDir.Failed(),
+			DiskFailed:     n.diskFailed(),
 		},
 		Store: policy.Store{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
 			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
@@ -158,8 +158,10 @@ func (n *Node) ineligibleReason() string {
 			why = append(why, w)
 		}
 	}
-	if n.stateDir.Failed() { // A leader must be able to restart PostgreSQL.
-		why = append(why, n.stateDir.Problems(n.cfg.StateDir)[0].Cause)
+	for _, p := range n.diskProblems() {
+		if p.Code == problem.DiskFailed { // A leader must be able to commit, and to restart PostgreSQL.
+			why = append(why, p.Cause)
+		}
 	}
 	if w := n.cfg.Fence.Watchdog; w.Mode == fence.WatchdogRequired {
 		if err := w.Usable(n.config.TTL, n.config.LoopWait); err != nil {
@@ -182,7 +184,7 @@ func (n *Node) missingScriptsMessage() string {
 
 // preferOtherLeaderReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) preferOtherLeaderReason() string {
-	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // of the state directory or of the embedded etcd
+	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // including the disk of the embedded etcd
 		return cause
 	}
 	if n.server.DiskProblem != "" {

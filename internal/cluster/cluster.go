@@ -165,7 +165,7 @@ type Member struct {
 	DiskFull bool
 	// DiskUnwritable reports that no file can be created on one of these file systems, so that a promotion fails.
 	DiskUnwritable bool
-	// DiskFailed reports that its state directory completes no writes. A failover should not depend on such a member.
+	// DiskFailed reports that its state or data directory completes no writes. A failover should not depend on it.
 	DiskFailed bool
 	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
 	AheadOfEpoch uint64

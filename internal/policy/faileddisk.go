@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// A member whose state directory has failed is ineligible, so it is passed over or hands over like any other such member.
+// A member whose state or data directory has failed is ineligible, so it is passed over or hands over.
 // This file has the rest: it starts nothing that would hang, and does not keep the lease for a shutdown that hangs.
 
-const textDiskFailed = "the disk of the state directory has failed"
+const textDiskFailed = "the disk of the state or data directory has failed"
 
 // NeedsStateDirectory reports whether a task relies on saved state or writes to the state directory. The tasks by which a
 // member stops or leaves the leadership to another must work without it.

@@ -64,7 +64,7 @@ type Self struct {
 	CanReplaceRewind      bool // the settings allow a base backup in place of pg_rewind
 	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
 	Ineligible string
-	// DiskFailed reports that the state directory completes no writes. Ineligible and StepDown are then set too.
+	// DiskFailed reports that the state or data directory completes no writes. Ineligible and StepDown are then set too.
 	DiskFailed bool
 	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that
 	// fails to start or keeps crashing.

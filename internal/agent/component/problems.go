@@ -38,7 +38,7 @@ const (
 	SourceDisks
 	SourcePostgres
 	SourceSenders
-	SourceStateDirectory
+	SourceDiskProbes
 	SourceWarnings
 )
 

@@ -64,6 +64,7 @@ func TestPrivilegedFrozenLeader(t *testing.T) {
 	for name, dirOf := range map[string]func(*rig.Node) string{
 		"state":          stateDir,
 		"etcd":           func(n *rig.Node) string { return filepath.Dir(n.EtcdDataDir()) },
+		"data":           func(n *rig.Node) string { return n.DataDir },
 		"state-and-data": func(n *rig.Node) string { return filepath.Dir(n.DataDir) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -1,0 +1,68 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/diskwait"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// dataDisk detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the status
+// query, which writes nothing. Without a probe, the leader would keep its lease while all commits hang.
+type dataDisk struct {
+	host     sched.Host
+	write    func() // see Deps.ProbeDataDisk
+	progress diskwait.Progress
+	probedAt time.Duration
+}
+
+// probe starts a write in the background, if the last one has returned and is at least interval old.
+func (d *dataDisk) probe(interval time.Duration) {
+	began := d.host.Now()
+	isDue := d.progress.Idle() && began-d.probedAt >= interval
+	if d.write == nil || !isDue {
+		return
+	}
+	d.probedAt = began
+	d.progress.Begin(began)
+	d.host.Go(func() {
+		d.host.Call(d.write)
+		d.progress.End(began, d.host.Now())
+	})
+}
+
+func (d *dataDisk) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
+
+// diskProblems reports the disks of the state directory, the data directory and the WAL that are slow or have failed.
+func (n *Node) diskProblems() []problem.Problem {
+	return append(n.stateDir.Problems(n.cfg.StateDir),
+		n.dataDisk.progress.Problems(n.host.Now(), "data", "the data directory or its pg_wal")...)
+}
+
+// diskFailed reports whether one of those disks has failed.
+func (n *Node) diskFailed() bool {
+	return n.stateDir.Failed() || n.dataDisk.stalledFor() >= diskwait.Timeout
+}
+
+// probeDataDisk writes to the file systems of the data directory and the WAL. It skips that of the state directory, which
+// has its own probe.
+//
+// It syncs a new access time of the directory. A file would need free space, would be copied by backups, and would make
+// an empty data directory unusable for initdb and pg_basebackup. Errors are ignored, because only a hang matters.
+func probeDataDisk(dataDir, stateDir string) {
+	probed := stateDir
+	for _, dir := range []string{dataDir, filepath.Join(dataDir, "pg_wal")} {
+		if !onDifferentFileSystems(dir, probed) || !onDifferentFileSystems(dir, stateDir) {
+			continue
+		}
+		probed = dir
+		_ = os.Chtimes(dir, time.Now(), time.Time{})
+		if f, err := os.Open(dir); err == nil {
+			_ = f.Sync()
+			_ = f.Close()
+		}
+	}
+}
