@@ -73,7 +73,16 @@ func (n *Node) runActions(ctx context.Context, v policy.View, all []policy.Actio
 func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (changed bool, err error) {
 	switch a := a.(type) {
 	case policy.Renew:
-		return a.Announce.ID != "", n.renewLease(ctx, a)
+		err := n.renewLease(ctx, a)
+		// A renewal that times out leaves only the time for one round of grant requests. The next decision would request
+		// them too late, because the DCS calls that precede it time out as well.
+		if errors.Is(err, dcs.ErrUnknown) {
+			v.Lease = n.lease.View(n.host.Now())
+			if policy.GrantsDue(v, policy.Config{Dynamic: n.config.Dynamic}) {
+				n.failsafe.RequestGrants(ctx)
+			}
+		}
+		return a.Announce.ID != "", err
 	case policy.Acquire:
 		err := n.acquireLease(ctx, a)
 		n.lease.RecordAcquireResult(err)

@@ -247,3 +247,43 @@ func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 		b.until("the cluster is healthy again", 90*time.Second, b.healthy)
 	})
 }
+
+// distantPeers delays each POST request to another member.
+type distantPeers struct {
+	*bubble
+	delay time.Duration
+}
+
+func (p distantPeers) Post(ctx context.Context, to string, body []byte) (string, int, error) {
+	select {
+	case <-time.After(p.delay):
+		return p.bubble.Post(ctx, to, body)
+	case <-ctx.Done():
+		return "", 0, ctx.Err()
+	}
+}
+
+// A renewal that hangs leaves just enough time for one round of grant requests. The DCS calls that follow it hang too, and
+// must not use up that time.
+func TestSlowGrantsAfterHungRenewal(t *testing.T) {
+	for offset := time.Duration(0); offset < 2*time.Second; offset += 500 * time.Millisecond {
+		t.Run(offset.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBubble(t)
+				defer b.stop()
+				b.join("a", "b", "c")
+				for name, n := range b.nodes {
+					n.peers = distantPeers{b, 400 * time.Millisecond}
+					b.start(name)
+				}
+				b.until("healthy", 40*time.Second, b.healthy)
+				b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+				require.Zero(t, b.outage(20*time.Second+offset))
+				b.leader().store.Inject(memory.Hang, 0, dcs.CallCommit) // The outage begins between a read and the renewal.
+				require.Zero(t, b.outage(2100*time.Millisecond))
+				b.freeze()
+				require.Zero(t, b.outage(20*time.Second))
+			})
+		})
+	}
+}

@@ -132,6 +132,11 @@ func lostSyncStandbySinceRenewal(v View) bool {
 // grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
 const grantRetryInterval = 200 * time.Millisecond
 
+// GrantsDue reports whether a leader whose renewal has just failed should request failsafe grants.
+func GrantsDue(v View, c Config) bool {
+	return RenewalOverdue(v) && requestGrants(v, c, Decision{}).RequestGrants
+}
+
 // requestGrants keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or rejects writes
 // (for example, when it is full or read-only).
 func requestGrants(v View, c Config, d Decision) Decision {
