@@ -91,7 +91,7 @@ func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
 	}
 	allowed := !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
 	connects := !m.Tags.NoStream() && m.Unreached[c.self.Name] == ""
-	usable := !m.Stopping && !m.Incomplete
+	usable := !m.Stopping && !m.Incomplete && !m.DiskFull && !m.DiskFailed
 	return allowed && connects && usable
 }
 

@@ -1,0 +1,25 @@
+package replication
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/syncrep"
+)
+
+// A new primary's commits do not wait for a standby that cannot write WAL.
+func TestStandbyThatCannotWriteIsNotAwaited(t *testing.T) {
+	c := &Sync{store: &dcsstate.Store{}, config: &settings.Config{}}
+	c.acks = syncrep.Acks{Count: 1, Members: syncrep.Names{"b"}}
+	healthy := cluster.Member{Name: "b", Role: cluster.RoleReplica, State: cluster.StateRunning}
+	full, hung := healthy, healthy
+	full.DiskFull, hung.DiskFailed = true, true
+
+	require.True(t, c.isOnTheWay(healthy))
+	require.False(t, c.isOnTheWay(full))
+	require.False(t, c.isOnTheWay(hung))
+}
