@@ -90,8 +90,24 @@ func RollbackProblem(v View) string {
 	if why == "" {
 		return ""
 	}
+	if name := memberWithMostWAL(v); name != v.Self.Name {
+		return fmt.Sprintf("%s; %s has newer data: start all members, and if none takes over, run "+
+			"pgregent failover --candidate %s --force", why, name, name)
+	}
 	return fmt.Sprintf("%s; start the members that have the newer data, or discard that data with "+
 		"pgregent failover --candidate %s --force", why, v.Self.Name)
+}
+
+// memberWithMostWAL returns the reachable member to which a forced failover loses the least WAL. This node wins a tie.
+func memberWithMostWAL(v View) string {
+	best := selfAsPeer(v)
+	for _, p := range v.Peers {
+		hasMore := p.Reachable && p.End.Compare(best.End) > 0
+		if hasMore && (p.RolledBack || whyBranchDiverged(v, p.History, p.End, p.Promotions) == "") {
+			best = p
+		}
+	}
+	return best.Name
 }
 
 // whyPrimaryLostWAL returns the evidence that the running primary has lost WAL, or "" if there is none.

@@ -277,8 +277,8 @@ func (s *simMember) serverView(leader string) policy.Server {
 	return v
 }
 
-// isRunning reports whether the member's PostgreSQL is running. Agents restart a stopped server, so one that is down
-// has a fault.
+// isRunning reports whether the member's PostgreSQL is running. While the cluster has a leader, agents restart a
+// stopped server, so one that is down has a fault.
 func (s *simMember) isRunning() bool { return s.peer.Running || acceptsWrites(s.PollResult) }
 
 // isStarting reports whether the member's PostgreSQL is starting up, which includes crash recovery.
@@ -319,15 +319,21 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 func restoreMemberRemedy(member string) string { return "bring " + member + " back online" }
 
 // remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation,
-// except for the return of members that are already unreachable, whose state is unknown.
-func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult) (all []string) {
+// except for the return of members that are already unreachable, whose state is unknown. winner is the result of run.
+func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winner *simMember) (all []string) {
 	if w.lostMajorityReason != "" {
 		return w.lostMajorityRemedies()
+	}
+	// While no member can be elected, the agents leave a stopped server down, and start it once they have the lease. That
+	// is not a fault, and such a member may have the most WAL.
+	electionBlocked := winner == nil && w.beforeFailure.Leader.Name == ""
+	canServe := func(s *simMember) bool {
+		return s.isRunning() || electionBlocked && s.Status.State == cluster.StateStopped
 	}
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCS(snap, statuses, lost)
 		change(other)
-		if next, _ := other.run(); next != nil && next.isRunning() {
+		if next, _ := other.run(); next != nil && canServe(next) {
 			all = append(all, text)
 		}
 	}

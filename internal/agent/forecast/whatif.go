@@ -73,7 +73,7 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		return f, w, next
 	}
 	if next == nil || !next.isRunning() {
-		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses)
+		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses, next)
 		return f, w, nil
 	}
 	if w.dependsOnFullDisk(next, snap, statuses) {

@@ -230,6 +230,25 @@ func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
 	require.LessOrEqual(t, first, f.Outage)
 }
 
+// After a power failure, PostgreSQL runs only on the members that were rolled back. The advice must still name the
+// standby that has every commit.
+func TestRemedyNamesIntactStandby(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum; run 3s; snapshot a; snapshot b; write a 500; run 5s; " +
+		"kill a b c; roll-back a; roll-back b; restart a b c; run 30s"}
+	play := s.begin(t)
+	f := forecastOf(t, play.World(), nil)
+	require.NotEmpty(t, f.Remedies)
+	require.Equal(t, "failover c", remedy(f.Remedies[0]))
+	require.Contains(t, f.Why, "--candidate c")
+	require.NotRegexp(t, "--candidate [ab]", f.Why)
+
+	s.do(t, play, remedy(f.Remedies[0]))
+	leader, _, writes := play.World().writes(20 * time.Second)
+	require.Equal(t, "c", leader)
+	require.True(t, writes)
+	require.Empty(t, play.World().Violations())
+}
+
 // A leader that recovers in place keeps the lease, whichever standby fails.
 func TestWhatIfDuringCrashRecovery(t *testing.T) {
 	s := situation{setup: "cluster a b c crash_failover_threshold=-1; write a 1400000000; run 4s; kill-postgres a; run 2s", lost: "b"}
