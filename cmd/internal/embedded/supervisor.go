@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -114,6 +115,9 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		if err := ConfirmRemoval(ctx, s.config); err != nil {
 			return err
 		}
+		if strings.Contains(err.Error(), lostLogPanic) {
+			s.replaceRolledBackMember(ctx)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
@@ -121,6 +125,25 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		}
 		backoff = min(2*backoff, maxRestartBackoff)
 	}
+}
+
+// lostLogPanic is part of raft's panic when its leader refers to entries that this member has acknowledged and lost.
+const lostLogPanic = "Was the raft log corrupted, truncated, or lost?"
+
+// replaceRolledBackMember makes the next start discard the local data and join again. The raft leader does not resend
+// acknowledged entries, so every start would otherwise panic. If the other members have no quorum, a join is impossible
+// and the data is kept: the raft leader then steps down, and the next one sends the missing entries.
+func (s *Supervisor) replaceRolledBackMember(ctx context.Context) {
+	others, err := DialURLs(ctx, s.config, OtherClientURLs(s.config))
+	if err != nil {
+		return
+	}
+	_ = others.Close()
+	if err := WriteRequest(s.config, Request{Action: ActionJoin}); err != nil {
+		s.reportFailure(err)
+		return
+	}
+	s.log.Warn("the data directory of the embedded etcd was rolled back; replacing this member")
 }
 
 // Supervised reports whether a Supervisor of any process is running for the member, and would restart its server.

@@ -64,7 +64,7 @@ func requestRejoin(ctx context.Context, c embedded.Config) error {
 // join adds this member as a learner, in place of an earlier member at its address. It returns etcd's initial-cluster
 // setting, and a function to call when the member has started. After an error, the process must exit.
 func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialCluster string, release func(), err error) {
-	// Data can only be from an interrupted join. That member was never promoted.
+	// Data can only be from an interrupted join, whose member was never promoted, or from a member that was rolled back.
 	if err := os.RemoveAll(c.MemberDir()); err != nil {
 		return "", nil, err
 	}

@@ -87,6 +87,26 @@ func TestWipedMemberIsReplaced(t *testing.T) {
 	n.requireValue("k", "v")
 }
 
+func TestRolledBackMemberIsReplaced(t *testing.T) {
+	t.Parallel()
+	all := newCluster(t, 3)
+	n := all[2]
+	n.kill()
+	snapshot := n.DataDir + ".snapshot"
+	require.NoError(t, os.CopyFS(snapshot, os.DirFS(n.DataDir)))
+	raftLeader(t, all[:2])
+	n.start()
+	n.put("k", "v")
+	n.requireValue("k", "v")
+
+	n.kill()
+	require.NoError(t, os.RemoveAll(n.DataDir))
+	require.NoError(t, os.Rename(snapshot, n.DataDir))
+	n.start()
+	awaitVoters(t, all...)
+	n.requireValue("k", "v")
+}
+
 // A member that missed the replacement of a peer addresses it by its old ID, and is rejected.
 func TestMissedReplacementIsNotARemoval(t *testing.T) {
 	t.Parallel()
