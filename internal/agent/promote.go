@@ -41,6 +41,11 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
 			return err
 		}
+		if v.Server.Restore.Present {
+			// Remove the recovery target from the configuration afterwards. Every later backup would contain it, and
+			// PostgreSQL cannot recover a backup to a target that precedes it.
+			defer n.postgres.MarkSettingsDue()
+		}
 		n.tracer.StartPhase(journal.StepPromote)
 		if err := n.postgres.Promote(ctx, a.Promotion.ID); err != nil {
 			return err

@@ -139,6 +139,13 @@ func TestRestore(t *testing.T) {
 			d.Start()
 		}
 		r.same("first good new")
+		// Later backups contain these files, and cannot be recovered to a target that precedes them.
+		for _, name := range []string{"postgresql.conf", "postgresql.conf.backup", "postgresql.auto.conf"} {
+			rig.Eventually(t, 10*time.Second, name+" has no recovery target", func() bool {
+				content, err := os.ReadFile(filepath.Join(first.DataDir, name))
+				return err == nil && !strings.Contains(string(content), "'before'")
+			})
+		}
 		// The last leader may have stopped before it published its archive position. A new base backup is then advised.
 		if !first.HasProblem(problem.ArchiveGap) || len(first.Problems()) != 1 {
 			require.Empty(t, first.Problems())

@@ -161,6 +161,13 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 	if err != nil {
 		return done, err
 	}
+	wasRestoring := m.lastApplied != nil && m.lastApplied.change.restoreParameters != nil
+	if wasRestoring && c.restoreParameters == nil {
+		// The copies have the recovery target too. They are the configuration of a backup if ConfigDir is not part of it.
+		if err := m.dir.BackUpConfigFiles(); err != nil {
+			m.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
+		}
+	}
 	m.mu.Lock()
 	m.lastApplied = &AppliedConfig{Parameters: usable.parameters(), items: usable, change: c}
 	m.mu.Unlock()
