@@ -53,6 +53,13 @@ func (f Failsafe) whyNoVote(member string) string {
 		"in failsafe mode", strings.Join(f.Voters, ", "))
 }
 
+// mayLackVotes reports whether a member may be unable to acquire the lease although this node needs no votes. It is not in
+// the list, and if it has lost its state, it cannot tell that every member has confirmed the record (R17).
+func mayLackVotes(v View, member string) bool {
+	list := v.Failsafe.List
+	return v.Lease.Held && len(list) > 0 && !slices.Contains(list, member)
+}
+
 // FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
 // from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
 // the list shrank to the leader alone in that time and the leader then failed, no member could replace it.

@@ -186,8 +186,9 @@ func awaitElection(v View, c Config, overrule bool) (Decision, bool) {
 				p.Name))
 		case !p.Eligible, overrule, compareCandidates(p.Peer, me, site) > 0, failoverNamesThisNode(v) && p.End.LSN <= local.LSN,
 			lacksQuorum(v, c, p.Peer):
-		case p.Patroni && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
-			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
+		case (p.Patroni || mayLackVotes(v, p.Name)) && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
+			// Such a member may never act, so do not wait for it indefinitely. A Patroni member defers to any member with more
+			// WAL, on any branch.
 		default:
 			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, site, "this node"))
 		}

@@ -61,7 +61,7 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
-		hasAllWAL(v, at) {
+		hasAllWAL(v, at) || name == v.Self.Name && wasPromotedByForce(v) {
 		return ""
 	}
 	return fmt.Sprintf(
@@ -83,7 +83,7 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
 // same applies to a member whose timeline this node has replaced with its own promotion.
 func whyNoQuorum(v View, c Config) string {
 	s, local := v.Cluster.Sync, v.Server.Branch.End
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) ||
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) || wasPromotedByForce(v) ||
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
@@ -119,6 +119,20 @@ func whyNoQuorum(v View, c Config) string {
 	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
 		"ahead of it (need %d, have %d)",
 		s.Quorum, have)
+}
+
+// wasPromotedByForce reports whether this node was the last primary although the sync key does not name it. It failed
+// between a forced failover and its first write of the key.
+//
+// Safety: the operator gave up the commits that it lacked at its promotion. All later ones are its own, because no other member
+// has acquired the lease since. A Patroni member could have been the leader without doing so.
+func wasPromotedByForce(v View) bool {
+	s, own, last := v.Cluster.Sync, v.Server.Branch, v.Lease.Metadata.Promotion
+	inSyncKey := s.IsVoter(v.Self.Name) || strings.EqualFold(s.Leader, v.Self.Name)
+	if inSyncKey || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
+		return false
+	}
+	return lastLeader(v) == v.Self.Name && last.Member() == v.Self.Name && promotionID(own.Promotions, own.End.Timeline) == last.ID
 }
 
 // wasLastHolder reports whether a member holds the lease record or has released it. If the DCS has lost the record, the
