@@ -171,5 +171,7 @@ func reportRestoredData(p *component.Problems, v policy.View, d policy.Decision)
 		p.Clear(problem.BackupRestored)
 	case !r.Present || d.Reason == policy.ReasonAcquiring:
 		p.Clear(problem.BackupRestored, problem.RecoveryFailed)
+	case r.Target == "" && v.Cluster.Leader.Name != "": // It becomes a replica, and the advice to promote it would lose commits.
+		p.Clear(problem.BackupRestored)
 	}
 }

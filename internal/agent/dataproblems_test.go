@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func TestCertificateError(t *testing.T) {
@@ -19,4 +22,17 @@ func TestCertificateError(t *testing.T) {
 		rejected(x509.CertificateInvalidError{Reason: x509.Expired, Detail: "current time 2 is after 1"}))
 	require.Empty(t, certificateRejectionReason(errors.New("connection refused")))
 	require.Empty(t, certificateRejectionReason(nil))
+}
+
+// The advice to promote a restored backup is withdrawn once another member is the leader.
+func TestRestoredBackupAdviceEndsWithLeader(t *testing.T) {
+	p := bare(t, Config{}).problems
+	var v policy.View
+	v.Server.Restore.Present = true
+	reportRestoredData(p, v, policy.Decision{Reason: policy.ReasonRestored, Detail: "a backup was restored; promote it"})
+	require.True(t, p.Has(problem.BackupRestored))
+
+	v.Cluster.Leader.Name = "b"
+	reportRestoredData(p, v, policy.Decision{Reason: policy.ReasonNotStreaming})
+	require.False(t, p.Has(problem.BackupRestored))
 }
