@@ -36,3 +36,27 @@ func TestRestore(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(pg1.Run("token", "create", "--format", "json")), &token))
 	require.Contains(t, pg1.Run("token", "revoke", token.ID, "--format", "json"), `"id": "`+token.ID)
 }
+
+// A member that knows nothing newer than the backup cannot notice the restore by itself. It must still wait for the member
+// that has been the leader since.
+func TestRestoreOnFormerLeader(t *testing.T) {
+	g := newGuide(t, 2)
+	pg1, pg2 := g.Members[0], g.Members[1]
+	g.awaitWhole(2)
+	g.follow("Back up the DCS and the CA")
+	pg1.Run("switchover", "--candidate", "pg2", "--force")
+	g.Exec("INSERT INTO t VALUES ('after')")
+	pg1.Kill()
+	pg2.Kill()
+	require.NoError(t, os.Remove(filepath.Join(pg1.Dir, "data.pgregent", "dcs-state.json")))
+
+	pg1.Run("dcs", "restore", filepath.Join(g.RootDir, "main.dcs"), "--force")
+	pg1.Start()
+	g.awaitOutput(pg1, `DCS was restored or has lost its keys`, "check")
+
+	for _, s := range g.steps("Restore a backup")[4:] { // These readmit pg2.
+		g.run(s)
+	}
+	g.awaitWhole(2)
+	g.awaitNotes(pg1, "after")
+}

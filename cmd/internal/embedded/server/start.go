@@ -48,7 +48,7 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 	case embedded.ActionForceNewCluster:
 		s.ForceNewCluster = true
 	case embedded.ActionRestore:
-		err = restore(c, s, log)
+		err = restore(ctx, c, s, log)
 	default:
 		err = errors.New("unknown request")
 	}
@@ -78,7 +78,7 @@ func setDataAside(c embedded.Config) error {
 }
 
 // restore replaces the member's data with a new cluster that has the keys of the requested snapshot.
-func restore(c embedded.Config, s *embed.Config, log *zap.Logger) error {
+func restore(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.Logger) error {
 	staging := filepath.Join(c.DataDir, "restoring")
 	if err := os.RemoveAll(staging); err != nil {
 		return err
@@ -94,6 +94,9 @@ func restore(c embedded.Config, s *embed.Config, log *zap.Logger) error {
 		MarkCompacted:       true,
 	})
 	if err != nil {
+		return err
+	}
+	if err := markRecordsRestored(ctx, staging, log); err != nil {
 		return err
 	}
 	if err := setDataAside(c); err != nil {

@@ -15,12 +15,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1)[0]
 	n.put("k", "saved")
+	const leaseKey = "/service/main/" + lease.KeyLease
+	released, err := lease.Record{Epoch: 3, State: lease.StateReleased, Proof: lease.ProofEmpty}.Encode()
+	require.NoError(t, err)
+	n.put(leaseKey, string(released))
 	file := filepath.Join(t.TempDir(), "snapshot.db")
 	n.do(func(ctx context.Context, c *embedded.Client) error { return c.SaveSnapshot(ctx, file) })
 	n.put("k", "later")
@@ -36,6 +41,10 @@ func TestRestore(t *testing.T) {
 	value, newCluster := n.get("k")
 	require.Equal(t, "saved", value)
 	require.NotEqual(t, oldCluster, newCluster)
+	value, _ = n.get(leaseKey)
+	record, err := lease.ParseRecord([]byte(value))
+	require.NoError(t, err)
+	require.True(t, record.IsRestored())
 	replaced, _ := filepath.Glob(filepath.Join(n.DataDir, "replaced-*", "wal"))
 	require.Len(t, replaced, 1)
 	awaitVoters(t, n, n.admit("m1"), n.admit("m2"))
