@@ -318,6 +318,8 @@ func TestAgentFailsWhilePoolersArePaused(t *testing.T) {
 			if !old.Running() {
 				old.Start()
 			}
+			// A restarted agent resumes the clients first, and then repeats the switchover.
+			rig.Eventually(t, 60*time.Second, "another member is the leader", func() bool { return c.AwaitLeader() != old })
 			c.AwaitHealthy(60 * time.Second)
 		})
 	}
