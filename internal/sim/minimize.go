@@ -65,6 +65,12 @@ func (m *minimizer) adopt(commands []string) bool {
 	if settle := slices.IndexFunc(commands, isSettle); settle > 0 && commands[settle-1] != "end-faults" {
 		return false
 	}
+	// Reports are complete only some time after the recovery, so the commands from there on must stay.
+	settle := slices.IndexFunc(m.best.Commands, isSettle)
+	checksReports := settle > 0 && slices.Contains(commands, "check-reports")
+	if checksReports && !strings.HasSuffix(key, strings.Join(m.best.Commands[settle:], "\n")) {
+		return false
+	}
 	r := Replay(commands)
 	if r.Err != nil || len(r.Violations) == 0 || r.Violations[0].Check != m.best.Violations[0].Check {
 		m.rejected[key] = true
