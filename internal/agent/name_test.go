@@ -47,10 +47,20 @@ func TestNameIsTaken(t *testing.T) {
 
 // Two nodes with the same name that cannot reach each other's REST API both report a problem until one stops.
 func TestTwoOfOneName(t *testing.T) {
+	t.Run("replica", func(t *testing.T) { testTwoOfOneName(t, "a", "b") })
+	t.Run("leader", func(t *testing.T) { testTwoOfOneName(t, "b", "a") })
+}
+
+func testTwoOfOneName(t *testing.T, leader, replica string) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, "a", "b")
+		b := newBubble(t)
 		defer b.stop()
+		b.join(leader, replica)
+		b.start(leader)
+		synctest.Wait() // It has claimed the bootstrap.
+		b.start(replica)
 		b.until("healthy", 20*time.Second, b.healthy)
+		require.Equal(t, leader, b.leader().name)
 		b.down.set(true, "a", "b")
 		other := newBubble(t)
 		other.server = b.server
@@ -62,6 +72,7 @@ func TestTwoOfOneName(t *testing.T) {
 		const code = problem.DuplicateMember
 		b.until("both nodes report the problem", 20*time.Second, func() bool { return b.nodes["b"].reports(code) && second.reports(code) })
 		require.False(t, b.nodes["a"].reports(code))
+		require.Equal(t, 1, strings.Count(b.nodes[leader].logged.String(), "acquired leader lease"), "the duplicate must not disturb the lease")
 		second.cancel()
 		require.NoError(t, ended(t, second))
 		b.until("the problem clears", 2*time.Minute, func() bool { return !b.nodes["b"].reports(code) })

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -193,7 +194,7 @@ func (b *bubble) join(names ...string) {
 func (b *bubble) make(name string) *fakepg.Fake {
 	f := fakepg.NewFake()
 	f.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 100 * time.Millisecond })
-	b.nodes[name] = &bubbleNode{name: name, fake: f, guard: fencetest.New(f, b.clock, "nonce-"+name),
+	b.nodes[name] = &bubbleNode{name: name, fake: f, guard: fencetest.New(f, b.clock, rand.Text()),
 		store:  b.server.Open("/service/demo"),
 		events: make(chan callbacks.Event, 100), scripts: &bubbleScripts{}}
 	return f
