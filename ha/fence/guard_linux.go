@@ -132,8 +132,10 @@ func runGuard(dir string) error {
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
+	// A full disk must not keep the member down. An unsaved nonce only makes a later guard more cautious: it does not
+	// recognize a lease that was paused under this guard as its own.
 	if g.state.PreviousNonces, err = rememberNonce(dir, g.state.Nonce); err != nil {
-		return err
+		fmt.Fprintln(os.Stderr, "failed to save the guard's nonce:", err)
 	}
 	protectGuardProcess()
 	dropAmbientCapabilities()
@@ -184,7 +186,7 @@ func rememberNonce(dir, nonce string) (earlier []string, err error) {
 	earlier = earlier[max(0, len(earlier)-maxNonces):]
 	text := strings.Join(append(slices.Clone(earlier), nonce), "\n") + "\n"
 	if err := errors.Join(os.WriteFile(path+".tmp", []byte(text), 0o600), syncDir(path+".tmp")); err != nil {
-		return nil, err
+		return earlier, err
 	}
 	return earlier, errors.Join(os.Rename(path+".tmp", path), syncDir(dir))
 }

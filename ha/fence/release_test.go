@@ -69,3 +69,10 @@ func TestReleaseAfterAgentLoss(t *testing.T) {
 	require.Eventually(t, func() bool { return syscall.Kill(releaser, 0) != nil }, 5*time.Second, time.Millisecond,
 		"the guard reaps the release program")
 }
+
+// After a reboot, a full state directory must not prevent the start of the guard.
+func TestGuardStartsWithoutSavingItsNonce(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink("/dev/full", filepath.Join(dir, "guard.nonces.tmp")))
+	require.NotEmpty(t, state(t, connectOrSpawnGuard(t, dir)).Nonce)
+}
