@@ -122,9 +122,17 @@ func (d *Dir) Failed() bool { return d.stalledFor() >= diskwait.Timeout }
 // Stalled reports whether the disk has completed no write for diskwait.SlowAfter, so that it may be about to fail.
 func (d *Dir) Stalled() bool { return d.stalledFor() >= diskwait.SlowAfter }
 
-// Problems reports a disk that is slow or has failed. path is the directory's path.
+// Problems reports a disk that is slow, has failed or refuses writes. path is the directory's path.
 func (d *Dir) Problems(path string) []problem.Problem {
-	return d.progress.Problems(d.host.Now(), "state", "the state directory "+path)
+	found := d.progress.Problems(d.host.Now(), "state", "the state directory "+path)
+	for _, f := range d.files {
+		if f.name == ProbeFileName && f.err != nil {
+			found = append(found, problem.Problem{Code: problem.DiskFull, Subject: "state",
+				Cause:  fmt.Sprintf("the state directory %s is not writable: %v", path, f.err),
+				Remedy: "free space on its file system, or correct its permissions; a failover may need to write to it"})
+		}
+	}
+	return found
 }
 
 // Close waits up to component.ExitSaveTimeout for pending writes. No write starts afterwards, because the directory may

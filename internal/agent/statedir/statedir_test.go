@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // delayedDisk records the contents that are written to the file "state".
@@ -60,6 +61,26 @@ func TestFlush(t *testing.T) {
 			require.NoError(t, d.Flush(ctx))
 			require.Equal(t, []string{"1", "3", "4"}, disk.written)
 			d.Close()
+		})
+	})
+}
+
+func TestUnwritableDirectoryIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		host := sched.New(dcs.ProcessClock())
+		disk := &delayedDisk{host: host, delay: time.Millisecond}
+		d := New(host, disk)
+		probe := func(err error) []problem.Problem {
+			disk.err = err
+			d.Probe(0)
+			sched.Sleep(t.Context(), host, time.Second)
+			return d.Problems("state")
+		}
+		host.Do(func() {
+			found := probe(io.ErrShortWrite)
+			require.Len(t, found, 1)
+			require.Equal(t, problem.DiskFull, found[0].Code)
+			require.Empty(t, probe(nil))
 		})
 	})
 }
