@@ -212,6 +212,11 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		}
 		n.server.ExpectExit(true)
 		n.tasks.start(ctx, policy.TaskStop, "", n.stopReplica)
+	case policy.FinishShutdown:
+		n.server.ExpectExit(true)
+		n.tasks.start(ctx, policy.TaskStop, "", func(ctx context.Context, _ *task) error {
+			return n.stopPostgres(ctx, postgres.Shutdown{})
+		})
 	default:
 		return fmt.Errorf("ha: unknown action %v", a)
 	}

@@ -107,6 +107,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		ready, _ := n.slots.Positions()
 		v.ReadySlots = len(ready)
 	}
+	v.Stopping = n.guard.Postmaster.Stopping
 	v.Uninspected = uninspected
 	v.LockedOut = s.LockedOut
 	v.Redo = s.Control.Redo

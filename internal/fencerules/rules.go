@@ -93,6 +93,8 @@ type Postmaster struct {
 	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
 	// Adopted means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
 	Adopted bool `json:"foreign,omitempty"`
+	// Stopping means that an agent has requested a shutdown. PostgreSQL cannot cancel one.
+	Stopping bool `json:"stopping,omitempty"`
 	// StandbySignalWritten means that standby.signal was written after the server came up as a primary. Any later start that bypasses
 	// the guard is then read-only.
 	StandbySignalWritten bool `json:"at_rest,omitempty"`

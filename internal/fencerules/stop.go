@@ -23,6 +23,7 @@ func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopW
 	case m.escalation.stage != stageFrozen && m.escalation.stage != stageKill:
 		m.emit(SignalPostmaster{mode})
 	}
+	m.state.Postmaster.Stopping = m.state.Postmaster.Running
 	m.stopWaiters = append(m.stopWaiters, w)
 }
 

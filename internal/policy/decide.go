@@ -89,6 +89,10 @@ func decideByState(v View, c Config) Decision {
 		return d
 	}
 	switch {
+	case v.Server.Stopping && v.Server.Process == ProcessRunning:
+		// No task supervises this shutdown, and PostgreSQL waits indefinitely for a process that hangs.
+		d := Decision{Reason: ReasonBusy, Detail: "completing a shutdown of PostgreSQL that is already in progress"}
+		return startTaskUnlessBackingOff(v, TaskStop, d, FinishShutdown{})
 	case c.Dynamic.Pause:
 		return decideWhilePaused(v, c)
 	case v.Lease.Open:

@@ -170,6 +170,8 @@ type (
 	}
 	// Stop performs a fast shutdown of a replica.
 	Stop struct{}
+	// FinishShutdown completes a shutdown that an earlier agent began.
+	FinishShutdown struct{}
 	// Disconnect makes this replica stop streaming from the lease holder until the lease record changes.
 	Disconnect struct{}
 	// Restart performs a fast shutdown and starts PostgreSQL in the same role: as primary on its current timeline under
@@ -229,6 +231,7 @@ func (StartReplica) action()     {}
 func (Promote) action()          {}
 func (Demote) action()           {}
 func (Fence) action()            {}
+func (FinishShutdown) action()   {}
 func (Stop) action()             {}
 func (Disconnect) action()       {}
 func (Restart) action()          {}
@@ -281,6 +284,7 @@ func (a StartReplica) String() string    { return "start as replica " + upstream
 func (Promote) String() string           { return "promote" }
 func (a Demote) String() string          { return "demote in favor of " + nameOrAnyMember(a.Target) }
 func (Fence) String() string             { return "fence" }
+func (FinishShutdown) String() string    { return "finish shutdown" }
 func (Stop) String() string              { return "stop" }
 func (Disconnect) String() string        { return "disconnect from leader" }
 func (StartWhilePaused) String() string  { return "start while paused" }

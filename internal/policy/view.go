@@ -187,6 +187,7 @@ type Server struct {
 	StartedAs  Role // the role in which the guard started the server, or to which it promoted it
 	Responsive bool // the server responded to SQL in this HA cycle
 	Starting   bool // the server rejects connections because it is starting up
+	Stopping   bool // this or an earlier agent has requested a shutdown, which has not completed
 	Role       Role // as reported by SQL; RoleUnknown without a response
 	Data       Data
 	Problem    string // why Data is unknown or invalid

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -162,4 +163,27 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 	require.Zero(t, w.LostWrites())
 	requireLogged(t, primary, "application_name=second")
 	requireLogged(t, primary, fmt.Sprintf("pid %d ", stopped))
+}
+
+// TestAgentRestartsDuringBlockedShutdown kills the leader's agent before it has removed what blocks a shutdown. The next
+// agent completes that shutdown, instead of waiting for primary_start_timeout.
+func TestAgentRestartsDuringBlockedShutdown(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1})
+	c.StartAll()
+	primary := c.AwaitReady()
+	w := c.StartWriter()
+	postmaster := primary.PostmasterPID()
+	require.NoError(t, syscall.Kill(int(openSession(t, primary, "").PgConn().PID()), syscall.SIGSTOP))
+
+	require.NoError(t, primary.Cmd.Process.Signal(syscall.SIGTERM))
+	require.Eventually(t, func() bool {
+		pidFile, _ := os.ReadFile(filepath.Join(primary.DataDir, "postmaster.pid"))
+		return strings.Contains(string(pidFile), "stopping")
+	}, time.Minute, 5*time.Millisecond)
+	primary.Kill()
+	primary.Start()
+	rig.Eventually(t, time.Minute, "the primary has restarted", func() bool {
+		return primary.IsPrimary() && primary.PostmasterPID() != postmaster
+	})
+	require.Zero(t, w.LostWrites())
 }
