@@ -9,6 +9,9 @@ import (
 // read it; no HA decision depends on it. Patroni ignores it.
 const KeyDCSVoters = "dcs_voters"
 
+// EtcdDiskSubject is the subject of the problems that a member reports about the disk of its embedded etcd.
+const EtcdDiskSubject = "etcd"
+
 // DCSVoters describes a DCS that runs on the cluster's own machines, so that the loss of a machine also loses a vote.
 type DCSVoters struct {
 	// Names lists the members and witnesses that vote, in ascending order.

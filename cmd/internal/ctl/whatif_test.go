@@ -134,6 +134,25 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
 }
 
+// A member's report that its etcd has failed counts as a lost vote, even if the key dcs_voters does not show that.
+func TestForecastWithFailedEtcd(t *testing.T) {
+	withProblem := func(details string) func(args ...string) string {
+		s := statuses()
+		s["dcs_voters"] = `{"voters":["pg1","pg2","w"]}`
+		s["pg2 /patroni"] = strings.Replace(s["pg2 /patroni"], `"pgregent":{`, `"pgregent":{"problem_details":[`+details+`],`, 1)
+		return program(t, s)
+	}
+	for _, details := range []string{`{"code":"embedded_etcd_down"}`, `{"code":"disk_failed","subject":"etcd"}`} {
+		run := withProblem(details)
+		require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)bring pg1 back(?s:.*)etcd on pg2`, run("whatif", "--lost", "pg1"), details)
+		require.Regexp(t, `^OK: if pg2 fails`, run("whatif", "--lost", "pg2"), details)
+		require.Contains(t, run("list"), "does not survive the loss of pg1 or w", details)
+	}
+	for _, details := range []string{`{"code":"disk_slow","subject":"etcd"}`, `{"code":"disk_failed","subject":"state"}`} {
+		require.Regexp(t, `^OK: if w fails`, withProblem(details)("whatif", "--lost", "w"), details)
+	}
+}
+
 func TestListWarnsOfEmptyPreferredSite(t *testing.T) {
 	s := statuses()
 	s["pg1 site"], s["pg2 site"] = "east", "west"

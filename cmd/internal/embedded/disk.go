@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -32,7 +33,7 @@ func (s *Supervisor) checkDisk() {
 }
 
 func (s *Supervisor) diskProblems() []problem.Problem {
-	return s.disk.Problems("etcd", "the embedded etcd's directory "+s.config.DataDir)
+	return s.disk.Problems(cluster.EtcdDiskSubject, "the embedded etcd's directory "+s.config.DataDir)
 }
 
 // probeDisk writes one byte synchronously. It ignores errors, because etcd exits when its own writes fail.

@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // remedyRecoverMajority is the remedy for an embedded DCS whose majority does not come back.
@@ -23,7 +24,9 @@ func Voters(snap dcs.Snapshot) cluster.DCSVoters {
 func (w *simulation) recordLostVotes(voters cluster.DCSVoters) {
 	for _, name := range voters.Names {
 		unresponsive := slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err != nil })
-		if unresponsive || slices.Contains(w.failedMembers, name) || slices.Contains(voters.Unreachable, name) {
+		machineLost := unresponsive || slices.Contains(w.failedMembers, name)
+		etcdLost := slices.Contains(voters.Unreachable, name) || w.reportsFailedEtcd(name)
+		if machineLost || etcdLost {
 			w.lostVoters = append(w.lostVoters, name)
 		}
 	}
@@ -36,15 +39,51 @@ func (w *simulation) recordLostVotes(voters cluster.DCSVoters) {
 	}
 }
 
+// reportsFailedEtcd reports whether the named member remains, and says that its etcd has exited or that etcd's disk
+// hangs. DCSVoters.Unreachable is not sufficient: the raft leader needs several seconds to notice that a voter's log
+// lags, and cannot publish anything without a majority.
+func (w *simulation) reportsFailedEtcd(name string) bool {
+	i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == name })
+	if i < 0 || w.survivors[i].Status.Pgregent == nil {
+		return false
+	}
+	return slices.ContainsFunc(w.survivors[i].Status.Pgregent.ProblemDetails, func(p problem.Problem) bool {
+		diskHangs := p.Code == problem.DiskFailed && p.Subject == cluster.EtcdDiskSubject
+		return diskHangs || p.Code == problem.EmbeddedEtcdDown
+	})
+}
+
 // lostMajorityRemedies returns the ways to give the embedded DCS a majority again.
 func (w *simulation) lostMajorityRemedies() []string {
-	machines := strings.Join(w.lostVoters, " and ")
-	if w.missingVotes < len(w.lostVoters) {
-		machines = fmt.Sprintf("%d of %s", w.missingVotes, strings.Join(w.lostVoters, ", "))
+	var offline, failedEtcd []string
+	for _, name := range w.lostVoters {
+		if w.reportsFailedEtcd(name) {
+			failedEtcd = append(failedEtcd, name)
+		} else {
+			offline = append(offline, name)
+		}
 	}
-	remedies := []string{restoreMemberRemedy(machines)}
+	const repair = "repair the embedded etcd on "
+	var remedies []string
+	if len(offline) >= w.missingVotes {
+		remedies = append(remedies, restoreMemberRemedy(formatChoice(w.missingVotes, offline)))
+	}
+	if stillMissing := w.missingVotes - len(failedEtcd); stillMissing <= 0 {
+		remedies = append(remedies, repair+formatChoice(w.missingVotes, failedEtcd))
+	} else if len(failedEtcd) > 0 {
+		remedies = append(remedies,
+			repair+strings.Join(failedEtcd, " and ")+", and "+restoreMemberRemedy(formatChoice(stillMissing, offline)))
+	}
 	if len(w.survivors) > 0 {
 		remedies = append(remedies, remedyRecoverMajority)
 	}
 	return remedies
+}
+
+// formatChoice returns a phrase for any count of the names, such as "1 of a, b" or "a and b".
+func formatChoice(count int, names []string) string {
+	if count < len(names) {
+		return fmt.Sprintf("%d of %s", count, strings.Join(names, ", "))
+	}
+	return strings.Join(names, " and ")
 }
