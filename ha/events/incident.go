@@ -41,7 +41,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 		incidents = append(incidents, Incident{Kind: IncidentEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
-	for _, a := range h.incidentsOfKind(MemberAbsent, func(e *Event) string { return e.Other }, true) {
+	for _, a := range h.findAbsences() {
 		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
 		incidents = append(incidents, a)
 	}
@@ -95,34 +95,49 @@ func (h *history) findLogGap(member string, from, to time.Time) *Event {
 	return nil
 }
 
-// findDCSOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
-func (h *history) findDCSOutages() []Incident {
-	return h.incidentsOfKind(DCSUnreachable, func(e *Event) string { return e.Member }, false)
-}
+// dcsOutageTolerance is how far apart members may notice the start or the end of the same DCS outage.
+const dcsOutageTolerance = 5 * time.Second
 
-// incidentsOfKind returns the intervals that events of one kind describe. Overlapping intervals are merged per member
-// if each is true, and across members otherwise.
-func (h *history) incidentsOfKind(what string, memberOf func(*Event) string, each bool) (all []Incident) {
-	for e := range h.eventsOfKind(what) {
-		name := memberOf(e)
-		i := len(all) - 1
-		for each && i >= 0 && all[i].Members[0] != name {
-			i--
+// findDCSOutages returns the intervals in which members could not reach the DCS. Only intervals with about the same
+// start and end are merged. Otherwise a member that was cut off for longer would extend the outage of all others.
+func (h *history) findDCSOutages() (all []Incident) {
+	recent := 0 // The incidents before this index ended too early to match any further event.
+	for e := range h.eventsOfKind(DCSUnreachable) {
+		for recent < len(all) && e.At.Sub(all[recent].Until) > dcsOutageTolerance {
+			recent++
 		}
-		if i < 0 || !all[i].Until.After(e.Since) {
-			kind := map[string]string{DCSUnreachable: IncidentDCSOutage, MemberAbsent: IncidentMemberAbsent}[what]
-			all = append(all, Incident{Kind: kind, Members: []string{name}, From: e.Since, Until: e.At})
+		i := slices.IndexFunc(all[recent:], func(r Incident) bool {
+			difference := max(e.Since.Sub(r.From).Abs(), e.At.Sub(r.Until).Abs())
+			return r.Until.After(e.Since) && difference <= dcsOutageTolerance
+		})
+		if i < 0 {
+			all = append(all, Incident{Kind: IncidentDCSOutage, Members: []string{e.Member}, From: e.Since, Until: e.At})
 			continue
 		}
-		r := &all[i]
-		if !each {
-			r.Until = e.At
-		}
+		r := &all[recent+i]
+		r.Until = e.At
 		if e.Since.Before(r.From) {
 			r.From = e.Since
 		}
-		if at, known := slices.BinarySearch(r.Members, name); !known {
-			r.Members = slices.Insert(r.Members, at, name)
+		if at, known := slices.BinarySearch(r.Members, e.Member); !known {
+			r.Members = slices.Insert(r.Members, at, e.Member)
+		}
+	}
+	return all
+}
+
+// findAbsences returns the intervals in which a member was absent. Overlapping reports about one member are merged.
+func (h *history) findAbsences() (all []Incident) {
+	for e := range h.eventsOfKind(MemberAbsent) {
+		i := len(all) - 1
+		for i >= 0 && all[i].Members[0] != e.Other {
+			i--
+		}
+		switch {
+		case i < 0 || !all[i].Until.After(e.Since):
+			all = append(all, Incident{Kind: IncidentMemberAbsent, Members: []string{e.Other}, From: e.Since, Until: e.At})
+		case e.Since.Before(all[i].From):
+			all[i].From = e.Since
 		}
 	}
 	return all

@@ -82,3 +82,21 @@ func TestIncidents(t *testing.T) {
 		"c was absent from 2026-05-04 03:02:01 UTC to 2026-05-04 03:02:05 UTC",
 	}, texts)
 }
+
+// A member that is cut off from the DCS for longer does not extend the outage of the others.
+func TestDCSOutagesOfDifferentLength(t *testing.T) {
+	incidents := events.Incidents([]events.Event{
+		{Member: "b", What: events.DCSUnreachable, Since: at(30), At: at(50)},
+		{Member: "d", What: events.DCSUnreachable, Since: at(1), At: at(51)},
+		{Member: "c", What: events.DCSUnreachable, Since: at(31), At: at(52)},
+		{Member: "a", What: events.DCSUnreachable, Since: at(32), At: at(70)},
+	}, at(100))
+	for i := range incidents {
+		incidents[i].Text = ""
+	}
+	require.Equal(t, []events.Incident{
+		{Kind: events.IncidentDCSOutage, Members: []string{"a"}, From: at(32), Until: at(70)},
+		{Kind: events.IncidentDCSOutage, Members: []string{"b", "c"}, From: at(30), Until: at(52)},
+		{Kind: events.IncidentDCSOutage, Members: []string{"d"}, From: at(1), Until: at(51)},
+	}, incidents)
+}
