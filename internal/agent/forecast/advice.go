@@ -61,8 +61,8 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 	case policy.ReasonStopping:
 		return "The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."
 	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:
-		text := fmt.Sprintf("The leader could not renew its lease. Check the connection from %s to the DCS, and the "+
-			"latency of the DCS.", o.From)
+		text := fmt.Sprintf("The leader could not renew its lease. Check the connection from %s to the DCS, the "+
+			"latency of the DCS, and whether the agent was down or stalled.", o.From)
 		if !s.Config.FailsafeMode {
 			text += " With failsafe_mode, the leader keeps running during a DCS outage if it can reach the other members."
 		}

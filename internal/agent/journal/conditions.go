@@ -12,6 +12,7 @@ import (
 type conditions struct {
 	pausedSince    time.Time // start of the current pause
 	dcsDownSince   time.Time // start of the current DCS outage
+	dcsFailedAt    time.Time // the last failed read of that outage
 	presentMembers []string  // the members present in the DCS
 	absentSince    map[string]time.Time
 }
@@ -33,21 +34,39 @@ func (r *recorder) recordConditions(m Cycle) {
 		r.emit(events.Event{What: events.Paused, Since: r.pausedSince, At: now})
 		r.pausedSince = time.Time{}
 	}
-	switch {
-	case m.Store.Failed && r.dcsDownSince.IsZero():
-		r.dcsDownSince = now
-	case !m.Store.Failed && !r.dcsDownSince.IsZero():
-		if now.Sub(r.dcsDownSince) >= minRecordedOutage {
-			r.emit(events.Event{What: events.DCSUnreachable, Since: r.dcsDownSince, At: now})
-		}
-		r.dcsDownSince = time.Time{}
-	}
+	r.recordDCSOutage(m, now)
 	if slices.ContainsFunc(m.Cluster.Members, func(o cluster.Member) bool { return o.Pgregent == "" }) {
 		r.PatroniLastSeenAt = now
 	}
 	if !m.Store.Failed {
 		r.recordMembers(m.Cluster.Members, now)
 	}
+}
+
+// recordDCSOutage tracks failed reads of the DCS, and records an outage when it ends.
+func (r *recorder) recordDCSOutage(m Cycle, now time.Time) {
+	// A gap that timeouts of DCS calls cannot explain means that the agent was stalled. It did not try to reach the DCS
+	// in that time, so the outage is known to have lasted only until the last failed read.
+	maxCycleGap := m.Dynamic.LoopWait + 3*m.Dynamic.RetryTimeout
+	if now.Sub(r.dcsFailedAt) > maxCycleGap {
+		r.endDCSOutage(r.dcsFailedAt)
+	}
+	if !m.Store.Failed {
+		r.endDCSOutage(now)
+		return
+	}
+	r.dcsFailedAt = now
+	if r.dcsDownSince.IsZero() {
+		r.dcsDownSince = now
+	}
+}
+
+// endDCSOutage ends the current DCS outage, if there is one.
+func (r *recorder) endDCSOutage(at time.Time) {
+	if !r.dcsDownSince.IsZero() && at.Sub(r.dcsDownSince) >= minRecordedOutage {
+		r.emit(events.Event{What: events.DCSUnreachable, Since: r.dcsDownSince, At: at})
+	}
+	r.dcsDownSince = time.Time{}
 }
 
 // recordMembers tracks which members are present and records those that return.

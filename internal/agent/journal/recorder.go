@@ -76,6 +76,13 @@ func (m Cycle) wallTimeOf(at time.Duration) time.Time {
 	return m.wallTime.Add(at - m.Now).Round(time.Millisecond)
 }
 
+// wasFenceDue reports whether the guard had to fence the open epoch by the given time. The view can show an open epoch
+// after a fence, because a cycle reads the guard's state before it waits for the DCS.
+func (m Cycle) wasFenceDue(at time.Duration) bool {
+	deadline := m.Now + m.Lease.Remaining
+	return !m.Dynamic.Pause && at >= deadline-m.Self.FenceHeadStart
+}
+
 // eventsForCycle returns the events of one HA cycle.
 func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	r.cycleEvents = nil
@@ -212,7 +219,7 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	switch {
 	case r.stopCause != nil && c.stopWasRequested:
 		e = *r.stopCause
-	case !m.Lease.Open:
+	case !m.Lease.Open || m.wasFenceDue(c.latestAt):
 		e = events.Event{Reason: string(policy.ReasonDeadline),
 			Detail: "the guard fenced PostgreSQL because the lease was not renewed in time or the agent was down"}
 	case m.ExitReason != "":
