@@ -86,14 +86,15 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 
 // describeDelays describes the avoidable delays that prolonged an outage.
 func describeDelays(o events.Outage) (text string) {
+	took := map[string]time.Duration{} // A phase can occur more than once.
 	for _, p := range o.Phases {
-		switch {
-		case time.Duration(p.Took) < time.Second:
-		case p.Name == events.PhaseStore:
-			text += " A DCS outage delayed the failover. Check the health of the DCS."
-		case p.Name == events.PhasePaused:
-			text += " The failover was delayed because the cluster was paused. Run `pgregent resume` after maintenance."
-		}
+		took[p.Name] += time.Duration(p.Took)
+	}
+	if took[events.PhasePaused] >= time.Second {
+		text += " The failover was delayed because the cluster was paused. Run `pgregent resume` after maintenance."
+	}
+	if took[events.PhaseStore] >= time.Second {
+		text += " A DCS outage delayed the failover. Check the health of the DCS."
 	}
 	return text
 }
