@@ -64,6 +64,10 @@ type Config struct {
 	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
 	// does so as soon as the cluster's keys are removed. Otherwise it waits until no other member can have data.
 	BootstrapFromBackup bool
+	// Roster returns the names of all members that can have data, from a source that survives the loss of the cluster's
+	// keys. A node without saved state initializes an empty DCS only after all of them have responded. If Roster is nil,
+	// such a node assumes that the cluster is new. An error counts as a failed read of the DCS.
+	Roster func(context.Context) ([]string, error)
 	// AllowInvalidBootstrap makes New accept an invalid Bootstrap. The node then joins an existing cluster but does not
 	// create one.
 	AllowInvalidBootstrap bool
@@ -181,6 +185,7 @@ func (c Config) agentConfig() agent.Config {
 		ForbidDCSCommands:     c.ForbidDCSCommands,
 		Bootstrap:             c.Bootstrap,
 		BootstrapFromBackup:   c.BootstrapFromBackup,
+		Roster:                c.Roster,
 		NoBootstrap:           c.NoBootstrap,
 		AllowInvalidBootstrap: c.AllowInvalidBootstrap,
 		Fence:                 c.Fence,

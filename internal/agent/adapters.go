@@ -49,6 +49,16 @@ func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace
 	return sched.CallUserCode(ctx, h, grace, f)
 }
 
+// adaptRoster returns the adapter of Config.Roster, or nil if that is nil.
+func (d Deps) adaptRoster(roster func(context.Context) ([]string, error)) dcsstate.RosterFunc {
+	if roster == nil {
+		return nil
+	}
+	return func(ctx context.Context) ([]string, error) {
+		return callOrAbandon(ctx, d.Host, d.Trusted, peerRequestGrace, func() ([]string, error) { return roster(ctx) })
+	}
+}
+
 type storeAdapter struct {
 	client dcsstate.Client
 	host   sched.Host

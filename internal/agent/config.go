@@ -100,6 +100,10 @@ type Config struct {
 	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
 	// does so as soon as the cluster's keys are removed. Otherwise it waits until no other member can have data.
 	BootstrapFromBackup bool
+	// Roster returns the names of all members that can have data, from a source that survives the loss of the cluster's
+	// keys. A node without saved state initializes an empty DCS only after all of them have responded. If Roster is nil,
+	// such a node assumes that the cluster is new. An error counts as a failed read of the DCS.
+	Roster func(context.Context) ([]string, error)
 	// Bootstrap is the dynamic configuration of a new cluster. Durations are whole seconds. ttl, loop_wait and
 	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
 	// values.

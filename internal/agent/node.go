@@ -131,7 +131,7 @@ func NewOn(c Config, deps Deps) *Node {
 	}
 
 	// Each component depends only on those above it.
-	n.store = dcsstate.New(env, deps.Store, deps.Decode)
+	n.store = dcsstate.New(env, deps.Store, deps.adaptRoster(c.Roster), deps.Decode)
 	n.config = settings.New(env, n.store, c.settingsOptions(deps.Postgres.Capabilities()))
 	n.postgres = pgserver.NewController(env, deps.Postgres)
 	n.server = pgserver.New(env, n.store, n.config, n.postgres, n.writeTracker)

@@ -29,6 +29,10 @@ func (r Record) Stamp() Stamp { return Stamp{r.Epoch, r.Counter} }
 // Revision returns the record's revision.
 func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), digest(r.Nonce)} }
 
+// IsBlank reports whether r is the revision of a record that no holder has written. A member without a copy of the record
+// reports such a revision. The zero Revision, which an agent reports before it has loaded its copy, is not blank.
+func (r Revision) IsBlank() bool { return r.Guard == digest("") }
+
 // IsRestored reports whether the record was written back from a member's copy, and no holder has renewed or acquired it
 // since. Another member may have a newer one.
 func (r Record) IsRestored() bool { return r.Epoch != 0 && r.RestoredAt == r.Stamp() }

@@ -58,6 +58,11 @@ func decideUninitialized(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
 	}
+	if v.Doubt.FromRoster {
+		return awaitConfirmation(v, fmt.Sprintf("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+			"start a member that has data, or restore a backup; to create a new cluster, start all members without data "+
+			"and without dcs-state.json", v.Doubt.Why))
+	}
 	if v.Doubt.StateLost {
 		return awaitConfirmation(v, fmt.Sprintf("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
 			"start that member, or, to create a new cluster, stop this agent and delete dcs-state.json in its state directory",

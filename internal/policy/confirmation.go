@@ -19,6 +19,8 @@ type Doubt struct {
 	// StateLost indicates that the DCS is known to have lost state. Only all members together, or an operator, can then
 	// confirm the record.
 	StateLost bool
+	// FromRoster indicates that this node has no saved state, and knows of the other members from the roster.
+	FromRoster bool
 	// InMinority indicates that the record is released, and that most members have not confirmed it. They may be running a
 	// forgotten leader on failsafe grants, which no waiting ends.
 	InMinority bool
@@ -65,6 +67,26 @@ func Objections(v *View, remembered []string, maxAge time.Duration) (objections 
 		}
 	}
 	return objections, len(names)
+}
+
+// WhyClusterMayExist returns why a node without saved state must not take an empty DCS for a new cluster, or "" if it may.
+// roster lists the members that can have data. Responses that are older than maxAge do not count.
+func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
+	hasOthers := slices.ContainsFunc(roster, func(name string) bool { return name != v.Self.Name })
+	if !hasOthers || hasClaimedBootstrap(*v) { // The question was settled before the claim.
+		return ""
+	}
+	if objections, _ := Objections(v, roster, maxAge); len(objections) > 0 {
+		return objections[0]
+	}
+	// Such a member has yet to write its copy back. Without the sync key in that copy, this node could be elected although it
+	// lacks acknowledged commits.
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.MayHaveCopy {
+			return p.Name + " has not written back its copy of the keys"
+		}
+	}
+	return ""
 }
 
 // MayHaveBeenReplaced reports whether a quorum of standbys may have replaced this leader before its deadline (rule R15).

@@ -318,6 +318,7 @@ type Peer struct {
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
 	Record            KnownRecord
+	MayHaveCopy       bool // the DCS has no lease record, and it has not reported that it has none either
 	MayBeReplacement  bool // it has neither failsafe voter state nor data of its own
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool

@@ -45,6 +45,11 @@ type Store struct {
 	decode                      func(dcs.Snapshot) cluster.Cluster
 	Tracker                     *Tracker // the newest content that this member has read
 
+	// Roster holds the cluster's data members. It is current only while the DCS is uninitialized and this member has no
+	// saved state, and is empty if the cluster has no roster.
+	Roster     []string
+	readRoster RosterFunc
+
 	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
 	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
 	JustAcquired bool
@@ -61,8 +66,8 @@ type Store struct {
 	outdated bool
 }
 
-// New returns a Store that has not read the DCS yet. decode may be nil; see Decoder.
-func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Cluster) *Store {
+// New returns a Store that has not read the DCS yet. decode may be nil; see Decoder. roster may be nil too.
+func New(env component.Env, client Client, roster RosterFunc, decode func(dcs.Snapshot) cluster.Cluster) *Store {
 	if decode == nil {
 		decode = new(Decoder).Decode
 	}
@@ -75,7 +80,8 @@ func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Clu
 		decode:  decode,
 		Tracker: newTracker(env),
 
-		LastSites: map[string]string{},
+		readRoster: roster,
+		LastSites:  map[string]string{},
 	}
 }
 
@@ -126,7 +132,8 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	if s.cacheAllowed && s.HasRead && s.ReadErr == nil {
 		// Only passive decisions are based on the cache; see agent.Node.runCycle. If the lease is not renewed in time, the
 		// DCS is read.
-		if shown, age, up := s.Client.Cached(); up && age < fresh && !s.Tracker.needsRepair(shown) {
+		shown, age, up := s.Client.Cached()
+		if isCurrent := up && age < fresh; isCurrent && !s.Tracker.needsRepair(shown) && !s.needsRoster(shown) {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}
@@ -136,6 +143,9 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	call, cancel := s.host.Within(ctx, timeout)
 	defer cancel()
 	snap, err := s.readAndRepair(call)
+	if err == nil {
+		err = s.refreshRoster(call, snap)
+	}
 	if err != nil {
 		if s.ReadErr == nil && ctx.Err() == nil {
 			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),

@@ -39,7 +39,7 @@ func TestReuseLastRead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			host := &manualHost{now: time.Minute}
 			env := component.NewEnv(component.Identity{Name: "a"}, host, slog.New(slog.DiscardHandler), nil)
-			s := New(env, nil, nil)
+			s := New(env, nil, nil, nil)
 			s.ApplySnapshot(dcs.Snapshot{}, host.now)
 			s.HasRead = true
 			tc.after(s, host)

@@ -81,6 +81,13 @@ func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
 		doubt.Remaining = max(c.doubtSince+max(l.config.TTL, v.Lease.TTL)-v.Now, 0)
 	}
 	isNewCluster := isEmpty && (!known.MembersComplete || isNewSystem)
+	if isNewCluster && !dataReplaced {
+		if why := policy.WhyClusterMayExist(v, l.store.Roster, v.Now-c.doubtSince); why != "" {
+			isNewCluster = false
+			doubt.Why = why
+			doubt.FromRoster = true
+		}
+	}
 	switch {
 	case c.holderStopped:
 		l.SetEvidence(lease.EvidenceUnanimous)

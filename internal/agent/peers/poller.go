@@ -252,6 +252,13 @@ func (p *Poller) compareRecord(a response) policy.KnownRecord {
 	return policy.RecordLaterLeader
 }
 
+// mayHaveCopy reports whether a member that has responded may remember a lease record, although the DCS has none.
+func (p *Poller) mayHaveCopy(a response) bool {
+	_, _, hasRecord, _ := p.lease.Record()
+	hasStatus := a.err == nil && a.status.Pgregent != nil
+	return hasStatus && !hasRecord && !a.status.Pgregent.LeaseRevision.IsBlank()
+}
+
 // View returns the policy's view of the other members.
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
@@ -269,6 +276,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			one.Age, one.Connected = now-a.requestedAt, connected
 			one.Disconnected = one.Reachable && p.hasDisconnected(a)
 			one.Record = p.compareRecord(a)
+			one.MayHaveCopy = p.mayHaveCopy(a)
 		}
 		peers = append(peers, one)
 	}
