@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -19,6 +20,23 @@ type raft struct {
 	electionAt time.Duration // when the election in progress ends; 0 if there is none
 	// colocatedSince is when the raft leader was last seen on a machine without a primary.
 	colocatedSince time.Duration
+}
+
+// roster returns the agent's Config.Roster, which only the cluster of init and join has. A member counts as admitted
+// from the first start of its agent. The call takes no time, because it is modeled as part of the preceding DCS read.
+func (a *agent) roster() func(context.Context) ([]string, error) {
+	if len(a.w.raft.voters) == 0 || a.n.credential == nil {
+		return nil
+	}
+	return func(context.Context) (names []string, _ error) {
+		a.checkYields("Roster")
+		for _, n := range a.w.nodes {
+			if n.agentCount > 0 && !n.isWitness {
+				names = append(names, n.name)
+			}
+		}
+		return names, nil
+	}
 }
 
 // isEtcdRunning reports whether the node's etcd runs. It survives a killed agent, but not a stopped one.

@@ -67,7 +67,7 @@ func (n *Node) startAgent() {
 	}
 	a.node = ha.NewOn(ha.Config{
 		Name: n.name, Scope: "demo", Site: n.site, APIURL: n.apiURL(), ConnURL: n.connURL(),
-		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local,
+		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local, Roster: a.roster(),
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
 		OnReload: func(context.Context) (settings.Reloaded, error) {
 			return settings.Reloaded{Tags: n.tags, Local: local}, nil
