@@ -99,6 +99,16 @@ func (d *daemon) runWitness(ctx context.Context) {
 	notifySystemd("STOPPING=1")
 }
 
+// roster returns the value of ha.Config.Roster. The list is complete only if every member needs an admission to use the
+// DCS, which requires the certificates of init and join.
+func (d *daemon) roster() func(context.Context) ([]string, error) {
+	c := d.config
+	if c.Embedded == nil || c.PKI.Dir == "" {
+		return nil
+	}
+	return func(ctx context.Context) ([]string, error) { return embedded.Roster(ctx, *c.Embedded) }
+}
+
 // followEmbeddedMembers keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
 func followEmbeddedMembers(ctx context.Context, c embedded.Config, store *connectingStore, log *slog.Logger) {
 	select {
