@@ -32,9 +32,12 @@ func (o *operator) schedule() {
 	o.must(patterns(`(?m)^ Switchover scheduled at: 2036-01-01T00:00:00\+00:00$`, `(?m)^ +from: `+l.Name+`$`,
 		`(?m)^ +to: `+target.Name+`$`), "list")
 	o.must(patterns(`Success: scheduled switchover deleted`), "flush", "demo", "switchover", "--force")
+	began := time.Now()
 	o.must(patterns(`No pending scheduled switchover`), "flush", "demo", "switchover", "--force")
 
-	soon := time.Now().Add(3 * time.Second).UTC().Format(time.RFC3339)
+	// The time must still be in the future when the request arrives, however long the command takes to start.
+	lead := 3*time.Second + 2*time.Since(began)
+	soon := time.Now().Add(lead).UTC().Format(time.RFC3339)
 	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", soon, "--force")
 	rig.Eventually(o.t, stateTimeout, "the scheduled restart runs", func() bool {
 		pid := o.c.Nodes[1].PostmasterPID()
