@@ -24,11 +24,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/check"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/rest"

@@ -20,9 +20,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/internal/check"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/cmd/internal/check"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/check"
 )
 
 // ExitStatus is an error that makes the program exit with that status and print nothing more.

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/internal/check"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

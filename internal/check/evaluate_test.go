@@ -410,7 +410,7 @@ WARNING custom (pg2, pg3)
 func TestCodes(t *testing.T) {
 	source, err := os.ReadFile("codes.go")
 	require.NoError(t, err)
-	guide, err := os.ReadFile("../../../docs/tasks/check.md")
+	guide, err := os.ReadFile("../../docs/tasks/check.md")
 	require.NoError(t, err)
 	tested := string(FailedResult(errRefused, time.Time{}).Findings[0].Code)
 	for _, test := range evaluateTests {
