@@ -21,6 +21,8 @@ type SwitchoverOptions struct {
 	Leader string
 	// At, if not zero, schedules the switchover. It must be in the future.
 	At time.Time
+	// AllowDegraded accepts a candidate that would serve worse than the leader; see problem.Code.Degrades.
+	AllowDegraded bool
 }
 
 // Switchover stops the primary gracefully and promotes a replica. It returns the name of the new leader once that member
@@ -41,7 +43,7 @@ func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader stri
 		}
 		o.Leader = c.Leader.Name
 	}
-	request := cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At}
+	request := cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At, AllowDegraded: o.AllowDegraded}
 	if o.Candidate == "" {
 		request.Site = o.Site
 	}

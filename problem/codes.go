@@ -12,6 +12,7 @@ const (
 	WALRolledBack           Code = "wal_rolled_back"
 	AheadOfPrimary          Code = "ahead_of_primary"
 	RemotePrimaryWritable   Code = "remote_primary_writable"
+	WorseThanLeader         Code = "worse_than_leader"
 )
 
 // Problems of PostgreSQL and its data directory.

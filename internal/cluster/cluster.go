@@ -160,6 +160,9 @@ type Member struct {
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
 	// standby nor the source of a rewind or clone.
 	Incomplete bool
+	// Degraded is the cause of a problem with which it would serve clients worse than other members, or "". Patroni does
+	// not set it.
+	Degraded string
 	// DiskFull reports that the file system of its data directory or WAL is full, out of inodes or read-only. The
 	// leader prefers other members as synchronous standbys. Patroni does not set it.
 	DiskFull bool
@@ -221,6 +224,8 @@ type Failover struct {
 	Candidate   string    // JSON field `member`
 	Site        string    // if set, the leader chooses the candidate from this site; empty if Candidate is set
 	ScheduledAt time.Time // zero means immediately
+	// AllowDegraded lets a switchover promote a degraded member. Patroni ignores it.
+	AllowDegraded bool
 	// Refused tells the requester why the last request was rejected. It replaces the request; Patroni treats such a
 	// value as no request.
 	Refused string

@@ -113,6 +113,7 @@ func decodeFailover(k Key, value []byte) Failover {
 		return Failover{Key: k, Leader: strings.TrimSpace(parts[0]), Candidate: strings.TrimSpace(parts[1])}
 	}
 	f := Failover{Key: k, Leader: asString(m["leader"]), Candidate: asString(m["member"]), Refused: asString(m["refused"])}
+	f.AllowDegraded = f.Requested() && m["allow_degraded"] == true
 	if f.Candidate == "" {
 		f.Site = asString(m["site"])
 	}
@@ -262,6 +263,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.NoVote, m.AsyncCommit = o["no_vote"] == true, o["unwaited"] == true
 	m.Site = asString(o["site"])
 	m.Incomplete = o["incomplete"] == true
+	m.Degraded = asString(o["degraded"])
 	m.DiskFull = o["disk_full"] == true
 	m.DiskUnwritable = o["disk_unwritable"] == true
 	m.DiskFailed = o["disk_failed"] == true

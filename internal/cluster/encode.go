@@ -113,6 +113,7 @@ type memberJSON struct {
 	AsyncCommit          bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	DiskFull             bool                     `json:"disk_full,omitempty"`
+	Degraded             string                   `json:"degraded,omitempty"`
 	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
 	DiskFailed           bool                     `json:"disk_failed,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
@@ -150,6 +151,7 @@ func EncodeMember(m Member) []byte {
 		Site:           m.Site,
 		Incomplete:     m.Incomplete,
 		DiskFull:       m.DiskFull,
+		Degraded:       m.Degraded,
 		DiskUnwritable: m.DiskUnwritable,
 		DiskFailed:     m.DiskFailed,
 		Stopping:       m.Stopping,
@@ -200,12 +202,15 @@ func EncodeFailover(f Failover) []byte {
 		ScheduledAt string `json:"scheduled_at,omitempty"`
 		Site        string `json:"site,omitempty"`
 		Refused     string `json:"refused,omitempty"`
+
+		AllowDegraded bool `json:"allow_degraded,omitempty"`
 	}
 	if !f.Requested() {
 		j.Refused = f.Refused
 		return encodePatroniJSON(j)
 	}
 	j.Leader, j.Candidate = f.Leader, f.Candidate
+	j.AllowDegraded = f.AllowDegraded
 	if f.Candidate == "" {
 		j.Site = f.Site
 	}

@@ -218,7 +218,8 @@ const walEndTimeout = 4 * time.Second
 func selfAsPeer(v View) Peer {
 	s := v.Server
 	return Peer{Name: v.Self.Name, Site: v.Self.Site, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
-		Replayed: s.Replayed, ReadySlots: s.ReadySlots, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
+		Replayed: s.Replayed, ReadySlots: s.ReadySlots, InRecovery: s.Process == ProcessRunning || !s.WasPrimary,
+		Degraded: degradation(v, v.Self.Name)}
 }
 
 // describeRaceWinner describes the winner of the leader race.

@@ -29,6 +29,7 @@ func EvaluateCandidates(v View, c Config) []Candidate {
 	all, site := make([]Candidate, len(v.Peers)), favoredSite(v)
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
+		p.Degraded = degradation(v, p.Name)
 		why, transient := whyIneligible(v, c, p)
 		all[i] = Candidate{Peer: p, Eligible: why == "", Why: why, Transient: transient}
 	}
@@ -91,11 +92,13 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 		return textFailoverIsManual, false
 	case staysOutAfterCrash(v, p.Name):
 		return textStaysOutAfterCrash, false
-	// If this node is also degraded, WAL positions decide as usual.
+	// If this node should also step down, WAL positions decide as usual.
 	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinDeferralPeriod(v, c)):
 		return "it reports itself as ineligible" + detail, false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL is not responding", false
+	case p.Degraded != "" && switchoverNeedsSoundMember(v):
+		return "it is degraded: " + p.Degraded + "; fix that, or accept it with --allow-degraded", false
 	case p.DiskStalled && planned:
 		return "a write to its state directory is overdue", true
 	case !p.InRecovery && planned:
@@ -142,6 +145,7 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 //   - connected to the running primary;
 //   - a later timeline, then more WAL (the lineage has been checked already);
 //   - PostgreSQL is running;
+//   - not degraded;
 //   - in the given site (see favoredSite);
 //   - a higher failover priority;
 //   - more logical slots that are ready, because the consumers of the others would miss changes;
@@ -149,12 +153,12 @@ func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
 //   - more WAL replayed, because a promotion must replay the rest;
 //   - the name.
 //
-// Among members that stream from the primary that is about to stop, site, priority, slots and replay come before received WAL.
+// Among members that stream from the primary that is about to stop, received WAL comes after all preferences and replay.
 // The primary sends them the rest, and their positions were read while it was still writing.
 func compareCandidates(a, b Peer, site string) int {
 	byWAL := b.End.Compare(a.End)
-	byPriority := cmp.Or(compareSites(a, b, site), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()),
-		cmp.Compare(b.ReadySlots, a.ReadySlots))
+	byPriority := cmp.Or(compareSoundFirst(a, b), compareSites(a, b, site),
+		cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()), cmp.Compare(b.ReadySlots, a.ReadySlots))
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
 		byWAL, byPriority = cmp.Or(byPriority, replayed), byWAL
@@ -181,6 +185,8 @@ func describePreference(a, b Peer, site, called string) string {
 		return fmt.Sprintf("%s is streaming from the leader, and %s is not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
 		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
+	case (a.End == b.End || b.Connected) && compareSoundFirst(a, b) < 0:
+		return fmt.Sprintf("%s is sound, and %s is degraded (%s)", a.Name, called, b.Degraded)
 	case (a.End == b.End || b.Connected) && compareSites(a, b, site) < 0:
 		return fmt.Sprintf("%s is in site %s, and %s is not", a.Name, site, called)
 	case (a.End == b.End || b.Connected) && samePriority && a.ReadySlots > b.ReadySlots:
@@ -296,7 +302,7 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	return ""
 }
 
-// defersToHealthierMember reports whether this degraded node leaves the lease to a healthy member. It does so for a
+// defersToHealthierMember reports whether this unhealthy node leaves the lease to a healthy member. It does so for a
 // limited time: that member may be blocked by something not visible here, and a primary with a nearly full disk is
 // better than none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is
 // not adopted.
@@ -305,7 +311,7 @@ func defersToHealthierMember(v View, c Config) bool {
 	return v.Lease.Present && withinDeferralPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), better))
 }
 
-// withinDeferralPeriod reports whether other members still have time to acquire the lease before a degraded one does.
+// withinDeferralPeriod reports whether other members still have time to acquire the lease before an unhealthy one does.
 func withinDeferralPeriod(v View, c Config) bool {
 	return !v.Lease.Present || v.Lease.VersionAge <= 2*v.Lease.TTL+releaseTargetTimeout(c)
 }

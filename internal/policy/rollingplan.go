@@ -68,10 +68,11 @@ func directStandbys(c cluster.Cluster) []cluster.Member {
 	})
 }
 
-// hasSwitchoverCandidate reports whether the tags and sites allow any member to take over from the leader.
+// hasSwitchoverCandidate reports whether the tags and sites allow any sound member to take over from the leader.
 func hasSwitchoverCandidate(c cluster.Cluster) bool {
 	return slices.ContainsFunc(directStandbys(c), func(m cluster.Member) bool {
-		return !m.Tags.NoFailover() && (c.Config.SynchronousMode == "" || maySynchronize(c, m))
+		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
+		return isCandidate && (c.Config.SynchronousMode == "" || maySynchronize(c, m))
 	})
 }
 

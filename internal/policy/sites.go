@@ -48,7 +48,8 @@ func PreferredSiteIsReady(v View, c Config) bool {
 		m, _ := state.Member(p.Name)
 		healthy := p.Connected && m.State == cluster.StateRunning && !m.DiskFull && !m.Incomplete
 		hasCommits := d.SynchronousMode == "" || state.Sync.IsVoter(p.Name)
-		return m.Site == d.PreferredSite && healthy && hasCommits && !m.Tags.NoFailover()
+		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
+		return m.Site == d.PreferredSite && healthy && hasCommits && isCandidate
 	})
 }
 

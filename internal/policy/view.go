@@ -326,6 +326,8 @@ type Peer struct {
 	Connected         bool // it is currently streaming from the local server
 	Promotions        []cluster.Promotion
 	History           wal.History
+	// Degraded is why it would serve worse than other members. EvaluateCandidates sets it from the member key.
+	Degraded string
 	// ReadySlotNames names the logical slots of a running standby that are ready for a failover.
 	ReadySlotNames []string
 }

@@ -145,7 +145,7 @@ func changeEndpoints() []Endpoint {
 		e("PUT", "/config", "Replaces the entire dynamic configuration."+commands, "the configuration",
 			"200 409 422 502", (*API).putConfig),
 		e("POST", "/switchover", "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
-			"leader, candidate, member, site, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
+			"leader, candidate, member, site, scheduled_at, allow_degraded", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
 				return a.postFailover(x, "switchover")
 			}),
 		e("DELETE", "/switchover", "Cancels the scheduled switchover or, on the leader, one that is being prepared.", "", "200 404 409 503", (*API).deleteSwitchover),

@@ -132,6 +132,9 @@ func failoverAuditDetails(f cluster.Failover) map[string]string {
 	if !f.ScheduledAt.IsZero() {
 		m["scheduled_at"] = cluster.ISOFormat(f.ScheduledAt)
 	}
+	if f.AllowDegraded {
+		m["allow_degraded"] = "true"
+	}
 	maps.DeleteFunc(m, func(_, v string) bool { return v == "" })
 	return m
 }
@@ -146,6 +149,7 @@ func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f
 		f.Site = in.firstString("site")
 	}
 	at := in.firstString("scheduled_at")
+	f.AllowDegraded = in.anyTrue("allow_degraded")
 	if in.rejection != nil {
 		return f, in.rejection
 	}
@@ -160,7 +164,7 @@ func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f
 	if err := validateCandidate(f, r.Paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
-	return f, rejectMisspelledField(m, "leader", "candidate", "member", "site", "scheduled_at")
+	return f, rejectMisspelledField(m, "leader", "candidate", "member", "site", "scheduled_at", "allow_degraded")
 }
 
 // validateFailoverAction checks that f names the member that the action needs, and that the action can be scheduled.

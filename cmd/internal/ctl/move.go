@@ -22,6 +22,12 @@ type leaderChange struct {
 	action                         string
 	leader, candidate, scheduledAt string
 	site                           string // restricts the candidates; only a switchover without a candidate sends it
+	allowDegraded                  bool
+}
+
+// request returns the value of the failover key for a change at the given time, or now if that is zero.
+func (m leaderChange) request(at time.Time) cluster.Failover {
+	return cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site, ScheduledAt: at, AllowDegraded: m.allowDegraded}
 }
 
 func (a *app) switchoverCommand() *cobra.Command {
@@ -31,6 +37,7 @@ func (a *app) switchoverCommand() *cobra.Command {
 	c.Flags().StringVar(&m.leader, "primary", "", "`name` of the current leader (same as --leader)")
 	c.Flags().StringVar(&m.scheduledAt, "scheduled", "",
 		"switch over at this `time` (ISO 8601) instead of now")
+	c.Flags().BoolVar(&m.allowDegraded, "allow-degraded", false, "accept a candidate that would serve worse than the leader")
 	return c
 }
 
@@ -80,6 +87,9 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	if m.action == "switchover" {
 		body["leader"] = m.leader
 	}
+	if m.allowDegraded {
+		body["allow_degraded"] = true
+	}
 	when := ""
 	if !at.IsZero() {
 		when = cluster.ISOFormat(at)
@@ -125,7 +135,7 @@ func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 	}
 	statuses := s.fetchStatuses(ctx, c.Members)
 	f := forecast.Forecast{Leader: m.candidate}
-	for _, p := range rest.EvaluateCandidates(c, cluster.Failover{Leader: m.leader, Site: m.site}, statuses) {
+	for _, p := range rest.EvaluateCandidates(c, m.request(time.Time{}), statuses) {
 		if f.Leader == "" && p.Eligible && p.Connected && (m.site == "" || p.Site == m.site) {
 			f.Leader = p.Name
 		}
@@ -157,8 +167,7 @@ func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m 
 	case err != nil:
 		fmt.Fprintln(a.Err, err)
 		a.printLine("%s Could not %s using Patroni api, falling back to DCS", timestampNow(), m.action)
-		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site, ScheduledAt: at},
-			s.clusterState.Failover.Version)
+		err := s.writeFailover(ctx, m.request(at), s.clusterState.Failover.Version)
 		// The conflicting request may be this one, if the member failed after it had stored it.
 		mayBeStored := err == nil || errors.Is(err, errConcurrentRequest)
 		if mayBeStored && at.IsZero() && !a.patronictlMode {
@@ -280,8 +289,7 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, when string) {
 	a, leaderName := s.app, s.clusterState.Leader.Name
 	to := ""
-	for _, p := range rest.EvaluateCandidates(s.clusterState, cluster.Failover{Leader: m.leader, Candidate: m.candidate, Site: m.site},
-		s.fetchStatuses(ctx, s.clusterState.Members)) {
+	for _, p := range rest.EvaluateCandidates(s.clusterState, m.request(time.Time{}), s.fetchStatuses(ctx, s.clusterState.Members)) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
 			a.printLine("  %s: not the requested candidate", p.Name)

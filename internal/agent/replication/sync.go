@@ -439,6 +439,7 @@ type standby struct {
 	site     string
 	tags     cluster.Tags
 	diskFull bool
+	degraded bool
 	stalled  bool // it is connected but confirms no WAL
 	// unpromotable indicates the tag nofailover or a failed disk. It is synchronous only if there are too few others.
 	unpromotable bool
@@ -456,6 +457,7 @@ func (c *Sync) eligibleStandbys() []standby {
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, standby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
 				unpromotable: m.Tags.NoFailover() || m.DiskFailed,
+				degraded:     m.Degraded != "",
 				stalled:      c.senderProgress[idOfSender(s)].stalled, Walsender: s})
 			most = max(most, at(s))
 		}
@@ -475,6 +477,7 @@ func (c *Sync) eligibleStandbys() []standby {
 		return cmp.Or(compareTrueLast(a.unpromotable, b.unpromotable),
 			compareTrueLast(a.stalled, b.stalled),
 			compareTrueLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
+			compareTrueLast(a.degraded, b.degraded),
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
 	})

@@ -76,6 +76,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"fail":              failCommand,
 		"break":             breakServer,
 		"repair":            nodesCommand(repairPostgres),
+		"degrade":           nodesCommand(func(n *Node) { n.postgresFault = faultDegraded; n.wakeHALoop() }),
 		"fill-disk":         nodesCommand(func(n *Node) { n.postgresFault = faultDiskFull; n.wakeHALoop() }),
 		"hang-disk":         durationCommand(func(n *Node, d time.Duration) { n.stateDiskHungUntil = n.w.now + d }),
 		"slow-disk":         durationCommand(func(n *Node, d time.Duration) { n.stateDiskDelay = d }),

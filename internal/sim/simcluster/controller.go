@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // controller implements postgres.Controller on the node's simulated server.
@@ -85,6 +86,9 @@ func (c *controller) Observe(ctx context.Context) postgres.Status {
 func (n *Node) observe(connErr error) postgres.Status {
 	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning, Upgrade: n.upgrade.UpgradeState,
 		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
+	if n.postgresFault == faultDegraded {
+		s.Problems = []problem.Problem{{Code: problem.WorseThanLeader, Cause: "a locale is missing"}}
+	}
 	if n.postgresFault == faultDiskFull {
 		s.Disks[0].Free = 0
 	}

@@ -152,6 +152,7 @@
 //	stall-checkpoint a 75s     no checkpoint at a makes progress for that long
 //	slow-status a 1s           every observation of a's server takes that long; 0s ends that
 //	logical-slot a             a has a logical replication slot; on a standby, it is ready for a failover
+//	degrade a                  a reports a problem that degrades it; repair a ends that
 //	fill-disk a                a's disk is nearly full; repair a makes room
 //	hang-disk a 30s            writes to a's state directory hang for that long
 //	slow-disk a 3s             each of them takes that long; 0s ends that

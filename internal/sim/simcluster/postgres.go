@@ -191,6 +191,7 @@ const (
 	faultFailsToStart      postgresFault = iota + 1 // it fails to start
 	faultCrashesAfterStart                          // it starts and crashes soon afterwards
 	faultDiskFull                                   // it runs, but its disk is nearly full
+	faultDegraded                                   // it runs, but would serve worse than the others
 )
 
 // exitUnexpectedly simulates a server that crashes on its own.

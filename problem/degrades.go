@@ -1,0 +1,22 @@
+package problem
+
+// Degrades reports whether a member with this problem would serve clients worse than one without it. Such a member loses
+// an election to a sound member that has as much WAL, and a switchover to it must be allowed explicitly. It is still
+// promoted if the alternative is to lose commits or to have no primary.
+func (c Code) Degrades() bool {
+	switch c {
+	case WorseThanLeader:
+		return true
+	}
+	return false
+}
+
+// Degradation returns the cause of the first problem that degrades a member, or "" if none does.
+func Degradation(problems []Problem) string {
+	for _, p := range problems {
+		if p.Code.Degrades() {
+			return p.Cause
+		}
+	}
+	return ""
+}
