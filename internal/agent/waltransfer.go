@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -17,7 +18,8 @@ import (
 // walTransferTimeout limits each side of a WAL transfer. A transfer that fails delays crash recovery by this much.
 const walTransferTimeout = 2 * time.Second
 
-// sendWAL sends the last WAL of the crashed primary to a standby, and waits until the standby's position includes it.
+// sendWAL sends the last WAL of a crashed primary or a degraded standby to a standby, and waits until that standby's
+// position includes it.
 func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
 	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
 	defer cancel()
@@ -27,6 +29,7 @@ func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
 		return err
 	}
 	q := api.WALTransfer{Scope: n.cfg.Scope, Leader: n.cfg.Name, Timeline: a.From.Timeline, From: a.From.LSN, To: a.To}
+	q.DisconnectedFrom = n.revocation.DisconnectedFrom
 	if q.Data, err = n.postgres.ReadWAL(ctx, a.From, a.To); err != nil {
 		return err
 	}
@@ -43,7 +46,7 @@ func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
 	return err
 }
 
-// AppendWAL gives the local standby the last WAL of the leader's crashed primary.
+// AppendWAL gives the local standby the last WAL of the failed primary.
 func (n *Node) AppendWAL(ctx context.Context, q api.WALTransfer) error {
 	_, err := sched.Do(n.host, func() (struct{}, error) { return struct{}{}, n.appendWAL(ctx, q) })
 	return err
@@ -68,12 +71,18 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	return nil
 }
 
-// checkWALSender accepts WAL only from the leader, and only while the local server is set up to stream from it.
+// checkWALSender accepts WAL from the leader while the local server is set up to stream from it. It also accepts WAL
+// from a standby, if both have disconnected from the current lease record, which no member has acquired or renewed since.
 func (n *Node) checkWALSender(q api.WALTransfer) error {
 	isLeader := q.Scope == n.cfg.Scope && q.Leader != "" && q.Leader == n.store.Leader.Name
+	stamp := n.revocation.DisconnectedFrom
+	inElection := stamp != lease.Stamp{} && stamp == n.peers.CurrentStamp()
+	isFellowVoter := q.Scope == n.cfg.Scope && q.DisconnectedFrom == stamp
 	switch {
 	case n.tasks.Current != nil:
 		return errors.New(n.taskName() + msgAlreadyInProgress)
+	case inElection && isFellowVoter:
+		return nil
 	case !isLeader || n.postgres.ExpectedUpstream(n.server.UpstreamMember()) != q.Leader:
 		return fmt.Errorf("%s does not follow the sender", n.cfg.Name)
 	}

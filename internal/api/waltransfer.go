@@ -1,6 +1,9 @@
 package api
 
-import "github.com/pgregent/pgregent/postgres/wal"
+import (
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
 
 // WALPath is the endpoint that takes a WALTransfer.
 const WALPath = "/wal"
@@ -13,4 +16,6 @@ type WALTransfer struct {
 	From     wal.LSN      `json:"from"`
 	To       wal.LSN      `json:"to"`
 	Data     []byte       `json:"data"` // the result of postgres.WALTransferer.ReadWAL
+	// DisconnectedFrom is set if the sender is a standby. It is the lease record whose holder the sender has left.
+	DisconnectedFrom lease.Stamp `json:"disconnected_from,omitzero"`
 }

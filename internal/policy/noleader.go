@@ -150,6 +150,9 @@ func runLeaderRace(v View, c Config, overrule bool) Decision {
 	if d, ok := awaitElection(v, c, overrule); ok {
 		return d
 	}
+	if d, ok := shareWALWithSoundMember(v, c); ok && !overrule {
+		return d
+	}
 	return acquireLease(v, c, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
 }
 

@@ -20,13 +20,30 @@ func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ 
 		err  error
 	}
 	read, finished := op.RunCancellable(ctx, func() (r result) {
-		r.data, r.err = s.wal.ReadRange(from, to)
+		if r.err = s.checkWALIsFinal(ctx, from.Timeline, to); r.err == nil {
+			r.data, r.err = s.wal.ReadRange(from, to)
+		}
 		return r
 	})
 	if !finished {
 		return nil, context.Cause(ctx)
 	}
 	return read.data, read.err
+}
+
+// checkWALIsFinal returns an error unless the server is stopped, or is a standby that has the WAL up to the given position.
+func (s *Server) checkWALIsFinal(ctx context.Context, timeline wal.Timeline, to wal.LSN) error {
+	err := s.dir.CheckStopped()
+	if err == nil {
+		return nil
+	}
+	st := s.Observe(ctx)
+	isStandby := st.Responding && st.Role == postgres.RoleReplica
+	hasWAL := st.Timeline == timeline && st.Position().LSN >= to
+	if isStandby && hasWAL {
+		return nil
+	}
+	return err
 }
 
 // AppendWAL implements postgres.WALTransferer. It writes to the segment file in pg_wal, where a standby looks for WAL

@@ -13,7 +13,8 @@ import (
 func (c *controller) ReadWAL(_ context.Context, _ wal.Position, to wal.LSN) ([]byte, error) {
 	c.a.checkYields("Controller.ReadWAL")
 	n, w := c.n, c.n.w
-	if n.pg.state != pgStopped || n.disk.walTip == nil || n.disk.walTip.lsn != to {
+	mayWrite := n.pg.state != pgStopped && n.pg.isPrimary
+	if mayWrite || n.disk.walTip == nil || n.disk.walTip.lsn != to {
 		return nil, errNoData
 	}
 	w.transferredWAL = append(w.transferredWAL, n.disk.walTip)

@@ -14,9 +14,6 @@ import (
 // ReadRange returns the WAL between from and to, preceded by up to one page that the standby must already have. It
 // syncs the file, because WAL that a power loss could still remove must not reach a standby.
 func (w *Files) ReadRange(from wal.Position, to wal.LSN) (_ []byte, err error) {
-	if err := w.dir.CheckStopped(); err != nil {
-		return nil, err
-	}
 	r, err := w.openRange(from, to)
 	if err != nil {
 		return nil, err
