@@ -340,14 +340,19 @@ func (l *sqlObserver) identifyTimeline(ctx context.Context, s *Server) (wal.Time
 }
 
 // fillPendingRestart fills in st.PendingRestart, with the new values from the configuration files. It omits parameters
-// that were removed again before a restart, which PostgreSQL still flags.
+// that were removed again before a restart, which PostgreSQL still flags. It also ignores ALTER SYSTEM for a parameter
+// on the command line, which no restart would apply.
 func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]string, st *postgres.Status) error {
 	if len(names) == 0 {
 		return nil
 	}
 	text, err := pgsql.QueryText(ctx, l.conn, `SELECT json_object_agg(s.name, COALESCE(f.setting, s.boot_val)) FROM pg_settings s
-		LEFT JOIN (SELECT DISTINCT ON (name) name, setting FROM pg_file_settings ORDER BY name, seqno DESC) f ON lower(f.name) = lower(s.name)
-		WHERE s.pending_restart AND (f.name IS NOT NULL OR s.setting <> COALESCE(s.boot_val, '') AND s.source NOT IN ('default', 'override'))`)
+		LEFT JOIN LATERAL (SELECT name, setting FROM pg_file_settings WHERE lower(name) = lower(s.name)
+			AND (s.source <> 'command line' OR sourcefile = current_setting('config_file')) ORDER BY seqno DESC LIMIT 1) f ON true
+		WHERE s.pending_restart AND (f.name IS NOT NULL OR s.setting <> COALESCE(s.boot_val, '') AND s.source NOT IN ('default', 'override'))
+			AND CASE WHEN s.source <> 'command line' THEN true
+				WHEN s.vartype = 'bool' THEN (f.setting ~* '^(t|y|on|1)') <> (s.setting = 'on')
+				ELSE f.setting <> s.setting END`)
 	if err != nil {
 		return err
 	}

@@ -129,7 +129,7 @@ func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[st
 	}
 	out := map[string]settings.Parameter{}
 	for _, r := range rows {
-		out[r[0]] = settings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4]}
+		out[r[0]] = settings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4], Altered: r[5] == "true"}
 	}
 	return out, nil
 }

@@ -13,9 +13,10 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// ParametersQuery is the query for the server parameters that PlanChange needs. Each row has five text columns: the
-// name, then the fields of Parameter in order. It requires no privileges.
-const ParametersQuery = `SELECT name, setting, COALESCE(unit, ''), vartype, context FROM pg_catalog.pg_settings ORDER BY name`
+// ParametersQuery is the query for the server parameters that PlanChange needs. Each row has six text columns: the
+// name, then the fields of Parameter in order. Only a superuser or a member of pg_read_all_settings sees Altered.
+const ParametersQuery = `SELECT name, setting, COALESCE(unit, ''), vartype, context,
+	COALESCE(sourcefile LIKE '%/postgresql.auto.conf', false)::text FROM pg_catalog.pg_settings ORDER BY name`
 
 // Parameter describes a parameter of a running server. It is one row of ParametersQuery.
 type Parameter struct {
@@ -23,6 +24,7 @@ type Parameter struct {
 	Unit    string // such as "8kB" or "ms"; may be empty
 	Type    string // bool, integer, real, string, enum
 	Context string // internal, postmaster, sighup, backend, superuser-backend, superuser, user
+	Altered bool   // the value comes from ALTER SYSTEM
 }
 
 // Effect is what a changed setting needs to take effect.
@@ -115,6 +117,9 @@ func parameterEffect(name, value string, given bool, server map[string]Parameter
 	row, known := server[strings.ToLower(name)]
 	if h, ok := postgres.ForcedParameter(name); ok {
 		return EffectNone, fmt.Sprintf("pgregent always sets it to %s: %s", h.Value, h.Why)
+	}
+	if row.Altered {
+		return EffectNone, "overridden by ALTER SYSTEM on this member, until ALTER SYSTEM RESET " + name + " is run there"
 	}
 	if d, ok := postgres.ProtectedParameter(name); ok {
 		switch {
