@@ -129,7 +129,8 @@ type Guard = fencing.Client
 // Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
 // return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
 // standby monitors the leader with that instead of calling Status five times a second. Without the OpenUpgradeStream
-// method, a major upgrade clones this member instead of relinking it.
+// method, a major upgrade clones this member instead of relinking it. Without the Comparison method, this member is not
+// compared with the leader.
 type Peers interface {
 	// Post sends a request for a failsafe grant, a vote, prewarming or a WAL transfer, and returns the body and status
 	// code of the response. Prewarming can take minutes, so only ctx should limit the time.

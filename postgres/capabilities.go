@@ -47,6 +47,8 @@ type Capabilities struct {
 	// TransferWAL is not needed by any setting. Without it, a primary that crashes in asynchronous mode recovers in
 	// place unless a standby has received all of its WAL.
 	TransferWAL WALTransferer
+	// Profile is not needed by any setting. Without it, a standby does not notice that it would serve worse than the leader.
+	Profile Profiler
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes.
 	WatchExits ExitWatcher
@@ -197,8 +199,8 @@ type WALTailReader interface {
 
 // WALTransferer copies the WAL that a crashed primary has not sent to a standby, up to [wal.MaxTransfer] bytes.
 type WALTransferer interface {
-	// ReadWAL makes the WAL of a stopped server between from and to durable, and returns it in the form that AppendWAL
-	// takes. The result is at most 8 kB larger than the range. ReadWAL is safe for concurrent use.
+	// ReadWAL makes the WAL of a stopped server or a standby between from and to durable, and returns it in the form that
+	// AppendWAL takes. The result is at most 8 kB larger than the range. ReadWAL is safe for concurrent use.
 	ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error)
 
 	// AppendWAL durably adds the result of another server's ReadWAL to the WAL of a running standby, and returns when

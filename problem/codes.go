@@ -92,6 +92,10 @@ const (
 const (
 	SettingsRejected       Code = "settings_rejected"
 	SettingsNotApplied     Code = "settings_not_applied"
+	AlterSystemConflict    Code = "alter_system_conflict"
+	SettingDiffers         Code = "setting_differs"
+	LibrariesDiffer        Code = "libraries_differ"
+	HBADiffers             Code = "hba_differs"
 	FsyncOff               Code = "fsync_off"
 	FullPageWritesOff      Code = "full_page_writes_off"
 	DefaultReadOnly        Code = "default_read_only"

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -56,6 +57,11 @@ func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, er
 func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+}
+
+// Comparison is the method of rest.Client.
+func (p *peerCaller) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
+	return p.credentials.Load().client.Comparison(ctx, apiURL)
 }
 
 // OpenUpgradeStream is the method of rest.Client.

@@ -25,12 +25,17 @@ type allCapabilities struct{ *fakepg.Fake }
 func (c allCapabilities) Capabilities() postgres.Capabilities {
 	caps := c.Fake.Capabilities()
 	caps.TransferWAL = c
+	caps.Profile = c
 	caps.WatchExits = c
 	caps.StandbySignal = c
 	return caps
 }
 
 func (allCapabilities) SetStandbySignal(context.Context, bool) error { return nil }
+
+func (allCapabilities) Profile(context.Context) (postgres.Profile, error) {
+	return postgres.Profile{}, nil
+}
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }
 

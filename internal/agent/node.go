@@ -67,6 +67,7 @@ type Node struct {
 	peers         *peers.Poller
 	reachability  *peers.Reachability
 	preferredSite preferredSiteTimer
+	comparison    comparisonState
 	revocation    *peers.Revocation
 	lineage       *lineage.Tracker
 	rollback      *lineage.Rollback
@@ -228,6 +229,9 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	n.host.Go(func() { n.server.Run(runCtx) })
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
+	if n.deps.Postgres.Capabilities().Profile != nil {
+		n.host.Go(func() { n.compareRegularly(runCtx) })
+	}
 	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)
 	err = n.loop(runCtx)
 	n.eventLog.Close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)

@@ -43,5 +43,6 @@ const (
 	codeAgentVersionDiffers    problem.Code = "agent_version_differs"
 	codeExtensionsDiffer       problem.Code = "extensions_differ"
 	codeChecksumsDiffer        problem.Code = "checksums_differ"
+	codeNotCompared            problem.Code = "not_compared"
 	codeCollationDiffers       problem.Code = "collation_version_differs"
 )

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -33,6 +34,8 @@ type Member struct {
 	// Diagnostics is zero if Err or DiagnosticsErr is set.
 	Diagnostics    rest.Diagnostics
 	DiagnosticsErr error
+	// Comparison is nil if it was not requested, or if the member does not provide one.
+	Comparison *api.Comparison
 }
 
 // Source tells Collect how to reach a cluster.
@@ -72,6 +75,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	var wg sync.WaitGroup
 	for i := range facts.Members {
 		wg.Go(func() { facts.Members[i].query(ctx, source.Client) })
+		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(ctx, source.Client, facts.Members[i].APIURL) })
 	}
 	wg.Wait()
 	facts.At = time.Now()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
@@ -343,6 +344,7 @@ var evaluateTests = []struct {
 		f.pg2.Diagnostics.Inspection.Extensions = nil
 		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"
 	}, Warning, "extensions_differ:pg2 extensions_differ:pg3"},
+	{"failed comparison", func(f *fixture) { f.pg2.Comparison = &api.Comparison{Error: "timeout"} }, OK, "not_compared:pg2"},
 	{"checksums", func(f *fixture) { f.pg2.Diagnostics.DataChecksums = new(false) }, Warning, "checksums_differ:pg2"},
 	{"collation", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection.Collations["libc"] = "2.17"

@@ -24,7 +24,7 @@ func (e *evaluation) problemsOf(m Member) []problem.Problem {
 		key, _ := e.clusterState.Member(m.Name)
 		return problem.Merge(nil, key.Problems)
 	}
-	return problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems)
+	return m.withComparison(problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems))
 }
 
 // hasProblem returns whether a member reports a problem with one of the codes. A check does not add a finding for a

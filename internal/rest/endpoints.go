@@ -102,6 +102,10 @@ func readEndpoints() []Endpoint {
 		"200", (*API).getDiagnostics)
 	diagnostics.Extension = true
 	diagnostics.Role = RoleRead
+	comparison := e(api.ComparisonPath, "Compares the member's settings, libraries and locales with the leader's.",
+		"200", (*API).getComparison)
+	comparison.Extension = true
+	comparison.Role = RoleRead
 	upgrade := e("/upgrade", "The latest major upgrade, and each member's progress in it.", "200 404 502", (*API).getUpgrade)
 	upgrade.Extension, upgrade.Role = true, RoleRead
 	return []Endpoint{
@@ -119,6 +123,7 @@ func readEndpoints() []Endpoint {
 		decisions,
 		operations,
 		diagnostics,
+		comparison,
 		upgrade,
 		ui,
 		heartbeat,
@@ -182,8 +187,8 @@ func memberEndpoints() []Endpoint {
 		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
 			Extension: isExtension, memberToMember: true, serve: serve}
 	}
-	transfer := e(api.WALPath, "Used by the leader to give a standby the WAL that the crashed primary has not sent.",
-		"scope, leader, timeline, from, to, data", "200 503", true, (*API).postWAL)
+	transfer := e(api.WALPath, "Used by members to give a standby the WAL that the failed primary has not sent it.",
+		"scope, leader, timeline, from, to, data, disconnected_from", "200 503", true, (*API).postWAL)
 	transfer.Role = RoleAdmin // WAL can change any data.
 	return []Endpoint{
 		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",

@@ -71,6 +71,9 @@ func (a *API) postFailover(x *exchange, action string) *textResponse {
 // moveLeader checks a valid request against the state of the cluster and writes the `failover` key. Unless the request
 // is scheduled, it waits until the DCS shows the outcome.
 func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) (leader string, err error) {
+	if members, ok := n.(comparer); ok && action == "switchover" {
+		members.RefreshComparisons(ctx, f.Candidate)
+	}
 	c, err := readCluster(ctx, n)
 	if err != nil {
 		return "", err

@@ -199,6 +199,14 @@ func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
 }
 
+// Profile is the method of postgres.Profiler.
+func (p *Postgres) Profile(ctx context.Context) (postgres.Profile, error) {
+	if p.caps.Profile == nil {
+		return postgres.Profile{}, unsupportedError("Profile")
+	}
+	return Call(p.host, func() (postgres.Profile, error) { return p.caps.Profile.Profile(ctx) })
+}
+
 // ReadWAL is the method of postgres.WALTransferer.
 func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error) {
 	if p.caps.TransferWAL == nil {

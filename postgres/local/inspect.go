@@ -9,14 +9,17 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// inspectSQL returns a postgres.Inspection as JSON. One collation stands for its provider: glibc reports its own
+// installedVersionsSQL holds arguments of json_build_object. One collation stands for its provider: glibc reports its own
 // version for every locale but C, and ICU's root collation changes with the library.
-const inspectSQL = `SELECT json_build_object(
+const installedVersionsSQL = `
 	'extensions', (SELECT json_object_agg(name, default_version) FROM pg_available_extensions),
 	'collations', json_strip_nulls(json_build_object(
 		'libc', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation
 			WHERE collprovider = 'c' AND collcollate !~* '^(C|POSIX)($|[.])'),
-		'icu', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation WHERE collname = 'und-x-icu'))),
+		'icu', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation WHERE collname = 'und-x-icu')))`
+
+// inspectSQL returns a postgres.Inspection as JSON.
+const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'archiver', CASE WHEN current_setting('archive_mode') = 'always'
 			OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() THEN
 		(SELECT json_build_object('pending', count(*), 'pending_since', min(modification),

@@ -72,6 +72,8 @@ type Server struct {
 	replicaAddrs    []string          // addresses from which replicas stream
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
+	databaseScans map[string]databaseScan // used only by Profile, whose calls do not overlap
+
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }
 
@@ -119,6 +121,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.Prewarm = s
 	caps.WALTail = s
 	caps.TransferWAL = s
+	caps.Profile = s
 	caps.WatchExits = s
 	caps.Upgrade = s
 	caps.StandbySignal = s

@@ -33,6 +33,7 @@ const (
 	sourceNone Source = iota
 	SourceCallbacks
 	SourceCommits
+	SourceComparison
 	SourceDataTask
 	SourceDCS
 	SourceDisks

@@ -1,0 +1,181 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/compare"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// A standby compares itself with the leader ahead of time, because the leader is gone when an election needs the result.
+
+const (
+	// comparisonInterval applies while WAL is replayed or the standby is degraded, and idleComparisonInterval otherwise.
+	comparisonInterval     = 15 * time.Second
+	idleComparisonInterval = time.Minute
+	// minComparisonInterval bounds the load that requests can put on PostgreSQL.
+	minComparisonInterval = 250 * time.Millisecond
+	// profileTimeout limits the wait for one profile, whether local or the leader's.
+	profileTimeout = 2 * time.Second
+)
+
+// comparisonClient is a peers.Client that can request comparisons.
+type comparisonClient interface {
+	Comparison(ctx context.Context, apiURL string) (api.Comparison, error)
+}
+
+// comparisonState describes the latest comparison.
+type comparisonState struct {
+	running   bool
+	startedAt time.Duration
+	replayed  wal.LSN
+	leader    compare.Member // its last known profile
+	result    api.Comparison
+}
+
+// compareRegularly keeps a standby's comparison up to date until ctx is done.
+func (n *Node) compareRegularly(ctx context.Context) {
+	c := &n.comparison
+	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
+		interval := idleComparisonInterval
+		isUnsettled := c.result.Error != "" || n.problems.Has(problem.WorseThanLeader)
+		if isUnsettled || c.replayed != n.server.Replayed {
+			interval = comparisonInterval
+		}
+		isDue := n.store.Leader.Name != n.cfg.Name && n.host.Now()-c.startedAt >= interval
+		hasNewLeader := n.store.Leader.Name != "" && n.store.Leader.Name != c.leader.Name
+		if n.server.Responding && (isDue || hasNewLeader) {
+			n.refreshComparison(ctx)
+		}
+	}
+}
+
+// Comparison compares this member with the leader now. The result is zero if the controller provides no profile.
+func (n *Node) Comparison(ctx context.Context) (result api.Comparison) {
+	if n.deps.Postgres.Capabilities().Profile == nil {
+		return result
+	}
+	n.host.Do(func() {
+		n.refreshComparison(context.WithoutCancel(ctx)) // Other requests share the result.
+		result = n.comparison.result
+	})
+	return result
+}
+
+// refreshComparison completes a comparison that begins after the call, or waits until another activity has.
+func (n *Node) refreshComparison(ctx context.Context) {
+	c := &n.comparison
+	requestedAt := n.host.Now()
+	if wait := c.startedAt + minComparisonInterval - requestedAt; wait > 0 {
+		sched.Sleep(ctx, n.host, wait)
+	}
+	isIdle := n.host.Await(ctx, 4*profileTimeout, func() bool { return !c.running })
+	if !isIdle || c.startedAt > requestedAt {
+		return
+	}
+	c.running = true
+	c.startedAt = n.host.Now()
+	c.replayed = n.server.Replayed
+	c.result = n.compareWithLeader(ctx)
+	n.publishDegradation(ctx, c.result.Differences)
+	c.running = false
+}
+
+// compareWithLeader falls back on what it last knew of either server. A failure must not make a degraded member look sound.
+func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
+	c := &n.comparison
+	profile, err := n.localProfile(ctx)
+	if err != nil {
+		return api.Comparison{Member: n.cfg.Name, Differences: c.result.Differences, Error: err.Error()}
+	}
+	c.leader.Name = cmp.Or(n.store.Leader.Name, c.leader.Name)
+	self := compare.Member{Name: n.cfg.Name, Profile: profile}
+	result := api.Comparison{Member: self.Name, Profile: profile, Differences: compare.AlterSystemConflicts(self)}
+	if c.leader.Name == self.Name {
+		c.leader = self
+		return result
+	}
+	if n.config.Tags().NoFailover() { // It never replaces the leader, and may be set up for another purpose.
+		return result
+	}
+	leader, isPresent := n.store.Member(c.leader.Name)
+	switch theirs, err := n.requestComparison(ctx, leader); {
+	case isPresent && errors.Is(err, errors.ErrUnsupported):
+		c.leader.Profile = postgres.Profile{}
+		result.Error = "the leader provides no profile"
+	case err != nil:
+		result.Error = "the leader's profile is unavailable: " + err.Error()
+	case theirs.Error != "":
+		result.Error = "the leader's profile is unavailable: " + theirs.Error
+	default:
+		c.leader.Profile = theirs.Profile
+	}
+	result.Differences = append(result.Differences, compare.WithLeader(self, c.leader, n.config.Settings.Roles)...)
+	return result
+}
+
+func (n *Node) localProfile(ctx context.Context) (postgres.Profile, error) {
+	if !n.server.Responding || n.tasks.Current != nil { // A new session could delay a shutdown.
+		return postgres.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
+	}
+	ctx, cancel := n.host.Within(ctx, profileTimeout)
+	defer cancel()
+	return n.postgres.Profile(ctx)
+}
+
+func (n *Node) requestComparison(ctx context.Context, m cluster.Member) (api.Comparison, error) {
+	client, ok := n.cfg.Peers.(comparisonClient)
+	if !ok || m.Pgregent == "" {
+		return api.Comparison{}, errors.ErrUnsupported
+	}
+	ctx, cancel := n.host.Within(ctx, profileTimeout)
+	defer cancel()
+	return sched.CallUserCode(ctx, n.host, peerRequestGrace, func() (api.Comparison, error) { return client.Comparison(ctx, m.APIURL) })
+}
+
+// publishDegradation reports the differences that degrade this member as its problems. It waits briefly until the member
+// key shows a change, so that a switchover that follows sees it.
+func (n *Node) publishDegradation(ctx context.Context, differences []problem.Problem) {
+	before := n.problems.All()
+	n.problems.ReplaceForSource(component.SourceComparison,
+		slices.DeleteFunc(slices.Clone(differences), func(p problem.Problem) bool { return !p.Code.Degrades() }))
+	after := n.problems.All()
+	if slices.Equal(before, after) {
+		return
+	}
+	// The first cycle writes the key. The second call returns only after that cycle.
+	ctx, cancel := n.host.Within(ctx, time.Second)
+	defer cancel()
+	for range 2 {
+		_ = n.inbox.RunInLoop(ctx, func() error { return nil })
+	}
+}
+
+// RefreshComparisons makes the candidate, or every standby if candidate is empty, compare itself with the leader. A member
+// that does not respond in time keeps its last result.
+func (n *Node) RefreshComparisons(ctx context.Context, candidate string) {
+	n.host.Do(func() {
+		pending := 0
+		for _, m := range n.store.Members {
+			isCandidate := candidate == "" || m.Name == candidate
+			if isCandidate && m.Name != n.store.Leader.Name {
+				pending++
+				n.host.Go(func() {
+					_, _ = n.requestComparison(ctx, m)
+					pending--
+				})
+			}
+		}
+		n.host.Await(ctx, profileTimeout, func() bool { return pending == 0 })
+	})
+}

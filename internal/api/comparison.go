@@ -1,0 +1,18 @@
+package api
+
+import (
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// ComparisonPath is the endpoint that returns a Comparison.
+const ComparisonPath = "/comparison"
+
+// Comparison is a member's profile and, for a standby, how it differs from the leader's.
+type Comparison struct {
+	Member      string            `json:"member"`
+	Profile     postgres.Profile  `json:"profile,omitzero"`
+	Differences []problem.Problem `json:"differences,omitempty"`
+	// Error is why the comparison is incomplete or out of date, or "".
+	Error string `json:"error,omitempty"`
+}

@@ -1,0 +1,75 @@
+package compare
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const preloadParameter = "shared_preload_libraries"
+
+// checkDependency degrades the standby if it lacks something that the data uses and the leader has. A newer version does
+// not count, because an upgrade begins with the standbys.
+func (c *comparison) checkDependency(d postgres.Dependency) {
+	what := fmt.Sprintf("%s %q", d.Kind, d.Name)
+	var missing bool
+	var here, there string
+	switch d.Kind {
+	case postgres.DependsOnLocale:
+		missing = slices.Contains(c.standby.MissingLocales, d.Name) && !slices.Contains(c.leader.MissingLocales, d.Name)
+	case postgres.DependsOnLibrary:
+		missing = c.leader.hasLibrary(d.Name) && !c.standby.hasLibrary(d.Name)
+		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
+			c.reportSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
+		}
+	case postgres.DependsOnExtension:
+		here = c.standby.Extensions[d.Name]
+		there = c.leader.Extensions[d.Name]
+		missing = here == "" && there != ""
+	case postgres.DependsOnCollations:
+		what = d.Name + " collation library"
+		here = c.standby.Collations[d.Name]
+		there = c.leader.Collations[d.Name]
+	}
+	remedy := "install it on " + c.standby.Name
+	if d.Kind == postgres.DependsOnLocale || d.Kind == postgres.DependsOnCollations {
+		remedy += ", then restart PostgreSQL there" // The postmaster keeps the library and the locale archive that it has loaded.
+	}
+	switch {
+	case missing:
+		c.add(problem.WorseThanLeader, what, "a database uses the "+what+", which is not installed on "+c.standby.Name, remedy)
+	case isOlder(here, there):
+		c.add(problem.WorseThanLeader, what, fmt.Sprintf("a database uses the %s, and %s has version %s instead of the leader's %s",
+			what, c.standby.Name, here, there), remedy)
+	}
+}
+
+func (m Member) hasLibrary(name string) bool { return slices.Contains(m.Libraries, name) }
+
+func (m Member) preloads(library string) bool {
+	return slices.ContainsFunc(strings.Split(m.Settings[preloadParameter].Value, ","), func(entry string) bool {
+		return strings.TrimSuffix(path.Base(strings.Trim(entry, ` "`)), ".so") == library
+	})
+}
+
+// isOlder reports whether version a is known to precede b. Only numbers that are separated by dots have an order.
+func isOlder(a, b string) bool {
+	numbers := parseVersion(a)
+	return numbers != nil && slices.Compare(numbers, parseVersion(b)) < 0
+}
+
+func parseVersion(version string) (numbers []int) {
+	for part := range strings.SplitSeq(version, ".") {
+		n, err := strconv.Atoi(part)
+		if err != nil {
+			return nil
+		}
+		numbers = append(numbers, n)
+	}
+	return numbers
+}

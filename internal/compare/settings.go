@@ -1,0 +1,125 @@
+package compare
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// AlterSystemConflicts returns the parameters on which ALTER SYSTEM and the member's configuration disagree.
+func AlterSystemConflicts(m Member) (found []problem.Problem) {
+	for _, name := range m.settingNames() {
+		s := m.Settings[name]
+		if !s.Conflict {
+			continue
+		}
+		cause := "ALTER SYSTEM overrides the value of " + name + " in postgresql.parameters"
+		if s.Source == postgres.SettingFromCommandLine {
+			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"
+		}
+		found = append(found, problem.Problem{Code: problem.AlterSystemConflict, Subject: name, Cause: cause,
+			Remedy: resetRemedy(m.Name, name)})
+	}
+	return found
+}
+
+func resetRemedy(member, parameter string) string {
+	return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and `SELECT pg_reload_conf()`", member, parameter)
+}
+
+// checkArchiving degrades a standby whose promotion would stop WAL archiving.
+func (c *comparison) checkArchiving() {
+	isUnknown := slices.ContainsFunc([]string{"archive_mode", "archive_command", "archive_library"},
+		func(name string) bool { return c.skipped[name] })
+	wouldStop := c.leader.archivesWith() != "" && c.standby.archivesWith() == ""
+	if wouldStop && !isUnknown {
+		name := c.leader.archivesWith()
+		if c.standby.Settings["archive_mode"].Value == "off" {
+			name = "archive_mode"
+		}
+		c.reportSetting(problem.WorseThanLeader, name, "as the leader, "+c.standby.Name+" would archive no WAL: ")
+	}
+	if c.leader.Settings["archive_mode"].Value != c.standby.Settings["archive_mode"].Value {
+		c.skipped["archive_command"] = true // PostgreSQL does not show it while archive_mode is off.
+	}
+}
+
+// archivesWith returns the parameter by which the member archives WAL as a primary, or "".
+func (m Member) archivesWith() string {
+	for _, name := range []string{"archive_library", "archive_command"} {
+		if m.Settings[name].Value != "" && m.Settings["archive_mode"].Value != "off" {
+			return name
+		}
+	}
+	return ""
+}
+
+func (c *comparison) checkSettings() {
+	for _, name := range slices.Concat(c.standby.settingNames(), c.leader.settingNames()) {
+		here := c.standby.Settings[name]
+		there := c.leader.Settings[name]
+		switch {
+		case normalize(here.Value) == normalize(there.Value), mayDiffer(here, there):
+		case isHarmful(name, here.Value):
+			c.reportSetting(problem.WorseThanLeader, name, "")
+		default:
+			c.reportSetting(problem.SettingDiffers, name, "")
+		}
+	}
+}
+
+// mayDiffer reports whether different values need no finding of their own.
+func mayDiffer(here, there postgres.EffectiveSetting) bool {
+	isDefault := func(s postgres.EffectiveSetting) bool {
+		return s.Source == "" || s.Source == postgres.SettingFromDefault
+	}
+	switch {
+	case isDefault(here) && isDefault(there): // The machine, the version or a loaded library explains it.
+		return true
+	case here.PendingRestart, here.Source == postgres.SettingFromCommandLine: // It is an address, or a restart will align it.
+		return true
+	}
+	// Users often expect ALTER SYSTEM to be replicated, so it does not count as tuning for one machine.
+	altered := here.Source == postgres.SettingFromAlterSystem || there.Source == postgres.SettingFromAlterSystem
+	return here.PerMachine && !altered
+}
+
+// isHarmful reports whether a primary with this setting refuses writes or can lose them.
+func isHarmful(name, value string) bool {
+	return slices.Contains([]string{"fsync=false", "default_transaction_read_only=true"}, name+"="+normalize(value))
+}
+
+// normalize removes differences of spelling.
+func normalize(value string) string {
+	if b, ok := postgres.ParseBool(value); ok {
+		return fmt.Sprint(b)
+	}
+	return strings.TrimPrefix(strings.ToLower(strings.ReplaceAll(value, " ", "")), "etc/") // as in the time zone Etc/UTC
+}
+
+// reportSetting reports that a parameter differs, unless it is skipped or has been reported.
+func (c *comparison) reportSetting(code problem.Code, name, introduction string) {
+	if c.skipped[name] {
+		return
+	}
+	c.skipped[name] = true
+	remedy := c.alignFilesRemedy("postgresql.parameters." + name)
+	switch {
+	case c.standby.Settings[name].PendingRestart:
+		remedy = "run `pgregent restart --rolling --pending`"
+	case c.standby.Settings[name].Source == postgres.SettingFromAlterSystem:
+		remedy = resetRemedy(c.standby.Name, name)
+	case c.leader.Settings[name].Source == postgres.SettingFromAlterSystem:
+		remedy = "to keep the leader's value, first add it to postgresql.parameters for all members; " + resetRemedy(c.leader.Name, name)
+	}
+	c.add(code, name, fmt.Sprintf("%s%s is %s and %s", introduction, name, c.standby.describe(name), c.leader.describe(name)), remedy)
+}
+
+func (m Member) describe(parameter string) string {
+	s := m.Settings[parameter]
+	return fmt.Sprintf("%s on %s (%s)", cmp.Or(s.Value, "empty"), m.Name, cmp.Or(s.Source, postgres.SettingFromDefault))
+}

@@ -1,0 +1,47 @@
+package rest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// comparer is a Node that compares members.
+type comparer interface {
+	Comparison(ctx context.Context) api.Comparison
+	RefreshComparisons(ctx context.Context, candidate string)
+}
+
+// getComparison handles GET /comparison.
+func (a *API) getComparison(x *exchange) *textResponse {
+	var result api.Comparison
+	if n, ok := a.node.(comparer); ok {
+		result = n.Comparison(x.req.Context())
+	}
+	return x.writeJSON(result)
+}
+
+// Comparison makes a member compare itself with the leader. The error is errors.ErrUnsupported if the member cannot do
+// that, for example because it runs Patroni.
+func (c *Client) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
+	var result api.Comparison
+	u, err := api.EndpointURL(apiURL, api.ComparisonPath)
+	if err != nil {
+		return result, err
+	}
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	if err != nil {
+		return result, err
+	}
+	if err := json.Unmarshal([]byte(text), &result); err != nil {
+		return api.Comparison{}, fmt.Errorf("rest: GET %s: status %d: %s", u, code, truncate(text))
+	}
+	if result.Member == "" { // An unknown path is served as a health check.
+		return api.Comparison{}, errors.ErrUnsupported
+	}
+	return result, nil
+}

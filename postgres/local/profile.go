@@ -1,0 +1,185 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// effectiveSettingsSQL returns Profile.Settings. The files supply the values that the session or its role overrides, and
+// the custom parameters that pg_settings omits. Text is hidden unless its parameter is known to hold no secret, so
+// commands and paths, which often contain the member's name, are compared only by whether they are set.
+const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting, sourcefile, seqno FROM pg_file_settings),
+	latest AS (SELECT DISTINCT ON (key) * FROM files ORDER BY key, seqno DESC)
+	SELECT json_object_agg(key, json_build_object(
+		'value', CASE WHEN s.vartype <> 'string' OR v.value = ''
+			OR key ~ '^(search_path|timezone|datestyle|temp_tablespaces|(lc|default)_\w+|\w+_preload_libraries)$'
+			THEN v.value ELSE '(hidden)' END,
+		'source', CASE WHEN v.source LIKE '%/postgresql.auto.conf' THEN 'ALTER SYSTEM' ELSE regexp_replace(v.source, '.*/', '') END,
+		'per_machine', s.category ~ 'Resource Usage|Logging|Process Title|Cost Constants|Checkpoints|Standby Servers|File Locations'
+			OR key ~ '^(unix_socket_|ssl_|lc_messages$|wal_buffers$|autovacuum_(max_workers|worker_slots)$)',
+		'pending_restart', s.pending_restart,
+		'conflict', f.sourcefile LIKE '%/postgresql.auto.conf' AND EXISTS (SELECT FROM files own
+			WHERE own.key = f.key AND own.sourcefile = current_setting('config_file') AND own.setting <> f.setting)))
+	FROM (SELECT lower(name) AS key, source !~ '^(client|session|global|user|database)' AS serverwide, * FROM pg_settings) s
+	FULL JOIN latest f USING (key),
+	LATERAL (SELECT CASE WHEN s.serverwide THEN current_setting(s.name) ELSE coalesce(f.setting, s.boot_val, '') END AS value,
+		CASE WHEN s.serverwide THEN coalesce(s.sourcefile, s.source) ELSE coalesce(f.sourcefile, 'default') END AS source) v
+	WHERE s.context IS DISTINCT FROM 'internal'
+		AND key !~ '^(transaction_(read_only|isolation|deferrable)|synchronous_standby_names|synchronized_standby_slots)$')`
+
+// hbaDigestsSQL returns Profile.HBA. It leaves out the options, which can hold passwords, and the rules for replication and
+// for the user $2. The second digest matches if each member names its own address, $1, in the same rules.
+const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(string_agg(
+		(type, database, user_name, nullif(address, own), netmask, auth_method)::text, ''), ''))), 'hex')
+		FROM pg_hba_file_rules WHERE database <> '{replication}' AND user_name <> ARRAY[$2::text]))
+	FROM unnest(ARRAY['', $1::text]) own)`
+
+// profileSQL returns a postgres.Profile with the dependencies that the shared catalogs show. A standby adds its replay
+// position and its databases.
+const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
+	'settings', ` + effectiveSettingsSQL + `,
+	'hba', ` + hbaDigestsSQL + `,
+	'libraries', (SELECT json_agg(left(file, -3) ORDER BY file) FROM pg_ls_dir(
+		(SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), true, false) file WHERE file LIKE '%.so'),
+	'uses', (SELECT json_agg(u) FROM (
+		SELECT 'locale' AS kind, unnest(ARRAY[datcollate, datctype])::text AS name FROM pg_database WHERE datallowconn
+		UNION SELECT 'library', plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL
+		UNION SELECT 'collations', CASE provider WHEN 'i' THEN 'icu' ELSE 'libc' END
+			FROM pg_database d, coalesce(to_jsonb(d)->>'datlocprovider', 'c') provider
+			WHERE provider = 'i' OR provider = 'c' AND datcollate !~* '^(C|POSIX)($|[.])') u),
+	'replayed', pg_last_wal_replay_lsn(),
+	'databases', (SELECT json_agg(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND pg_is_in_recovery()))`
+
+// dependenciesSQL returns the dependencies of the objects in the current database. Objects that initdb did not create have
+// OIDs from 16384.
+const dependenciesSQL = `WITH used AS (SELECT * FROM pg_collation
+		WHERE oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND deptype = 'n'))
+	SELECT coalesce(json_agg(u), '[]') FROM (
+		SELECT 'extension' AS kind, extname::text AS name FROM pg_extension
+		UNION SELECT 'library', regexp_replace(probin, '^.*/|[.]so$', '', 'g') FROM pg_proc WHERE oid >= 16384 AND probin <> ''
+		UNION SELECT 'locale', unnest(ARRAY[collcollate, collctype])::text FROM used WHERE collprovider = 'c'
+		UNION SELECT 'collations', CASE collprovider WHEN 'i' THEN 'icu' ELSE 'libc' END FROM used
+			WHERE collprovider IN ('c', 'i') AND collversion IS NOT NULL) u`
+
+// profileSession returns the session settings for the queries above. PostgreSQL translates the categories of parameters.
+func profileSession() map[string]string {
+	return map[string]string{"statement_timeout": "5s", "lc_messages": "C", "jit": "off", "standard_conforming_strings": "on"}
+}
+
+// Profile implements postgres.Profiler. Only a standby looks inside its databases.
+func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
+	defer op.WrapError(&err, "profile")
+	conn, err := s.client.ConnectLocal(ctx, profileSession())
+	if err != nil {
+		return postgres.Profile{}, err
+	}
+	defer pgsql.Close(conn)
+	ownHost, _, _ := splitHostPort(s.cfg.Connect) // Open has validated it.
+	text, err := pgsql.QueryText(ctx, conn, profileSQL, ownHost, s.client.Credentials(pgclient.Replication).Username)
+	if err != nil {
+		return postgres.Profile{}, err
+	}
+	var row struct {
+		postgres.Profile
+		Replayed  string
+		Databases []string
+	}
+	if err := json.Unmarshal([]byte(text), &row); err != nil {
+		return postgres.Profile{}, err
+	}
+	p := row.Profile
+	maps.DeleteFunc(p.Settings, func(name string, _ postgres.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
+	if conf := s.conf.LastApplied(); conf == nil || conf.Settings().RejectClients {
+		p.HBA = nil
+	}
+	p.Uses = append(p.Uses, s.databaseDependencies(ctx, row.Databases, row.Replayed)...)
+	slices.SortFunc(p.Uses, func(a, b postgres.Dependency) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+	p.Uses = slices.Compact(p.Uses)
+	p.MissingLocales, err = missingLocales(ctx, conn, p.Uses)
+	return p, err
+}
+
+// missingLocales asks the server to load each locale, because its environment can differ from the agent's.
+func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []postgres.Dependency) (missing []string, _ error) {
+	const invalidParameterValue = "22023"
+	for _, d := range uses {
+		if d.Kind != postgres.DependsOnLocale {
+			continue
+		}
+		_, err := pgsql.QueryText(ctx, conn, "SELECT set_config('lc_time', $1, true)", d.Name)
+		var refusal *pgconn.PgError
+		if errors.As(err, &refusal) && refusal.Code == invalidParameterValue {
+			missing = append(missing, d.Name)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// databaseScan is the last result of dependenciesSQL in one database.
+type databaseScan struct {
+	attemptedAt time.Duration
+	replayed    string // the replay position before the last successful scan
+	uses        []postgres.Dependency
+}
+
+// Each scan needs a session, so one Profile scans only the few databases that have waited longest.
+const (
+	maxScansPerProfile = 4
+	scansTimeout       = time.Second
+)
+
+// databaseDependencies returns the known dependencies of the databases. It scans none again while no WAL is replayed. A
+// database that cannot be scanned keeps its last result.
+func (s *Server) databaseDependencies(ctx context.Context, databases []string, replayed string) (uses []postgres.Dependency) {
+	ctx, cancel := context.WithTimeout(ctx, scansTimeout)
+	defer cancel()
+	last := s.databaseScans
+	s.databaseScans = map[string]databaseScan{}
+	slices.SortFunc(databases, func(a, b string) int { return cmp.Compare(last[a].attemptedAt, last[b].attemptedAt) })
+	attempts := 0
+	for _, name := range databases {
+		scan := last[name]
+		mayScan := attempts < maxScansPerProfile && ctx.Err() == nil
+		if mayScan && scan.replayed != replayed {
+			attempts++
+			scan.attemptedAt = s.cfg.Now()
+			if found, err := s.scanDatabase(ctx, name); err == nil {
+				scan.replayed = replayed
+				scan.uses = found
+			}
+		}
+		s.databaseScans[name] = scan
+		uses = append(uses, scan.uses...)
+	}
+	return uses
+}
+
+func (s *Server) scanDatabase(ctx context.Context, name string) (uses []postgres.Dependency, _ error) {
+	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, profileSession())
+	if err != nil {
+		return nil, err
+	}
+	defer pgsql.Close(conn)
+	text, err := pgsql.QueryText(ctx, conn, dependenciesSQL)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &uses)
+	}
+	return uses, err
+}
