@@ -47,6 +47,7 @@ func TestUpgrade(t *testing.T) {
 		{"failover-slot", "15", "17", true, testUpgradeKeepsFailoverSlot},
 		{"prediction", "17", "18", true, testUpgradeOutcomeIsPredicted},
 		{"prediction", "17", "19", true, testUpgradeOutcomeIsPredicted},
+		{"upgraded-before", "18", "19", false, testUpgradeOfUpgradedCluster},
 		{"blockers", "15", "17", true, testUpgradeBlockers},
 		{"unusual", "15", "18", true, testUpgradeUnusualCluster},
 		{"login-trigger", "18", "19", true, testUpgradeWithLoginTrigger},
@@ -592,4 +593,17 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 		c.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section()}
 	}).primary()
 	require.Equal(t, "20002", b.sql("SELECT count(*) FROM public.t"))
+}
+
+// testUpgradeOfUpgradedCluster checks a cluster whose oldest transaction ID precedes that of a new cluster of its version,
+// because it was created by an earlier one.
+func testUpgradeOfUpgradedCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+	r := newRig(t, "15", nil).primary()
+	major, _ := strconv.Atoi(from)
+	r.upgradeAlone(postgres.UpgradeTarget{Major: major, BinDir: postgrestest.Binaries(t, from)}, r.settings())
+	r.must(r.RemoveOldVersion(t.Context()))
+	check, err := r.CheckUpgrade(t.Context(), target)
+	require.NoError(t, err)
+	require.Empty(t, check.Blockers)
+	r.upgradeAlone(target, r.settings())
 }

@@ -148,13 +148,19 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	if err != nil {
 		return err
 	}
-	return s.withServer(ctx, c, func(connector) error {
+	return s.withServer(ctx, c, func(connect connector) error {
 		env := []string{"PGOPTIONS=-c default_transaction_read_only=off"} // the dump restores the settings of databases
 		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
 			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",
 			"--file=" + dumpFile,
 		}})
-		return err
+		if err != nil {
+			return err
+		}
+		// The dump sets the freeze horizons of the running server, but the control file is that of a new cluster. From
+		// version 19, pg_upgrade refuses a database whose horizon is older than the control file's.
+		return connect.exec(ctx, "", "UPDATE pg_database SET datfrozenxid = oldest_xid, datminmxid = oldest_multi_xid "+
+			"FROM pg_control_checkpoint()")
 	})
 }
