@@ -90,12 +90,14 @@ type PreviousLeader struct {
 	// reports that none were missing, because the leader published its end of WAL when it released the lease.
 	MissingBytes int64 `json:"lacked,omitempty"`
 	Complete     bool  `json:"complete,omitempty"`
-	// UnreadySlots names the leader's permanent logical slots of which the successor had no ready copy at its promotion.
+	// UnreadySlots names the leader's logical slots of which the successor had no ready copy at its promotion.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
 	// Crashed reports that the leader released the lease after its PostgreSQL had crashed, instead of recovering.
 	Crashed bool `json:"crashed,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.
 	RolledBack string `json:"rolled_back,omitempty"`
+	// RestoredTo is the recovery target if the next leader's data was restored from a backup, and otherwise empty.
+	RestoredTo string `json:"restored_to,omitempty"`
 	// Synchronous is the synchronous mode that was in effect, if any. Kept reports whether that mode guarantees that no
 	// acknowledged commit was lost.
 	Synchronous string `json:"synchronous,omitempty"`

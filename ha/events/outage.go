@@ -34,6 +34,13 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
 	}
+	if e := next.startEvent; e != nil && e.Last != nil && e.Last.RestoredTo != "" {
+		// However the last leader stopped, its successor did not continue with its data.
+		o.Kind = KindRestore
+		o.Why = toThirdPerson(e.Member, e.Detail)
+		o.Loss = Loss{Text: fmt.Sprintf("any commits after the recovery target (%s), because %s was restored from a backup",
+			e.Last.RestoredTo, o.To)}
+	}
 	if e := next.startEvent; e != nil && e.Last != nil && len(e.Last.UnreadySlots) > 0 {
 		o.Loss.Slots = e.Last.UnreadySlots
 		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -139,6 +140,9 @@ func TestRestore(t *testing.T) {
 			d.Start()
 		}
 		r.same("first good new")
+		outage := reportedOutages(t, r.Cluster)[0]
+		require.Equal(t, events.KindRestore, outage.Kind)
+		require.Contains(t, outage.Loss.Text, "'before'")
 		// Later backups contain these files, and cannot be recovered to a target that precedes them.
 		for _, name := range []string{"postgresql.conf", "postgresql.conf.backup", "postgresql.auto.conf"} {
 			rig.Eventually(t, 10*time.Second, name+" has no recovery target", func() bool {

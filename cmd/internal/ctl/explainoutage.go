@@ -69,6 +69,8 @@ func outageTitle(o events.Outage) string {
 	switch {
 	case o.Kind == events.KindRestart:
 		return "restart of PostgreSQL on " + o.From
+	case o.Kind == events.KindRestore:
+		return "restore of a backup on " + o.To
 	case o.By != "":
 		return fmt.Sprintf("no new leader after %s, according to %s", o.From, o.By)
 	case o.To == "":

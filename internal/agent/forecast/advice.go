@@ -40,6 +40,8 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 	switch {
 	case o.By != "":
 		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
+	case o.Kind == events.KindRestore:
+		return "Take a new base backup, and initialize standby clusters and logical consumers again."
 	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
 		return "No action is needed. This is a standby cluster, which does not accept writes."
 	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Status.State == cluster.StateStarting:

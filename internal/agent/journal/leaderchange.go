@@ -21,6 +21,8 @@ func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
 	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.
 	handedOver := last.Complete || last.Epoch == 0 && requested && request.Leader == last.Member
 	switch {
+	case last.RestoredTo != "":
+		return takeover{cause: "the new leader was restored from a backup"}
 	case last.Crashed:
 		return takeover{cause: "PostgreSQL crashed on the old leader, which released the lease instead of recovering"}
 	case handedOver && requested:
@@ -65,6 +67,8 @@ func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 // describeDataLoss returns what a new leader knows about lost commits at the time of its promotion.
 func describeDataLoss(last events.PreviousLeader) string {
 	switch {
+	case last.RestoredTo != "":
+		return "any commits after the recovery target (" + last.RestoredTo + ")"
 	case last.RolledBack != "":
 		return "possible: the data directory of " + last.RolledBack + " was rolled back"
 	case last.Complete, last.Kept:

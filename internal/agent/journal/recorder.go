@@ -244,6 +244,9 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		last.Complete = has.Complete && last.Member == m.LeaseRecord.Holder && last.Epoch == m.LeaseRecord.Epoch
 		last.Kept, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
+		if restore := m.Server.Restore; restore.Present {
+			last.RestoredTo = cmp.Or(restore.Target, "the end of the restored WAL")
+		}
 		last.Crashed = last.Released && m.Lease.Metadata.Crashed
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.wallTime.Sub(r.PatroniLastSeenAt) < time.Hour

@@ -494,6 +494,7 @@ const OUTAGE_KINDS = {
 	switchover: { name: 'Switchover', planned: true, shape: 'M0-6L6 0L0 6L-6 0z' },
 	restart: { name: 'Restart', planned: true, shape: 'M-5 0a5 5 0 1 0 10 0a5 5 0 1 0-10 0z' },
 	failover: { name: 'Failover', shape: 'M-6-5H6L0 6z' },
+	restore: { name: 'Restore', shape: 'M5-6V6L-6 0z' },
 	vacancy: { name: 'No leader', shape: 'M-5-5H5V5H-5z' },
 }
 

@@ -14,6 +14,8 @@ import (
 // Node is one simulated host: a clock, a data directory, and its running processes. host is the host name and name is
 // the configured member name. They differ only if a scenario gives two hosts the same member name.
 type Node struct {
+	wasRestored bool // an operator has restored a backup on it
+
 	w     *World
 	host  string
 	name  string

@@ -14,6 +14,7 @@ func restoreBackup(a *arguments) {
 	if n.pg.state != pgStopped || n.disk.walTip == nil {
 		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
+	n.wasRestored = true
 	r := postgres.Restore{Prepared: true}
 	tip := n.disk.walTip
 	if to := a.nextOrEmpty(); to != "" {
@@ -34,6 +35,7 @@ func promoteManually(n *Node) {
 	if n.pg.state != pgStopped || d.walTip == nil || n.agent != nil {
 		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
+	n.wasRestored = true
 	d.newestTimeline = max(d.newestTimeline, d.walTip.branch.tli) + 1
 	d.walTip = d.walTip.fork(d.newestTimeline)
 	d.checkpointTimeline = d.newestTimeline
