@@ -32,7 +32,7 @@ type Forecast struct {
 	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
 	// promotion, or 0 if that is negligible. Outage does not include the time for it.
 	ReplayBacklog int64
-	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers could miss changes.
+	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers could miss changes.
 	UnreadySlots []string
 	// Why explains why the cluster would not accept writes. Each of Remedies would be enough to change that.
 	Why      string

@@ -12,6 +12,8 @@ type Inspection struct {
 	Collations map[string]string `json:"collations"`
 	// Archiver is nil if the server does not archive WAL in its current role.
 	Archiver *ArchiverStatus `json:"archiver,omitempty"`
+	// Dependents is nil if they are unknown.
+	Dependents *Dependents `json:"dependents,omitempty"`
 }
 
 // ArchiverStatus is the state of WAL archiving, from pg_stat_archiver and pg_wal/archive_status.

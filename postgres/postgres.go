@@ -169,6 +169,8 @@ type Status struct {
 	UpstreamPort          int
 	History               wal.History // from the history file of Timeline, which is its current timeline
 
+	ApplyDelay time.Duration // replica: recovery_min_apply_delay
+
 	Walsenders     []Walsender
 	Slots          []Slot
 	PendingRestart map[string]Change
@@ -206,6 +208,12 @@ func (s Status) Position() wal.Position {
 		p.LSN = s.Current
 	}
 	return p
+}
+
+// HasReplayBacklog reports whether a replica is known to have WAL that it has not replayed. After a start, PostgreSQL has no
+// receive position until it has replayed its local WAL, which can take as long as ApplyDelay.
+func (s Status) HasReplayBacklog() bool {
+	return s.Received > s.Replayed || s.Reading && s.ApplyDelay > 0
 }
 
 // RunsAsPrimary reports whether the server is running as a primary. It uses pg_control if the agent is locked out.

@@ -44,6 +44,12 @@ func (w DesiredSlot) Logical() bool { return w.Plugin != "" }
 // SlotMatch selects the slots that match all of its non-empty fields. The zero value matches every slot.
 type SlotMatch struct{ Name, Type, Database, Plugin string }
 
+// Matches reports whether m selects the slot.
+func (s Slot) Matches(m SlotMatch) bool {
+	return (m.Name == "" || m.Name == s.Name) && (m.Type == "" || m.Type == s.Type) &&
+		(m.Database == "" || m.Database == s.Database) && (m.Plugin == "" || m.Plugin == s.Plugin)
+}
+
 // DesiredSlots is the desired state of a server's replication slots, which SyncSlots reconciles.
 type DesiredSlots struct {
 	Wanted  map[string]DesiredSlot // by name

@@ -74,6 +74,7 @@ const (
 	SlotsFillingDisk     Code = "slots_filling_disk"
 	SlotUpdateFailed     Code = "slot_update_failed"
 	SlotNameConflict     Code = "slot_name_conflict"
+	SlotUndeclared       Code = "slot_undeclared"
 	LogicalSlotsNotReady Code = "logical_slots_not_ready"
 )
 

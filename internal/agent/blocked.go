@@ -87,6 +87,7 @@ var joinRemedies = map[policy.Reason]string{
 var problemsExplainingJoinFailure = []problem.Code{
 	problem.CloneFailed, problem.DataDirIncomplete, problem.LeaderCertificateInvalid, problem.MajorVersionMismatch,
 	problem.NotStreaming, problem.PostgresNotRunning, problem.ReplicationRefused, problem.RewindFailed, problem.WALRemoved,
+	problem.ReplayBlocked,
 }
 
 // update raises and clears the problems for one decision. While the DCS is unreachable, they stay as they are.

@@ -318,6 +318,7 @@ func (n *Node) localMember() cluster.Member {
 	if s.Role == postgres.RoleReplica {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
 		m.ReplicationState = n.walAvailability.ReplicationState()
+		m.ApplyDelay = s.ApplyDelay
 	}
 	return m
 }

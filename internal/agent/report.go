@@ -288,7 +288,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		PostmasterStart:      n.server.PostmasterStart,
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
 		GrantedAt:            n.failsafe.Voter().Snapshot().LastGrantedAt(),
-		UnreadySlots:         n.slots.UnreadySlots(),
+		UnreadySlots:         n.slots.SlotsLostByPromotion(),
 		CommitsWait:          n.syncRep.CommitsWait(),
 	})
 }

@@ -56,7 +56,7 @@ type Failover struct {
 	// MayLoseCommits reports whether acknowledged commits can be lost. LagBytes is the WAL that Candidate lacks now.
 	MayLoseCommits bool  `json:"may_lose_commits"`
 	LagBytes       int64 `json:"lag_bytes"`
-	// UnreadySlots names the permanent logical slots of which Candidate has no ready copy.
+	// UnreadySlots names the logical slots of which Candidate has no ready copy.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
 	// Obstacle explains why there would be no leader, or why Candidate would not accept writes.
 	Obstacle string `json:"obstacle,omitempty"`

@@ -203,6 +203,8 @@ type Member struct {
 	// DataMajor is the major version of the data directory. It is set only while the initialize key does not hold that
 	// directory's system identifier, as after pg_upgrade. Patroni does not set it.
 	DataMajor int
+	// ApplyDelay is the recovery_min_apply_delay of a running standby. Patroni does not set it.
+	ApplyDelay time.Duration
 }
 
 // PendingChange is one entry of pending_restart_reason.
@@ -265,6 +267,8 @@ type LeaderStatus struct {
 	RetainSlots []string
 	CurrentSite string  // the site of the leader that wrote the key
 	Archive     Archive // pgregent only
+	// UndeclaredSlots names the leader's logical slots of which pgregent keeps no copies. Patroni does not set it.
+	UndeclaredSlots []string
 }
 
 // Archive is the state of the WAL archive as reported by the leader.

@@ -179,13 +179,8 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 			s.Slots[name] = asLSN(v)
 		}
 	}
-	if names, ok := decodeEmbeddedJSON(m["retain_slots"]).([]any); ok {
-		for _, n := range names {
-			if name := asString(n); name != "" {
-				s.RetainSlots = append(s.RetainSlots, name)
-			}
-		}
-	}
+	s.RetainSlots = decodeSlotNames(m["retain_slots"])
+	s.UndeclaredSlots = decodeSlotNames(m["undeclared_slots"])
 	if a, ok := m["archive"].(map[string]any); ok {
 		tl, _ := asInt(a["timeline"])
 		s.Archive = Archive{Until: asLSN(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(asString(a["missing"]))}
@@ -321,6 +316,8 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.PostmasterStart, _ = asInt(o["postmaster_start"])
 	major, _ := asInt(o["data_major"])
 	m.DataMajor = int(major)
+	delay, _ := asInt(o["apply_delay_ms"])
+	m.ApplyDelay = time.Duration(delay) * time.Millisecond
 	return m
 }
 

@@ -124,6 +124,7 @@ type memberJSON struct {
 	NewBinaries          VersionChange            `json:"new_binaries,omitzero"`
 	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
 	DataMajor            int                      `json:"data_major,omitempty"`
+	ApplyDelayMillis     int64                    `json:"apply_delay_ms,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
 	Site                 string                   `json:"site,omitempty"`
@@ -166,6 +167,7 @@ func EncodeMember(m Member) []byte {
 		Timeline:         m.Timeline,
 		ScheduledRestart: m.ScheduledRestart, Pause: m.Pause,
 		NewBinaries: m.NewBinaries, PostmasterStart: m.PostmasterStart, DataMajor: m.DataMajor,
+		ApplyDelayMillis: m.ApplyDelay.Milliseconds(),
 	}
 	if !m.CheckpointAfterPromo {
 		j.CheckpointAfterPromo = new(bool)
@@ -253,8 +255,9 @@ func EncodeStatus(s LeaderStatus) []byte {
 		RetainSlots []string          `json:"retain_slots,omitempty"`
 		CurrentSite string            `json:"current_site,omitempty"`
 		Archive     archiveJSON       `json:"archive,omitzero"`
+		Undeclared  []string          `json:"undeclared_slots,omitempty"`
 	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), s.CurrentSite, archiveJSON{
-		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}})
+		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}, s.UndeclaredSlots})
 }
 
 // Row returns the entry as a JSON array of its original length: three elements without timestamp and leader, four

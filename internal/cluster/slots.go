@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,35 @@ type SlotMatch struct{ Name, Type, Database, Plugin string }
 // IsSlotName reports whether name is a valid replication slot name in PostgreSQL.
 func IsSlotName(name string) bool {
 	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
+}
+
+// DeclaresSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new leader has no
+// others.
+func (c *Cluster) DeclaresSlot(name string) bool {
+	_, permanent := c.Config.Slots[name]
+	ofMember := slices.ContainsFunc(c.Members, func(m Member) bool { return SlotName(m.Name) == name })
+	return permanent || ofMember || slices.Contains(c.Status.RetainSlots, name)
+}
+
+// DeclareCommand returns the shell command that lists s in `slots` under the given name.
+func (s PermanentSlot) DeclareCommand(name string) string {
+	definition := map[string]string{"type": "physical"}
+	if s.Logical() {
+		definition = map[string]string{"type": "logical", "database": s.Database, "plugin": s.Plugin}
+	}
+	value, _ := json.Marshal(definition) // It has only strings.
+	return fmt.Sprintf("pgregent edit-config --force -s 'slots.%s=%s'", name, strings.ReplaceAll(string(value), "'", `'\''`))
+}
+
+// decodeSlotNames decodes a list of slots in the `status` key.
+func decodeSlotNames(v any) (names []string) {
+	list, _ := decodeEmbeddedJSON(v).([]any)
+	for _, entry := range list {
+		if name := asString(entry); name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // permanentSlots parses `slots`, using the first of its aliases that is not empty. It skips invalid entries with a

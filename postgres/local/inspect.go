@@ -20,6 +20,7 @@ const installedVersionsSQL = `
 
 // inspectSQL returns a postgres.Inspection as JSON.
 const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
+	'dependents', ` + dependentsSQL + `,
 	'archiver', CASE WHEN current_setting('archive_mode') = 'always'
 			OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() THEN
 		(SELECT json_build_object('pending', count(*), 'pending_since', min(modification),

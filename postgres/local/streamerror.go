@@ -50,7 +50,7 @@ func (s *Server) trackStreaming(ctx context.Context, st postgres.Status) {
 	// A receiver that fails right after connecting appears to stream for a moment.
 	steady := st.Streaming && e.wasStreaming
 	e.wasStreaming = st.Streaming
-	if !expected || st.Streaming || upstream != e.upstream || st.Replayed != e.lastReplayLSN || st.Received > st.Replayed {
+	if !expected || st.Streaming || upstream != e.upstream || st.Replayed != e.lastReplayLSN || st.HasReplayBacklog() {
 		e.lastActiveAt = st.At
 	}
 	e.lastReplayLSN = st.Replayed

@@ -39,6 +39,7 @@ const (
 	SourceDisks
 	SourcePostgres
 	SourceSenders
+	SourceUndeclaredSlots
 	SourceDiskProbes
 	SourceWarnings
 )

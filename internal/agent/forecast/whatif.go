@@ -30,7 +30,7 @@ type Forecast struct {
 	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
 	// promotion, or 0 if that is negligible. Outage does not include the time for it.
 	ReplayBacklog int64
-	// UnreadySlots names the permanent logical slots of which Leader has no ready copy. Their consumers may miss changes.
+	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
 	UnreadySlots []string
 	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
 	Why      string
@@ -101,20 +101,21 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	return f, w, next
 }
 
-// UnreadySlots returns the sorted names of the permanent logical slots of which a standby has no ready copy. It returns
+// UnreadySlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns
 // nil if that is unknown, as for a Patroni member, which does not report its slots.
 func UnreadySlots(c cluster.Cluster, standby api.PollResult) (names []string) {
 	peer, own := standby.Peer(cluster.Member{}), standby.Status.Pgregent
 	if own == nil || !peer.InRecovery || own.WasPrimary {
 		return nil
 	}
+	names = slices.Clone(c.Status.UndeclaredSlots)
 	for name, slot := range c.Config.Slots {
-		if slot.Logical() && c.Status.Slots[name] != 0 && !slices.Contains(peer.ReadySlotNames, name) {
+		if slot.Logical() && c.Status.Slots[name] != 0 {
 			names = append(names, name)
 		}
 	}
-	slices.Sort(names)
-	return names
+	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(peer.ReadySlotNames, name) })
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.

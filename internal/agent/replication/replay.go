@@ -80,7 +80,7 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	s := r.server
 	now := r.host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
-	if !disconnected || s.Received <= s.Replayed {
+	if !disconnected || !s.HasReplayBacklog() {
 		r.replayLSN = 0
 		r.problems.Clear(problem.ReplayBlocked)
 		return
@@ -92,6 +92,9 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	cause := ""
 	if now-r.replayLSNSince >= replayStalledAfter {
 		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
+		if s.ApplyDelay > 0 {
+			cause += " (recovery_min_apply_delay is " + s.ApplyDelay.String() + ")"
+		}
 	}
 	r.problems.Set(problem.ReplayBlocked, cause,
 		"terminate the queries that block replay, resume replay if it is paused, or wait for recovery_min_apply_delay")

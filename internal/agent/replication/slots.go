@@ -109,7 +109,7 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
-		CurrentSite: s.self.Site, Archive: s.archive.status()}
+		CurrentSite: s.self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots()}
 	wanted, _ := s.localOwner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
@@ -269,6 +269,7 @@ func withoutPositions(w postgres.DesiredSlots) postgres.DesiredSlots {
 // Reconcile keeps a slot for every member on every node, so that standbys find theirs right after a promotion. It also
 // maintains the permanent slots, and advances the slots that have no local consumer.
 func (s *Slots) Reconcile(ctx context.Context) {
+	s.reportUndeclaredSlots()
 	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return
 	}

@@ -140,7 +140,7 @@ func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 	switch {
 	case slot.Name == postgres.ArchiveSlot && !slot.Active:
 		return slotDrop, "the WAL that it retained for the archive is no longer needed"
-	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
+	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.Matches):
 	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
 		switch {
 		case v.inRecovery && slot.Synced && v.StandbyCluster: // PostgreSQL neither drops a synced slot here nor allows dropping it
@@ -160,12 +160,6 @@ func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 			"inactive for %v", v.UnusedTimeout)
 	}
 	return slotKeep, ""
-}
-
-// matches reports whether the slot matches an entry of ignore_slots.
-func (r *slotRow) matches(m postgres.SlotMatch) bool {
-	return (m.Name == "" || m.Name == r.Name) && (m.Type == "" || m.Type == r.Type) &&
-		(m.Database == "" || m.Database == r.Database) && (m.Plugin == "" || m.Plugin == r.Plugin)
 }
 
 // planPhysical chooses the action that keeps a physical slot usable and as far advanced as possible.

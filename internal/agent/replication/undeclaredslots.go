@@ -1,0 +1,74 @@
+package replication
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// tableSyncSlot matches the slots that a subscriber creates and drops while it copies a table. Declaring one would make it
+// retain WAL forever.
+var tableSyncSlot = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
+
+// undeclaredSlots returns the local slots that have a consumer and no copies on the other members. An unused physical slot
+// does not count, because it is usually that of a former member and about to be dropped.
+func (s *Slots) undeclaredSlots() (found []postgres.Slot) {
+	for _, slot := range s.server.Slots {
+		hasConsumer := slot.Type == "logical" || slot.Active
+		isInternal := slot.Name == postgres.ArchiveSlot || tableSyncSlot.MatchString(slot.Name)
+		if hasConsumer && !isInternal && !s.store.DeclaresSlot(slot.Name) {
+			found = append(found, slot)
+		}
+	}
+	return found
+}
+
+// undeclaredLogicalSlots returns the value of cluster.LeaderStatus.UndeclaredSlots.
+func (s *Slots) undeclaredLogicalSlots() (names []string) {
+	for _, slot := range s.undeclaredSlots() {
+		if slot.Type == "logical" {
+			names = append(names, slot.Name)
+		}
+	}
+	return names
+}
+
+// reportUndeclaredSlots reports the leader's slots that a change of leader would lose. With ignore_slots, or without
+// use_slots, the operator has taken responsibility for a slot.
+func (s *Slots) reportUndeclaredSlots() {
+	var found []problem.Problem
+	managesSlots := s.lease.HoldsLease() && s.config.Settings.UseSlots
+	for _, slot := range s.undeclaredSlots() {
+		ignores := func(m cluster.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+		if !managesSlots || slices.ContainsFunc(s.config.IgnoreSlots, ignores) {
+			continue
+		}
+		declaration := cluster.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
+		found = append(found, problem.Problem{
+			Code:    problem.SlotUndeclared,
+			Subject: slot.Name,
+			Cause: fmt.Sprintf("%s replication slot %q is not listed in slots, so pgregent does not preserve it in a "+
+				"switchover or failover", slot.Type, slot.Name),
+			Remedy: "run `" + declaration.DeclareCommand(slot.Name) + "`, or accept the loss by listing it in ignore_slots",
+		})
+	}
+	s.problems.ReplaceForSource(component.SourceUndeclaredSlots, found)
+}
+
+// SlotsLostByPromotion names the leader's logical slots, declared or not, whose consumers would lose changes if this replica
+// were promoted now.
+func (s *Slots) SlotsLostByPromotion() []string {
+	lost := s.UnreadySlots()
+	for _, name := range s.store.Status.UndeclaredSlots {
+		ready, _ := s.Positions() // PostgreSQL may have synchronized the slot by itself.
+		if ready[name] == 0 && !slices.Contains(lost, name) {
+			lost = append(lost, name)
+		}
+	}
+	return lost
+}
