@@ -26,7 +26,7 @@ const (
 func Decide(v View, c Config) Decision {
 	d := addRollingRestart(v, c, awaitInspection(v, decideByState(v, c)))
 	d = superviseUpgrade(v, c, refuseFailover(v, c, d))
-	d = addLeaseRenewal(v, c, d)
+	d = addLeaseRenewal(v, c, refuseStalledSwitchover(v, d))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}

@@ -123,7 +123,7 @@ func WhyNoRollingRestart(c cluster.Cluster, r cluster.RollingRestart) string {
 	case degradation != "" && !r.AllowDegraded && allPresent:
 		return degradation + "; add a standby, or accept that with --allow-degraded"
 	}
-	return ""
+	return whyDelayExceedsTimeout(c, r)
 }
 
 // WhyMemberNotUp returns why the member keys show a member as down or not replicating, or "" if they show none.
@@ -143,6 +143,7 @@ func whyNotUp(c cluster.Cluster, name string) string {
 		return "the agent of " + name + " is not running"
 	case m.State != cluster.StateRunning:
 		return fmt.Sprintf("the state of %s is %q", name, m.State)
+	case mayStayDisconnected(c, name):
 	case name != c.Leader.Name && !m.Tags.NoStream() && m.ReplicationState != cluster.ReplicationStreaming:
 		return name + " is not streaming"
 	}

@@ -101,3 +101,21 @@ func TestMemberInItsRestartStep(t *testing.T) {
 		require.IsType(t, tc.want, got, name)
 	}
 }
+
+func TestRollingRestartWithDelayedStandby(t *testing.T) {
+	for tags, refused := range map[string]bool{`"nofailover":true,"nosync":true`: false, `"nofailover":true`: true, `"nosync":true`: true} {
+		c := clusterOf(`{"synchronous_mode":"quorum"}`, "", "", `"apply_delay_ms":60000,"tags":{`+tags+`},`)
+		require.Equal(t, refused, WhyNoRollingRestart(c, cluster.RollingRestart{AllowDegraded: true, TimeoutSec: 30}) != "", tags)
+		require.Empty(t, WhyNoRollingRestart(c, cluster.RollingRestart{AllowDegraded: true, TimeoutSec: 90}), tags)
+	}
+}
+
+func TestRollingRestartFailsIfStillPending(t *testing.T) {
+	for fields, want := range map[string]string{
+		``:                        cluster.RollingDone,
+		`"pending_restart":true,`: cluster.RollingFailed,
+		`"new_binaries":{"running":170004,"installed":170005},`: cluster.RollingFailed,
+	} {
+		require.Equal(t, want, concludeRollingRestart(clusterOf("{}", "", fields, ""), cluster.RollingRestart{}).State, fields)
+	}
+}

@@ -71,7 +71,9 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	leads := slices.Contains([]Reason{ReasonLeader, ReasonStandbyLeader, ReasonScheduled, ReasonPausedLeader}, d.Reason)
-	if len(d.Actions) > 0 || !leads && d.Reason != ReasonFollower {
+	idle := len(d.Actions) == 0 && (leads || d.Reason == ReasonFollower)
+	awaitsDelay := d.Reason == ReasonNotStreaming && mayStayDisconnected(v.Cluster, v.Self.Name)
+	if !idle && !awaitsDelay {
 		return d
 	}
 	if leads {
@@ -107,7 +109,8 @@ func rollingRestartDue(v View, c Config) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
-	lostUpstream := r.Step.Method == cluster.RestartStandby && !v.Server.Streaming && !v.Self.Tags.NoStream()
+	shouldStream := !v.Self.Tags.NoStream() && !mayStayDisconnected(v.Cluster, v.Self.Name)
+	lostUpstream := r.Step.Method == cluster.RestartStandby && shouldStream && !v.Server.Streaming
 	mayBePromoted := lostUpstream || v.Cluster.Failover.Requested() && failoverRequestDue(v)
 	return isOwnStep && isCurrent && !mayBePromoted && !c.Dynamic.Pause
 }
@@ -156,8 +159,7 @@ func nextRollingRecord(v View, c Config) (next cluster.RollingRestart, waiting s
 	}
 	plan := PlanRollingRestart(v.Cluster, r)
 	if len(plan) == 0 {
-		r.State = cluster.RollingDone
-		return r, ""
+		return concludeRollingRestart(v.Cluster, r), ""
 	}
 	if v.Cluster.Failover.Requested() {
 		return r, "a switchover is pending"
@@ -166,6 +168,23 @@ func nextRollingRecord(v View, c Config) (next cluster.RollingRestart, waiting s
 	r.Members = rollingMembers(v.Cluster, r)
 	r.Step = cluster.RestartStep{Member: m.Name, Method: plan[0].Method, Leader: v.Self.Name, PostmasterStart: m.PostmasterStart}
 	return r, ""
+}
+
+// concludeRollingRestart returns the record after the last step. The rolling restart has succeeded only if no member still
+// needs a restart.
+func concludeRollingRestart(c cluster.Cluster, r cluster.RollingRestart) cluster.RollingRestart {
+	var pending []string
+	for _, m := range c.Members {
+		if m.PendingRestart || m.NewBinaries.Pending() {
+			pending = append(pending, m.Name)
+		}
+	}
+	if len(pending) > 0 {
+		return r.Failed("all steps were carried out, but a restart is still pending on " + strings.Join(pending, ", ") +
+			"; `pgregent list` shows for which changes")
+	}
+	r.State = cluster.RollingDone
+	return r
 }
 
 // superviseRestartStep is nextRollingRecord while a step is in progress.
@@ -231,6 +250,7 @@ func whyMemberUnavailable(v View, except string) string {
 		case name == v.Self.Name:
 		case !p.Reachable || p.Age > maxPeerAge:
 			return name + " has not responded"
+		case p.Running && mayStayDisconnected(v.Cluster, name):
 		case !p.Running || isDirect && !p.Connected:
 			return name + " is not streaming"
 		}
@@ -243,6 +263,9 @@ func whyMemberUnavailable(v View, except string) string {
 func whyNotInSync(v View, c Config) string {
 	target := min(v.Cluster.RollingRestart.CatchUpLSN, v.Server.Branch.End.LSN) // A failover may have lost WAL.
 	for _, p := range v.Peers {
+		if mayStayDisconnected(v.Cluster, p.Name) {
+			continue
+		}
 		reached := p.Replayed
 		if p.Tags.NoFailover() { // It may delay its replay on purpose.
 			reached = p.End.LSN

@@ -37,6 +37,8 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return drop("a switchover needs a candidate while the cluster is paused")
 	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < failoverRequestDueFor(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
+	case !scheduled && !begun && v.RequestedFor > switchoverStartTimeout:
+		return drop("the leader could not begin it within %v; repeat the request if it is still needed", switchoverStartTimeout)
 	case preparation.Failed != "":
 		return drop("%s", preparation.Failed)
 	case preparation.Running() && v.Self.StepDown == "":
@@ -71,6 +73,33 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return drop("the candidate %q is not a member", r.Candidate)
 	}
 	return drop("the candidate %q cannot be promoted: %s", r.Candidate, to.Why)
+}
+
+// switchoverStartTimeout is how long an immediate request may wait for the leader to begin it. It is shorter than the wait of
+// the REST API, so the sender learns of the refusal.
+const switchoverStartTimeout = 15 * time.Second
+
+// refuseStalledSwitchover removes an immediate request that the leader cannot begin, because its server does not respond
+// or a task is running. The request would otherwise be carried out when that ends, however much later. d is the decision
+// without a refusal.
+//
+// Safety: this replaces only a decision that does nothing, and never after the demotion has begun.
+func refuseStalledSwitchover(v View, d Decision) Decision {
+	r := v.Cluster.Failover
+	_, preparing := preparationFor(v, RequestSwitchover)
+	immediate := r.Requested() && r.ScheduledAt.IsZero()
+	isLeader := v.Lease.Open && v.Lease.Verdict == VerdictHeld && !v.Store.Failed
+	steppingDown := v.Stopping || v.Task.Kind == TaskDemote || v.Task.Kind == TaskFence
+	working := preparing || len(d.Actions) > 0 || d.PollPeers
+	hopeless := v.Server.LockedOut != "" && v.Task.Kind == TaskNone
+	stalled := !steppingDown && !working && (hopeless || v.RequestedFor > switchoverStartTimeout)
+	if !immediate || !isLeader || !stalled {
+		return d
+	}
+	why := fmt.Sprintf("%s cannot hand over (%s); repeat the request when that has ended, or stop its agent so that "+
+		"another member takes over", v.Self.Name, d.Detail)
+	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
+		Wake: leaderlessCycleInterval}
 }
 
 // targetConnectTimeout is how long a planned leader change waits for its target to stream from the leader.

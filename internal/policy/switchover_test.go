@@ -38,3 +38,33 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 	v.LastTask.Ago = 500 * time.Millisecond
 	require.Equal(t, policy.ReasonRequestRefused, policy.Decide(v, c).Reason)
 }
+
+// An immediate request is refused if the leader cannot begin it, but never once the demotion has begun.
+func TestSwitchoverDoesNotRunLater(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change  func(*policy.View)
+		refused bool
+	}{
+		"after a DCS outage": {func(v *policy.View) { v.Server.Responsive = true }, true},
+		"unresponsive":       {func(*policy.View) {}, true},
+		"just requested":     {func(v *policy.View) { v.RequestedFor = time.Second }, false},
+		"restarting":         {func(v *policy.View) { v.Task.Kind = policy.TaskRestart }, true},
+		"demoting":           {func(v *policy.View) { v.Task.Kind = policy.TaskDemote }, false},
+		"due to be fenced":   {func(v *policy.View) { v.Lease.Remaining = 0 }, false},
+		"preparing":          {func(v *policy.View) { v.Preparation.Request = policy.RequestSwitchover }, false},
+	} {
+		v := policy.View{
+			Self:    policy.Self{Name: "a", Session: "s"},
+			Store:   policy.Store{Known: true},
+			Cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Failover: cluster.Failover{Leader: "a"}},
+			Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
+				Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
+			Server:       policy.Server{Data: policy.DataReady, Process: policy.ProcessRunning, StartedAs: policy.RolePrimary},
+			Peers:        []policy.Peer{{Name: "b"}},
+			RequestedFor: time.Minute,
+		}
+		tc.change(&v)
+		d := policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}})
+		require.Equal(t, tc.refused, d.Reason == policy.ReasonRequestRefused, "%s: %v", name, d)
+	}
+}

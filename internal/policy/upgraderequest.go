@@ -32,6 +32,9 @@ func BeginUpgrade(c cluster.Cluster, u cluster.Upgrade) (cluster.Upgrade, error)
 		case m.Upgrade.State == cluster.MemberUpgraded || m.Upgrade.State == cluster.MemberKept || m.Upgrade.State == cluster.MemberOld:
 			return u, fmt.Errorf("%s still has the old files of the previous upgrade; run `pgregent upgrade --cleanup` first", m.Name)
 		case m.Name == leader.Name:
+		case m.ApplyDelay > MaxReplayLag:
+			return u, fmt.Errorf("%s has a recovery_min_apply_delay of %v, but every standby must replay all WAL at the cutover; "+
+				"remove the setting for the upgrade and reload, or stop its agent, and it is cloned when it returns", m.Name, m.ApplyDelay)
 		case m.ReplicationState != cluster.ReplicationStreaming:
 			return u, fmt.Errorf("%s is not streaming; wait until it is, or stop its agent, and it is cloned when it returns", m.Name)
 		case maySynchronize(c, m) && m.Name != u.Keep:

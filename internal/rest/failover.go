@@ -272,7 +272,7 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 		moved := err == nil && now != "" && now != old
 		switch {
 		case err != nil:
-		case moved && !leaderIsPromoted(c):
+		case moved && !LeaderIsPromoted(c):
 			lastState = ": " + now + " is the leader but does not accept writes yet"
 		case moved:
 			return now, nil
@@ -301,8 +301,8 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 	}
 }
 
-// leaderIsPromoted reports whether the leader's PostgreSQL is running as primary or standby leader.
-func leaderIsPromoted(c cluster.Cluster) bool {
+// LeaderIsPromoted reports whether the leader's PostgreSQL is running as primary or standby leader.
+func LeaderIsPromoted(c cluster.Cluster) bool {
 	m, _ := c.Member(c.Leader.Name)
 	return m.State == cluster.StateRunning && (m.Role == cluster.RolePrimary || m.Role == cluster.RoleStandbyLeader)
 }

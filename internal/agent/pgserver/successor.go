@@ -10,21 +10,16 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-const (
-	// candidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue
-	// meanwhile.
-	candidateReplayTimeout = 5 * time.Second
-	// maxReplayLag is how far, in time, the candidate's replay may be behind what it has received. A promotion must
-	// replay all of that first, so the lag adds to the outage.
-	maxReplayLag = time.Second
-)
+// CandidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
+const CandidateReplayTimeout = 5 * time.Second
 
-// AwaitCandidateReplay returns nil once the candidate of a switchover has replayed, within maxReplayLag, all the WAL
+// AwaitCandidateReplay returns nil once the candidate of a switchover has replayed, within policy.MaxReplayLag, all the WAL
 // that it had received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni
 // members.
 //
@@ -48,16 +43,16 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		if i >= 0 {
 			sender = senders[i]
 			firstReplayed = cmp.Or(firstReplayed, sender.Replayed)
-			if goal == 0 || s.host.Now()-goalAt > maxReplayLag {
+			if goal == 0 || s.host.Now()-goalAt > policy.MaxReplayLag {
 				goal = sender.Flushed
 				goalAt = s.host.Now()
 			}
-			if goal != 0 && hasReplayed(sender.Replayed, goal) {
+			if goal != 0 && HasReplayed(sender.Replayed, goal) {
 				return nil
 			}
 		}
 		switch {
-		case s.host.Now()-began < candidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
+		case s.host.Now()-began < CandidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
@@ -68,9 +63,9 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 	}
 }
 
-// hasReplayed reports whether replay has reached a receive position, as far as it can. An idle primary can flush and send
+// HasReplayed reports whether replay has reached a receive position, as far as it can. An idle primary can flush and send
 // the first pages of a record long before the rest.
-func hasReplayed(replayed, received wal.LSN) bool {
+func HasReplayed(replayed, received wal.LSN) bool {
 	const maxPartialRecord = 32 << 10
 	return replayed >= received || !received.IsRecordEnd() && received-replayed <= maxPartialRecord
 }
@@ -84,11 +79,11 @@ type replayLagError struct {
 func (e *replayLagError) Error() string {
 	return fmt.Sprintf("WAL replay on %s is behind (received %v, replayed %v), so the primary keeps running; "+
 		"terminate the queries that block replay there, resume replay if it is paused, "+
-		"check recovery_min_apply_delay, or choose another candidate",
+		"or check recovery_min_apply_delay",
 		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed)
 }
 
-// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within candidateReplayTimeout.
+// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within CandidateReplayTimeout.
 const maxWaitsWithoutGain = 3
 
 // AwaitCandidateCatchUp is like AwaitCandidateReplay but keeps waiting while replay advances and its backlog shrinks.

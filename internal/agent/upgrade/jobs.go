@@ -126,6 +126,10 @@ func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check pos
 		}
 	}
 	check, err = m.postgres.CheckUpgrade(ctx, Target(u))
+	if err == nil && u.DryRun && u.Leader == m.self.Name {
+		// A real upgrade waits for the standbys in JobCheckpoint, which a dry run does not reach.
+		err = sched.WithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error { return m.awaitStandbys(ctx, u) })
+	}
 	if err != nil || len(check.Blockers) > 0 || u.DryRun {
 		return check, err
 	}
@@ -168,7 +172,19 @@ func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit t
 	if u.Leader != m.self.Name {
 		return m.postgres.Checkpoint(ctx)
 	}
-	ignoreStep := func(string) {}
+	if err := m.awaitStandbys(ctx, u); err != nil {
+		return err
+	}
+	if err := m.server.CheckpointUntilShort(ctx, limit, ignoreStep); err != nil {
+		return fmt.Errorf("the checkpoint before the cutover failed, so the primary keeps running: %w", err)
+	}
+	return nil
+}
+
+func ignoreStep(string) {}
+
+// awaitStandbys waits until the primary's direct standbys have received and replayed its WAL.
+func (m *Member) awaitStandbys(ctx context.Context, u cluster.Upgrade) error {
 	for _, name := range u.Members {
 		standby, _ := m.store.Member(name)
 		cascades := m.store.Upstream(name, standby.Tags) != ""
@@ -181,9 +197,6 @@ func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit t
 		if err := m.server.AwaitCandidateCatchUp(ctx, name, ignoreStep); err != nil {
 			return err
 		}
-	}
-	if err := m.server.CheckpointUntilShort(ctx, limit, ignoreStep); err != nil {
-		return fmt.Errorf("the checkpoint before the cutover failed, so the primary keeps running: %w", err)
 	}
 	return nil
 }
