@@ -162,6 +162,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 	if !at.IsZero() {
 		when = cluster.ISOFormat(at)
 	}
+	s.warnOfImpact(ctx, interruptAll(members, restarted))
 	if ask {
 		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1),
 			q.onlyIfPending); err != nil {
@@ -192,6 +193,10 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 }
 
 func (s *session) printRestartDryRun(m cluster.Member, body map[string]any) {
+	if why := policy.WhyNoMemberRestart(s.clusterState); why != "" && body["schedule"] == nil {
+		s.app.printDryRun("refuse the restart of %s: %s", m.Name, why)
+		return
+	}
 	when, impact := "now", "it is a replica, so it serves no queries meanwhile"
 	if at, ok := body["schedule"]; ok {
 		when = fmt.Sprintf("at %v", at)
@@ -227,6 +232,10 @@ func (s *session) restartMember(ctx context.Context, m cluster.Member, body map[
 	code, text, err := r.code, r.text, r.err
 	switch code {
 	case http.StatusOK:
+		if why := s.whyRestartFellShort(ctx, m); why != "" {
+			a.printMemberOutcome(m, false, "Failed: member %s was restarted, but %s", m.Name, why)
+			return
+		}
 		a.printMemberOutcome(m, true, "Success: restart on member %s", m.Name)
 	case http.StatusAccepted:
 		a.printMemberOutcome(m, true, "Success: restart scheduled on member %s", m.Name)

@@ -69,11 +69,12 @@ func (s *session) leaderShutDownCleanly() bool {
 	return err == nil && metadata.End.LSN != 0 && metadata.End.LSN >= s.clusterState.Status.Optime
 }
 
-// awaitLeaderChange waits for the outcome of a request that was written directly into the DCS.
-func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
+// awaitLeaderChange waits for the outcome of a request that is in the DCS. It withdraws a request on which no member
+// has acted within wait.
+func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange, wait time.Duration) error {
 	previous := s.clusterState.Leader.Name
 	limit := s.clusterState.Config.TTL + leaderChangeTimeout
-	timeout := time.NewTimer(limit)
+	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
@@ -93,7 +94,7 @@ func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
 		case leader == "":
 		case m.candidate != "" && leader != m.candidate, leader == previous:
 			return fmt.Errorf("%s failed: %s is the leader", m.action, leader)
-		default:
+		case s.app.patronictlMode || rest.LeaderIsPromoted(s.clusterState):
 			return nil
 		}
 		select {
@@ -101,7 +102,28 @@ func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timeout.C:
-			return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
+			return s.withdrawLeaderChange(ctx, m, previous)
 		}
 	}
+}
+
+// withdrawLeaderChange removes the request that m has made of the leader previous, so that it is not carried out after the
+// operator has given up. It returns the error with which the command ends.
+//
+// Safety: no rule relies on a request staying in the key. A member that has just read it completes an ordinary handover.
+func (s *session) withdrawLeaderChange(ctx context.Context, m leaderChange, previous string) error {
+	c := s.clusterState
+	request := c.Failover
+	if !request.Requested() {
+		return fmt.Errorf("%s result unknown: no new leader accepts writes yet; see `pgregent explain`", m.action)
+	}
+	isOwn := request.Leader == m.leader && request.Candidate == m.candidate && request.ScheduledAt.IsZero()
+	mayHaveBegun := c.Leader.Name != previous || c.HasPatroniMember() // Patroni does not publish its progress.
+	if !isOwn || mayHaveBegun {
+		return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
+	}
+	if err := s.writeFailover(ctx, cluster.Failover{Refused: "its sender withdrew it"}, request.Version); err != nil {
+		return fmt.Errorf("%s result unknown: the request could not be withdrawn; see `pgregent explain`: %w", m.action, err)
+	}
+	return fmt.Errorf("%s failed: no member began it in time, so the request was withdrawn; see `pgregent explain`", m.action)
 }

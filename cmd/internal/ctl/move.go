@@ -107,6 +107,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 		}
 	}
 	s.warnOfUnreadySlots(ctx, m)
+	s.warnOfImpact(ctx, map[string]interruption{s.clusterState.Leader.Name: demoted})
 	if m.isDryRun {
 		s.printLeaderChangeDryRun(ctx, m, when)
 		return nil
@@ -127,10 +128,10 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	return s.printMembers(false, "pretty")
 }
 
-// warnOfUnreadySlots warns if the requested candidate, or else the best one, lacks a permanent logical slot.
+// warnOfUnreadySlots warns if the requested candidate, or else the best one, lacks a logical slot.
 func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 	a, c := s.app, s.clusterState
-	if a.patronictlMode || len(c.Config.Slots) == 0 {
+	if a.patronictlMode || len(c.Config.Slots)+len(c.Status.UndeclaredSlots) == 0 {
 		return
 	}
 	statuses := s.fetchStatuses(ctx, c.Members)
@@ -144,7 +145,7 @@ func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 		f.UnreadySlots = forecast.UnreadySlots(c, statuses[i])
 	}
 	if text := f.DescribeUnreadySlots(); text != "" {
-		a.printNote(a.colorize(yellow, "Warning:")+" ", text)
+		a.printPlanWarning(text)
 	}
 }
 
@@ -153,6 +154,7 @@ func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m leaderChange, at time.Time, body map[string]any) (
 	moved bool, err error) {
 	a := s.app
+	sentAt := time.Now()
 	r := s.postAndShowPreparation(ctx, by, "/"+m.action, body, leaderChangeTimeout)
 	code, text, err := r.code, r.text, r.err
 	if err == nil && code == http.StatusNotImplemented && m.action == "switchover" &&
@@ -162,7 +164,7 @@ func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m 
 	switch {
 	case err != nil && r.accepted: // The request is in the DCS and may still succeed.
 		fmt.Fprintln(a.Err, err)
-		err := s.awaitLeaderChange(ctx, m)
+		err := s.awaitLeaderChange(ctx, m, s.clusterState.Config.TTL+leaderChangeTimeout)
 		return err == nil, err
 	case err != nil:
 		fmt.Fprintln(a.Err, err)
@@ -171,12 +173,19 @@ func (s *session) requestLeaderChange(ctx context.Context, by cluster.Member, m 
 		// The conflicting request may be this one, if the member failed after it had stored it.
 		mayBeStored := err == nil || errors.Is(err, errConcurrentRequest)
 		if mayBeStored && at.IsZero() && !a.patronictlMode {
-			err = s.awaitLeaderChange(ctx, m)
+			err = s.awaitLeaderChange(ctx, m, s.clusterState.Config.TTL+leaderChangeTimeout)
 		}
 		return err == nil, err
 	case code == http.StatusOK || code == http.StatusAccepted:
 		a.outcome.Message = text
 		a.printLine("%s %s", timestampNow(), text)
+		if strings.Contains(text, `" instead of "`) && !a.patronictlMode { // Patroni's API reports this as a success.
+			return false, fmt.Errorf("%s failed: the leader has changed, but %s was not promoted", m.action, m.candidate)
+		}
+	case strings.Contains(text, "status unknown") && !a.patronictlMode:
+		a.printLine("%s %s", timestampNow(), text)
+		err := s.awaitLeaderChange(ctx, m, s.clusterState.Config.TTL-time.Since(sentAt))
+		return err == nil, err
 	default:
 		result := "failed"
 		if strings.Contains(text, "status unknown") {
@@ -289,7 +298,12 @@ func (s *session) confirmLeaderChange(m leaderChange, when string) error {
 func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, when string) {
 	a, leaderName := s.app, s.clusterState.Leader.Name
 	to := ""
-	for _, p := range rest.EvaluateCandidates(s.clusterState, m.request(time.Time{}), s.fetchStatuses(ctx, s.clusterState.Members)) {
+	statuses := s.fetchStatuses(ctx, s.clusterState.Members)
+	if why := whyLeaderCannotHandOver(leaderName, statuses); why != "" && when == "" {
+		a.printDryRun("refuse the %s: %s", m.action, why)
+		return
+	}
+	for _, p := range rest.EvaluateCandidates(s.clusterState, m.request(time.Time{}), statuses) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
 			a.printLine("  %s: not the requested candidate", p.Name)
@@ -309,6 +323,8 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, w
 		a.printDryRun("refuse the %s: no candidate is eligible", m.action)
 	case when != "":
 		a.printDryRun("schedule a switchover for %s; the best candidate is currently %s", when, to)
+	case m.action == "switchover" && s.isReplayStuck(ctx, to):
+		a.printDryRun("refuse the switchover: WAL replay on %s is paused, delayed or blocked by a query", to)
 	case leaderName == "":
 		a.printDryRun("promote %s as soon as it can acquire the lease", to)
 	default:

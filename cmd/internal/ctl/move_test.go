@@ -116,7 +116,7 @@ func TestLeaderFailsAfterStoringRequest(t *testing.T) {
 	}))
 	defer api.Close()
 	for _, name := range []string{"a", "b", "c"} {
-		put("members/"+name, fmt.Sprintf(`{"api_url":%q,"state":"running"}`, api.URL))
+		put("members/"+name, fmt.Sprintf(`{"api_url":%q,"state":"running","role":"primary"}`, api.URL))
 	}
 	switchover := func(candidate string) error {
 		put("leader", "a")
@@ -131,4 +131,41 @@ func TestLeaderFailsAfterStoringRequest(t *testing.T) {
 	}
 	require.NoError(t, switchover("b"))
 	require.ErrorContains(t, switchover("c"), "b is the leader")
+}
+
+func TestUnansweredRequestIsWithdrawn(t *testing.T) {
+	f := newFixture(t)
+	f.put("config", `{"ttl":3,"loop_wait":1,"retry_timeout":1}`)
+	f.respond = func(_, request string) (int, string) {
+		if request != "POST /switchover" {
+			return 0, ""
+		}
+		f.put("failover", `{"leader":"pg1","member":"pg2"}`)
+		return http.StatusServiceUnavailable, "Switchover status unknown after 20 seconds"
+	}
+	_, err := f.run("switchover --force --candidate pg2")
+	require.ErrorContains(t, err, "was withdrawn")
+	require.NotContains(t, f.get("failover"), "pg2")
+}
+
+func TestSwitchoverToAnotherMemberFails(t *testing.T) {
+	f := newFixture(t)
+	f.respond = func(string, string) (int, string) { return http.StatusOK, `Switched over to "pg3" instead of "pg2"` }
+	_, err := f.run("switchover --force --candidate pg2")
+	require.ErrorContains(t, err, "pg2 was not promoted")
+}
+
+func TestRestartWithRejectedChangeFails(t *testing.T) {
+	f := newFixture(t)
+	key := f.get("members/pg2")
+	f.put("members/pg2", `{"pending_restart":true,"pending_restart_reason":{"huge_pages":{"old_value":"try","new_value":"on"}},`+key[1:])
+	f.respond = func(_, request string) (int, string) {
+		if request == "POST /restart" {
+			f.put("members/pg2", key)
+		}
+		return http.StatusOK, `{"state":"running","pgregent":{"problem_details":[{"code":"settings_rejected","cause":"huge_pages"}]}}`
+	}
+	out, err := f.run("restart pg2 --force")
+	require.Error(t, err)
+	require.Contains(t, out, "was restarted, but huge_pages")
 }

@@ -90,6 +90,8 @@ type commandOutcome struct {
 	Members []memberOutcome `json:"members,omitempty"`
 	// DryRunLines holds the lines of a dry run.
 	DryRunLines []string `json:"plan,omitempty"`
+	// Warnings says what the operation ends, or has not achieved.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // memberOutcome is the last result of a request to one member.
@@ -177,6 +179,12 @@ func (a *app) printDryRun(format string, args ...any) {
 	text := "Would " + fmt.Sprintf(format, args...)
 	a.outcome.DryRunLines = append(a.outcome.DryRunLines, text)
 	a.printLine("%s", text)
+}
+
+// printPlanWarning prints and records a side effect or a shortfall of the operation.
+func (a *app) printPlanWarning(text string) {
+	a.outcome.Warnings = append(a.outcome.Warnings, text)
+	a.printLine("%s %s", a.colorize(yellow, "Warning:"), text)
 }
 
 // unlessPatronictl returns err, or nil in classic mode. It is for failures after which patronictl exits with status 0.

@@ -73,6 +73,15 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 		return err
 	}
 	a.printRollingPlan(status, o.isDryRun)
+	plan := map[string]interruption{}
+	for _, step := range status.Remaining {
+		plan[step.Member] = restarted
+		if step.Method == cluster.RestartBySwitchover {
+			plan[step.Member] = demoted
+			s.warnOfUnreadySlots(ctx, leaderChange{leader: step.Member})
+		}
+	}
+	s.warnOfImpact(ctx, plan)
 	if o.isDryRun {
 		return nil
 	}
@@ -145,7 +154,7 @@ func (a *app) printRollingPlan(status api.RollingRestartStatus, isDryRun bool) {
 		a.printLine("The steps are chosen again at %s.", formatTime(status.ScheduledAt))
 	}
 	if status.Warning != "" {
-		a.printLine("%s %s", a.colorize(yellow, "Warning:"), status.Warning)
+		a.printPlanWarning(status.Warning)
 	}
 }
 
@@ -201,6 +210,10 @@ func (s *session) followRollingRestart(ctx context.Context, requestedAt time.Tim
 func (a *app) reportRollingOutcome(r cluster.RollingRestart) error {
 	switch r.State {
 	case cluster.RollingDone:
+		if len(r.Restarted) == 0 {
+			a.printOutcome("No member was restarted, because none has a change that a restart would apply")
+			return nil
+		}
 		a.printOutcome("Success: rolling restart completed (%s)", describeRestarted(r.Restarted))
 		return nil
 	case cluster.RollingFailed:

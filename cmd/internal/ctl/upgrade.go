@@ -47,6 +47,9 @@ var upgradeFlagNames = strings.NewReplacer("allow_lag", "--allow-lag", "bin_dir"
 
 func (s *session) upgrade(ctx context.Context, r api.UpgradeRequest, force bool) error {
 	a := s.app
+	if r.To != 0 {
+		s.warnOfImpact(ctx, interruptAll(s.clusterState.Members, upgraded))
+	}
 	if question := upgradeQuestion(r, s.config.Scope); question != "" && !force {
 		if err := a.confirmOrAbort(question, "aborted; nothing was changed"); err != nil {
 			return err
@@ -141,12 +144,16 @@ func (s *session) awaitUpgrade(ctx context.Context, id string) error {
 		return errors.New("the record of the upgrade in the DCS was replaced; run `pgregent list`")
 	}
 	for _, warning := range u.Warnings {
-		a.printNote("Warning: ", warning)
+		a.printPlanWarning(warning)
 	}
 	switch u.State {
 	case cluster.UpgradeChecked:
 		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", u.To, formatDuration(u.PredictedOutage))
 	case cluster.UpgradeDone:
+		if old := membersInUpgradeState(s.clusterState, cluster.MemberOld); len(old) > 0 {
+			return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", u.To,
+				strings.Join(old, ", "))
+		}
 		a.printOutcome("The cluster runs PostgreSQL %d.", u.To)
 		a.printLine("Next, set postgresql.bin_dir in the configuration files, take a backup, and run `pgregent upgrade --cleanup`.")
 	case cluster.UpgradeReverted:

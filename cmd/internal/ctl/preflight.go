@@ -1,0 +1,45 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// whyLeaderCannotHandOver returns why the leader would refuse a switchover to any candidate, or "".
+func whyLeaderCannotHandOver(leader string, statuses []rest.PollResult) string {
+	for _, r := range statuses {
+		if agent := r.Status.Pgregent; r.Member == leader && agent != nil && !r.Status.HasPosition {
+			return fmt.Sprintf("%s cannot hand over (%s)", leader, agent.Detail)
+		}
+	}
+	return ""
+}
+
+// isReplayStuck reports whether the candidate has WAL to replay, and replays none of it for as long as the preparation of a
+// switchover would wait.
+func (s *session) isReplayStuck(ctx context.Context, candidate string) bool {
+	m, _ := s.clusterState.Member(candidate)
+	members := []cluster.Member{m}
+	first := s.fetchStatuses(ctx, members)[0].Status
+	if s.clusterState.Config.StandbyCluster || pgserver.HasReplayed(first.Replayed, first.Received) {
+		return false
+	}
+	// The status of a member can be as old as its last HA cycle.
+	deadline := time.Now().Add(max(pgserver.CandidateReplayTimeout, s.clusterState.Config.LoopWait+time.Second))
+	for time.Now().Before(deadline) {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(rollingPollInterval):
+		}
+		if s.fetchStatuses(ctx, members)[0].Status.Replayed > first.Replayed {
+			return false
+		}
+	}
+	return true
+}
