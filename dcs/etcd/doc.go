@@ -21,5 +21,5 @@
 //
 // Sessions are not renewed in the background; they expire unless Session.Renew is called. The package does not verify
 // that the server honors lease TTLs; Store.Warnings reports versions with known bugs. There is no polling: an idle
-// Store sends only gRPC pings, and a busy one refreshes the member list every five minutes.
+// Store sends only gRPC pings, and a busy one refreshes the member list every five seconds.
 package etcd

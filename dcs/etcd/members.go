@@ -15,7 +15,9 @@ import (
 )
 
 const (
-	discoveryInterval = 5 * time.Minute
+	// discoveryInterval is short, because a script can replace all members within half a minute. Waiting for an endpoint
+	// to fail is not enough: the one in use may be the last to go, and then none is left to ask.
+	discoveryInterval = 5 * time.Second
 	discoveryTimeout  = 10 * time.Second
 )
 
@@ -33,7 +35,7 @@ func (s *Store) discoverIfDue() {
 		ctx, cancel := context.WithTimeout(s.ctx, discoveryTimeout)
 		defer cancel()
 		if err := s.discoverMembers(ctx); err != nil && s.ctx.Err() == nil {
-			s.config.Logger.InfoContext(ctx, "etcd: failed to list members", slog.Any("error", err))
+			s.config.Logger.DebugContext(ctx, "etcd: failed to list members", slog.Any("error", err))
 		}
 	}()
 }
@@ -61,7 +63,7 @@ func (s *Store) discoverMembers(ctx context.Context) error {
 	probe := Config{} // normalizes the URLs
 	for _, u := range urls {
 		if err := probe.addEndpoint(u); err != nil {
-			s.config.Logger.InfoContext(ctx, "etcd: a member advertises an invalid client URL", slog.Any("error", err))
+			s.config.Logger.DebugContext(ctx, "etcd: a member advertises an invalid client URL", slog.Any("error", err))
 		}
 	}
 	s.pool.setDiscoveredEndpoints(probe.Endpoints)

@@ -106,6 +106,13 @@ func (c *Cluster) Wipe(i int) {
 // starts it again with the same data and ports. It waits until the member is healthy, which requires a quorum.
 func (c *Cluster) Restart(i int) { c.RestartWithin(time.Second, i) }
 
+// Move restarts a member with another client address.
+func (c *Cluster) Move(i int) {
+	addrs := c.Members[i].Addrs
+	addrs[clientPortIndex], addrs[metricsPortIndex] = addrs[metricsPortIndex], addrs[clientPortIndex]
+	c.Restart(i)
+}
+
 // Snapshot copies the data of the only member of a cluster, which is restarted for that. The returned function restarts
 // the member on the copy, so that its keys, leases and revision go backwards.
 func (c *Cluster) Snapshot(i int) (restore func()) {
