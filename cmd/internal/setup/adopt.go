@@ -104,8 +104,10 @@ func (s *standaloneServer) connect(ctx context.Context, osUser string) error {
 	if osUser != "" && os.Getenv("PGUSER") == "" {
 		info += fmt.Sprintf(" user='%s'", quote(osUser))
 	}
+	// These settings override the defaults of the server, the database and the role, which are meant for clients.
+	info += " search_path=pg_catalog synchronous_commit=local role=none default_transaction_read_only=off statement_timeout=0"
 	var err error
-	if s.conn, err = pgconn.Connect(ctx, info+" search_path=pg_catalog synchronous_commit=local"); err != nil {
+	if s.conn, err = pgconn.Connect(ctx, info); err != nil {
 		return fmt.Errorf("%w; start the server if it is stopped, and set PGUSER and PGPASSWORD if a superuser needs them", err)
 	}
 	return nil

@@ -245,6 +245,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	}
 	args = append(args, external.basebackupOptions()...)
 	reader := programs.NewProgressParser(progress)
+	env = append(env, pgclient.OptionsEnv(cl.client.SettingsFor(pgclient.Target{Replication: true})))
 	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
 		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
 		return external, explainNoSpace(err, dir)

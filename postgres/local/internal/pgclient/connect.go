@@ -126,11 +126,8 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
 	if t.Replication {
 		cfg.RuntimeParams["replication"] = "true"
-	} else {
-		// Functions that users create in other schemas must not run with the agent's privileges (CVE-2018-1058).
-		cfg.RuntimeParams["search_path"] = "pg_catalog"
 	}
-	maps.Copy(cfg.RuntimeParams, t.Params)
+	maps.Copy(cfg.RuntimeParams, cl.SettingsFor(t))
 	if more := strings.Count(t.Host, ","); more > 0 {
 		cfg.ValidateConnect = requirePrimary
 		if until, ok := ctx.Deadline(); ok { // an unreachable host must leave time for the others
@@ -155,7 +152,7 @@ func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
 }
 
 // LocalAddress returns the address of the local server. It prefers postmaster.pid, because the running server may still
-// use the port of an older configuration.
+// use the port of an older configuration. Without a usable Unix socket, it returns the TCP address, as Patroni does.
 func (cl *Client) LocalAddress(unixSocket bool) (host string, port int) {
 	host, port = LocalHost(cl.cfg.ListenHosts), cl.cfg.Port
 	data, err := os.ReadFile(cl.dir.Join("postmaster.pid"))
@@ -172,12 +169,18 @@ func (cl *Client) LocalAddress(unixSocket bool) (host string, port int) {
 	if err == nil && len(lines) > 4 && filepath.IsAbs(lines[4]) {
 		return lines[4], port
 	}
-	for dir := range strings.SplitSeq(cl.cfg.SocketDirs(), ",") {
-		if dir = strings.TrimSpace(dir); filepath.IsAbs(dir) {
-			return dir, port
+	return cmp.Or(SocketDir(cl.cfg.SocketDirs()), host), port
+}
+
+// SocketDir returns the first absolute path in a value of unix_socket_directories, or "". libpq would take any other for
+// a host name.
+func SocketDir(dirs string) string {
+	for dir := range strings.SplitSeq(dirs, ",") {
+		if dir = strings.Trim(strings.TrimSpace(dir), `"`); filepath.IsAbs(dir) {
+			return dir
 		}
 	}
-	return "", port // the default socket directory
+	return ""
 }
 
 // ErrWrongServer reports that a different server is listening at the local server's address.
@@ -200,6 +203,9 @@ func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgc
 	}
 	socket := t
 	socket.Host, socket.Port = cl.LocalAddress(true)
+	if !filepath.IsAbs(socket.Host) {
+		return cl.Connect(ctx, t)
+	}
 	account := cl.accounts.get(t.Account).current
 	account.ChannelBinding = "" // it needs TLS, which PostgreSQL does not use on a Unix socket
 	if conn, err := cl.connectAs(ctx, socket, account); err == nil {

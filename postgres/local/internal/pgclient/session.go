@@ -17,27 +17,6 @@ import (
 // SessionRetryInterval is the interval at which a regular session is retried while the fallback is in use.
 const SessionRetryInterval = 30 * time.Second
 
-// agentSessionSettings returns the settings for the agent's sessions. They override limits meant for clients, which could make
-// the server appear hung. Such limits can also be set per role or database, where a dry run does not see them.
-func (cl *Client) agentSessionSettings() map[string]string {
-	session := map[string]string{
-		"synchronous_commit": "local", "search_path": "pg_catalog", "statement_timeout": "0", "lock_timeout": "0",
-		"idle_session_timeout":                "0",
-		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
-		"default_transaction_isolation": "read committed", // a standby rejects serializable transactions
-		"role":                          "none",
-	}
-	if cl.programs.Major() >= 17 {
-		session["transaction_timeout"] = "0"
-		session["event_triggers"] = "off" // a login trigger can block all sessions
-	}
-	return session
-}
-
-// UseServerDefault is a placeholder value that cancels an override in agentSessionSettings, so that the session can
-// report the default.
-const UseServerDefault = "as clients"
-
 // ConnectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do
 // not wait for standbys.
 //
@@ -97,10 +76,7 @@ func (cl *Client) ConnectLocalWithoutFallback(ctx context.Context, database stri
 		return nil, cl.ClassifyError(ErrStopping) // a rejected connection forks a process that delays the shutdown
 	}
 	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
-	session := cl.agentSessionSettings()
-	maps.Copy(session, params)
-	maps.DeleteFunc(session, func(_, value string) bool { return value == UseServerDefault })
-	conn, err := cl.connectWithSocketFallback(ctx, Target{Host: host, Port: port, Account: Superuser, Params: session, Database: database})
+	conn, err := cl.connectWithSocketFallback(ctx, Target{Host: host, Port: port, Account: Superuser, Params: params, Database: database})
 	if err != nil {
 		return nil, cl.ClassifyError(err)
 	}

@@ -282,7 +282,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 		return err
 	}
 	defer remove()
-	env = append(env, "PGOPTIONS=-c statement_timeout=0")
+	env = append(env, pgclient.OptionsEnv(r.client.SettingsFor(pgclient.Target{Account: pgclient.Rewind})))
 	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
 	}

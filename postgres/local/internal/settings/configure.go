@@ -184,6 +184,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 		// A configuration that locked the agent out may work with the new password.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest != "" })
 	}
+	m.retryFailedStart(wanted)
 	if slices.Contains(l.Passed, key) {
 		usable, failed := l.revertFailedItems(wanted, wanted, nil)
 		return usable, failed, nil

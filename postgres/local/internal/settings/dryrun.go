@@ -197,7 +197,7 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 	if found := identErrorPattern.FindStringSubmatch(out.Stderr); found != nil {
 		return "pg_ident.conf: " + serverlog.CleanMessage(found[1]), nil
 	}
-	if why := r.m.checkHBALockout(p[itemHBA]); why != "" {
+	if why := r.m.checkHBALockout(p); why != "" {
 		return why, nil
 	}
 	r.m.passedStartupDigest = key

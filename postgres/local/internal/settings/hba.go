@@ -9,12 +9,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pghba"
 )
 
-// checkHBALockout returns a reason if hba would lock out the agent or a connected replica, which would notice only on
+// checkHBALockout returns a reason if the pg_hba.conf of p would lock out the agent or a connected replica, which would notice only on
 // reconnecting. When in doubt it returns "" and leaves the decision to PostgreSQL.
-func (m *Manager) checkHBALockout(hba string) string {
+func (m *Manager) checkHBALockout(p configItems) string {
+	hba := p[itemHBA]
+	socketDirs := p.setting("unix_socket_directories")
+	_, configured := p["unix_socket_directories"]
+	hasSocket := pgclient.SocketDir(socketDirs) != "" || !configured
 	var here []netip.Addr // the zero address stands for a Unix socket
 	switch host := pgclient.LocalHost(m.cfg.ListenHosts); {
-	case m.cfg.UseUnixSocket:
+	case m.cfg.UseUnixSocket && hasSocket:
 		here = []netip.Addr{{}}
 	case host == "localhost":
 		here = []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()}

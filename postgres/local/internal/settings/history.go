@@ -46,7 +46,7 @@ type itemFailure struct {
 	Value  string `json:"value"`
 	Reason string `json:"reason"`
 	// ConfigDigest is the digest of the configuration in which the item locked the agent out. It is retried in any other
-	// configuration. It is empty if the item broke a start; it is then retried only when its value changes.
+	// configuration. It is empty if the item broke a start; see Manager.retryFailedStart.
 	ConfigDigest string `json:"of,omitempty"`
 	// Transient reports whether the failure may have had another cause. The item is retried as soon as the server runs.
 	Transient bool `json:"once,omitempty"`

@@ -34,9 +34,11 @@ func (m *Manager) serverParameters(settings postgres.Settings) (parameters, reco
 		case name == "config_file" || name == "data_directory":
 			refused = append(refused, rejectedItem{name, "pgregent manages this parameter"})
 		case name == "wal_keep_segments":
-			if n, err := strconv.Atoi(strings.TrimSpace(value)); err == nil &&
-				settings.Parameters["wal_keep_size"] == "" {
-				parameters["wal_keep_size"] = strconv.Itoa(16*n) + "MB"
+			n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 31)
+			if err != nil {
+				refused = append(refused, rejectedItem{name, "expected a number of segments without a unit; use wal_keep_size for a size"})
+			} else if settings.Parameters["wal_keep_size"] == "" {
+				parameters["wal_keep_size"] = strconv.FormatUint(16*n, 10) + "MB"
 			}
 		case pgconf.IsRecoveryParameter(name):
 			recovery[name] = value

@@ -82,3 +82,9 @@ func TestRecoveryConfCannotSetAddress(t *testing.T) {
 	given := map[string]string{"listen_addresses": "*", "port": "1", "cluster_name": "x", "restore_command": "cp"}
 	require.Equal(t, map[string]string{"restore_command": "cp"}, userRecoveryParameters(given))
 }
+
+func TestWALKeepSegmentsWithUnitIsRefused(t *testing.T) {
+	_, _, refused := new(Manager).serverParameters(postgres.Settings{Parameters: map[string]string{"wal_keep_segments": "4GB"}})
+	require.Len(t, refused, 1)
+	require.Equal(t, "wal_keep_segments", refused[0].Item)
+}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
@@ -38,7 +40,7 @@ func (m *Manager) RecordStart(ctx context.Context) {
 }
 
 // RecordStartFailure records that the server exited during startup. Every item that changed since its last successful run is
-// suspected and excluded from now on. If nothing changed, or the start fails without those items too, the settings are
+// suspected and excluded until it is retried. If nothing changed, or the start fails without those items too, the settings are
 // not the cause. They are all tested again anyway, because a library or certificate may have disappeared.
 //
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
@@ -67,11 +69,39 @@ func (m *Manager) RecordStartFailure(why string) {
 		if why != "" {
 			reason += ": " + why
 		}
+		reason += "; the next restart tries again"
 		for _, name := range suspects {
 			l.recordFailure(name, itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing})
 		}
 	}
 	m.saveHistory()
+}
+
+// retryFailedStart forgets that items have prevented a start when the cause may be gone. The cause can lie outside the
+// items, for example in the permissions of a directory, and only a real start can tell. They are therefore retried after
+// every clean shutdown, and when a value that the error quotes has changed.
+//
+// Nothing is retried between a failed start and the next successful one, so the fallback to the last working settings
+// always happens.
+func (m *Manager) retryFailedStart(wanted configItems) {
+	l := m.history
+	if l.StartFailed || len(l.Failures) == 0 {
+		return
+	}
+	control, err := datadir.ReadControl(m.dir.Path)
+	shutDown := control.State == postgres.ControlShutDown || control.State == postgres.ControlShutDownInRecovery
+	stopped := err == nil && !m.dir.IsRunning()
+	restarting := stopped && shutDown
+	l.clearFailures(func(d itemFailure) bool {
+		obsolete := slices.ContainsFunc(wanted.changedKeys(l.LastWorking), func(name string) bool {
+			_, failed := l.Failures[name]
+			previous := l.LastWorking[name]
+			quoted := previous != "" && strings.Contains(d.Reason, `"`+previous)
+			return quoted && !failed
+		})
+		brokeStart := d.ConfigDigest == ""
+		return brokeStart && (restarting || obsolete)
+	})
 }
 
 // narrowSuspects removes the changed items that cannot have caused a failed start, given the logged reason.

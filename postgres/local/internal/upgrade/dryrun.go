@@ -140,6 +140,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		return err
 	}
 	defer remove()
+	env = append(env, pgclient.OptionsEnv(u.client.SettingsFor(pgclient.Target{Account: pgclient.Superuser})))
 	_, err = u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
 		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
 		"--lock-wait-timeout=30000", "--role=" + s.plan.InstallUser, "--file=" + dumpFile,
@@ -149,7 +150,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		return err
 	}
 	return s.withServer(ctx, c, func(connect connector) error {
-		env := []string{"PGOPTIONS=-c default_transaction_read_only=off"} // the dump restores the settings of databases
+		env := []string{pgclient.OptionsEnv(pgclient.SessionSettings(c.major))} // the dump restores the settings of databases
 		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
 			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -21,7 +22,8 @@ const maxJobs = 8
 
 // runPgUpgrade runs pg_upgrade --link. Its result is not synced to disk.
 func (s *sandbox) runPgUpgrade(ctx context.Context, l layout, old cluster) error {
-	out, err := s.u.run(ctx, programs.Invocation{Program: filepath.Join(l.newBin, "pg_upgrade"), Dir: l.work, Args: []string{
+	env := []string{pgclient.OptionsEnv(pgclient.SessionSettings(old.major))} // Both servers must know the settings.
+	out, err := s.u.run(ctx, programs.Invocation{Program: filepath.Join(l.newBin, "pg_upgrade"), Dir: l.work, Env: env, Args: []string{
 		"--link", "--no-sync", "--jobs=" + strconv.Itoa(min(runtime.GOMAXPROCS(0), maxJobs)),
 		"--username=" + s.plan.InstallUser, "--socketdir=" + s.dir,
 		"--old-bindir=" + old.binDir, "--old-datadir=" + old.dataDir, "--old-port=" + privatePort,

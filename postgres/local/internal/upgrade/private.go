@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -130,23 +131,24 @@ func (s *sandbox) options(c cluster) []string {
 	return options
 }
 
-// connect is the connector for the private server.
-func (s *sandbox) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+// connect connects to the private server of c.
+func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + privatePort + " sslmode=disable target_session_attrs=any")
 	if err != nil {
 		return nil, err
 	}
 	config.User = s.plan.InstallUser
 	config.Database = cmp.Or(database, "template1")
-	config.RuntimeParams = map[string]string{"search_path": "pg_catalog", "client_encoding": "UTF8", "role": "none",
-		"statement_timeout": "0", "default_transaction_read_only": "off"}
+	config.RuntimeParams = pgclient.SessionSettings(c.major)
+	config.RuntimeParams["client_encoding"] = "UTF8"
 	return pgconn.ConnectConfig(ctx, config)
 }
 
 // withServer runs a private server of c in binary upgrade mode while it calls f. options are added to its command line.
 func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
 	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.options(c), options)
-	return s.u.withServer(ctx, c, args, func() error { return f(s.connect) })
+	connect := func(ctx context.Context, database string) (*pgconn.PgConn, error) { return s.connect(ctx, c, database) }
+	return s.u.withServer(ctx, c, args, func() error { return f(connect) })
 }
 
 // withServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly, even if

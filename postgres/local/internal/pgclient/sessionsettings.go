@@ -1,0 +1,76 @@
+package pgclient
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// UseServerDefault is a placeholder value in Target.Params that cancels one of the agent's session settings, so that the
+// session can report the default.
+const UseServerDefault = "as clients"
+
+// SessionSettings returns the settings for a session of the agent, or of a tool that it runs, on a server of the given
+// major version. Any user may set them. They are sent at login, which takes precedence over the defaults of the server,
+// the database and the role. Those defaults are meant for clients, and can make any statement fail.
+func SessionSettings(major int) map[string]string {
+	session := map[string]string{
+		"role": "none",
+		// Functions that users create in other schemas must not run with the agent's privileges (CVE-2018-1058).
+		"search_path": "pg_catalog",
+
+		"statement_timeout":                   "0",
+		"lock_timeout":                        "0",
+		"idle_session_timeout":                "0",
+		"idle_in_transaction_session_timeout": "0",
+		"exit_on_error":                       "off",
+		"jit":                                 "off", // Planner settings can make a catalog query look worth compiling.
+
+		"synchronous_commit":            "local",
+		"default_transaction_read_only": "off",
+		"default_transaction_isolation": "read committed", // A standby rejects serializable transactions.
+
+		"DateStyle":                   "ISO",
+		"bytea_output":                "hex",
+		"quote_all_identifiers":       "off",
+		"standard_conforming_strings": "on",
+	}
+	if major >= 17 {
+		session["transaction_timeout"] = "0"
+	}
+	return session
+}
+
+// SettingsFor returns the settings of a session with t.
+func (cl *Client) SettingsFor(t Target) map[string]string {
+	major := cl.programs.Major()
+	// A physical WAL sender runs no SQL, and does not load the defaults of roles and databases.
+	session := map[string]string{"idle_session_timeout": "0"}
+	if !t.Replication {
+		session = SessionSettings(major)
+		isSuperuser := cl.Credentials(t.Account).Username == cl.Credentials(Superuser).Username
+		if isSuperuser && major >= 17 {
+			session["event_triggers"] = "off" // A login trigger can block all sessions.
+		}
+		// ConnectLocal tries the libraries first, in order to report them, and a dump may need them.
+		if t.Account == Rewind {
+			session["local_preload_libraries"] = ""
+			if isSuperuser {
+				session["session_preload_libraries"] = ""
+			}
+		}
+	}
+	maps.Copy(session, t.Params)
+	maps.DeleteFunc(session, func(_, value string) bool { return value == UseServerDefault })
+	return session
+}
+
+// OptionsEnv returns the environment entry that gives the settings to the sessions of a program that uses libpq.
+func OptionsEnv(settings map[string]string) string {
+	escape := strings.NewReplacer(`\`, `\\`, ` `, `\ `)
+	var options []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		options = append(options, "-c "+name+"="+escape.Replace(settings[name]))
+	}
+	return "PGOPTIONS=" + strings.Join(options, " ")
+}
