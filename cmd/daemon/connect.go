@@ -39,15 +39,19 @@ type connectingStore struct {
 	done   chan struct{} // closed when no more attempts are made
 
 	mu          sync.Mutex
+	nextOpen    openFunc      // if not nil, it supersedes the function of the current attempt
 	client      *dcs.Client   // nil until connected
 	lastErr     error         // of the last attempt
 	attemptDone chan struct{} // closed when the current attempt has finished
 }
 
+// openFunc makes one attempt to open a backend.
+type openFunc func(context.Context) (*dcs.Client, error)
+
 var _ dcs.Store = (*connectingStore)(nil)
 
 // connectStore starts connecting and returns immediately. Close stops it.
-func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Logger) *connectingStore {
+func connectStore(open openFunc, log *slog.Logger) *connectingStore {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &connectingStore{
 		foundUnavailable: make(chan struct{}),
@@ -60,7 +64,7 @@ func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Log
 	return s
 }
 
-func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*dcs.Client, error), log *slog.Logger) {
+func (s *connectingStore) run(ctx context.Context, open openFunc, log *slog.Logger) {
 	defer close(s.done)
 	started := time.Now()
 	markUnavailable := sync.OnceFunc(func() { close(s.foundUnavailable) })
@@ -84,7 +88,13 @@ func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*
 			default:
 			}
 		}
-		s.finishAttempt(client, err)
+		if next := s.finishAttempt(client, err); next != nil {
+			if err == nil {
+				_ = client.Close() // It has the previous settings, and was never used.
+			}
+			open = next
+			continue
+		}
 		if err == nil {
 			if attempts > 1 {
 				log.Info("connected to the DCS", "waited", time.Since(started).Round(time.Second))
@@ -99,13 +109,31 @@ func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*
 	}
 }
 
-func (s *connectingStore) finishAttempt(client *dcs.Client, err error) {
+// redirect makes the following attempts use open. It returns false, and does nothing, if the backend is already open.
+func (s *connectingStore) redirect(open openFunc) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.client != nil {
+		return false
+	}
+	s.nextOpen = open
+	return true
+}
+
+// finishAttempt publishes the result of an attempt. If redirect has superseded the attempt, it returns the new function
+// instead.
+func (s *connectingStore) finishAttempt(client *dcs.Client, err error) openFunc {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if next := s.nextOpen; next != nil {
+		s.nextOpen = nil
+		return next
+	}
 	s.client = client
 	s.lastErr = err
 	close(s.attemptDone)
 	s.attemptDone = make(chan struct{})
+	return nil
 }
 
 // currentClient returns the backend's client, or nil if it is not open yet.

@@ -79,6 +79,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
+	defer d.catchSignals()()
 	if err := d.checkBinding(); err != nil {
 		return d.logFatal(err)
 	}
@@ -137,6 +138,9 @@ type daemon struct {
 	detached   atomic.Bool
 	etcd       *embedded.Supervisor // nil with an external DCS
 
+	reloadSignals chan os.Signal
+	detachSignals chan os.Signal
+
 	reloaded atomic.Pointer[config.Config] // as of the last successful reload; nil before the first
 
 	// Components that a reload reconfigures.
@@ -157,10 +161,6 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	c.PostgreSQL.Log = d.log
-	// SIGHUP terminates a process that does not handle it. A reload that is requested during startup is deferred.
-	hup := make(chan os.Signal, 1)
-	signal.Notify(hup, syscall.SIGHUP)
-	defer signal.Stop(hup)
 	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) {
 		return d.options.openStore(ctx, c, true, d.log)
 	}, d.log)
@@ -211,13 +211,15 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	defer d.stopAPI()
 	go d.renewCertificate(ctx, node) // the DCS may be unreachable until the certificate is renewed
-	if err := d.awaitDCS(ctx, node); err != nil || ctx.Err() != nil {
+	if err := d.awaitDCS(ctx, node); err != nil {
 		return err
 	}
-	if err := d.startAPI(node); err != nil {
+	if ctx.Err() != nil || d.detached.Load() {
+		return nil
+	}
+	if err := d.startAPI(ctx, node); err != nil {
 		return err
 	}
-	go d.reloadOnSIGHUP(ctx, node, hup)
 	go d.detachOnSignal(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
@@ -294,12 +296,25 @@ func guardCommand(c *config.Config) []string {
 	return nil
 }
 
-func (d *daemon) reloadOnSIGHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal) {
+// catchSignals keeps a request to reload or detach until the daemon can act on it. Otherwise SIGHUP would terminate a
+// daemon that is starting, and SIGUSR2 would be lost.
+func (d *daemon) catchSignals() (stop func()) {
+	d.reloadSignals = make(chan os.Signal, 1)
+	d.detachSignals = make(chan os.Signal, 1)
+	signal.Notify(d.reloadSignals, syscall.SIGHUP)
+	signal.Notify(d.detachSignals, syscall.SIGUSR2)
+	return func() {
+		signal.Stop(d.reloadSignals)
+		signal.Stop(d.detachSignals)
+	}
+}
+
+func (d *daemon) reloadOnSIGHUP(ctx context.Context, node *ha.Node) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-hup:
+		case <-d.reloadSignals:
 			notifySystemd("RELOADING=1\n" + monotonicUsec())
 			if _, err := node.Reload(ctx); err != nil {
 				d.log.Error("failed to reload the configuration", "error", err)

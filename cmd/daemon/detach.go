@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"syscall"
 	"time"
 
@@ -103,12 +102,9 @@ func signalAndWait(ctx context.Context, pid int, sig syscall.Signal) error {
 
 // detachOnSignal detaches the node on SIGUSR2.
 func (d *daemon) detachOnSignal(ctx context.Context, node *ha.Node) {
-	usr2 := make(chan os.Signal, 1)
-	signal.Notify(usr2, syscall.SIGUSR2)
-	defer signal.Stop(usr2)
 	select {
 	case <-ctx.Done():
-	case <-usr2:
+	case <-d.detachSignals:
 		d.detached.Store(true)
 		node.Detach()
 	}

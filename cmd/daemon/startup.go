@@ -2,13 +2,15 @@ package daemon
 
 import (
 	"context"
+	"os"
 
 	"github.com/pgregent/pgregent/ha"
 )
 
 // awaitDCS waits until the DCS responds and checks that no other member uses this member's name (see
 // ha.Node.CheckName). If the DCS is unavailable, it starts the REST API first, so that health checks and operators can
-// see why the member is waiting. It returns an error if the configuration is rejected, and nil if ctx is canceled.
+// see why the member is waiting. It returns an error if the configuration is rejected, and nil if ctx is canceled
+// or the daemon is detached.
 func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -20,6 +22,7 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 		return err
 	}
 	unavailable := d.store.foundUnavailable
+	var detach <-chan os.Signal // Unless the daemon has to wait, the node detaches itself from its guard.
 	for {
 		select {
 		case err := <-checked:
@@ -29,9 +32,13 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 			return err
 		case err := <-d.store.configErrors:
 			return abort(err)
+		case <-detach:
+			d.detached.Store(true)
+			return abort(nil)
 		case <-unavailable:
 			unavailable = nil
-			if err := d.startAPI(node); err != nil {
+			detach = d.detachSignals
+			if err := d.startAPI(ctx, node); err != nil {
 				return abort(err)
 			}
 			// Without this, systemd stops a unit of Type=notify after TimeoutStartSec.
@@ -40,8 +47,9 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 	}
 }
 
-// startAPI starts the REST API unless it is running.
-func (d *daemon) startAPI(node *ha.Node) error {
+// startAPI starts the REST API unless it is running. From then on SIGHUP is handled, because a reload also configures
+// the API.
+func (d *daemon) startAPI(ctx context.Context, node *ha.Node) error {
 	if d.api.Load() != nil {
 		return nil
 	}
@@ -50,6 +58,7 @@ func (d *daemon) startAPI(node *ha.Node) error {
 		return err
 	}
 	d.api.Store(api)
+	go d.reloadOnSIGHUP(ctx, node)
 	return nil
 }
 

@@ -75,6 +75,10 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	if d.store == nil || reflect.DeepEqual(next, d.storeSettings) {
 		return nil
 	}
+	if settings, isEtcd := next.(etcd.Config); isEtcd && d.store.redirect(d.etcdOpener(settings)) {
+		d.storeSettings = next
+		return nil
+	}
 	client := d.store.currentClient()
 	if client == nil {
 		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.DCSSectionName())
@@ -93,6 +97,19 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	}
 	d.storeSettings = next
 	return nil
+}
+
+// etcdOpener returns the function that opens the cluster's prefix with reloaded settings.
+func (d *daemon) etcdOpener(settings etcd.Config) openFunc {
+	settings.Prefix = newEnv(d.config, d.log).Prefix
+	settings.Logger = d.log
+	return func(ctx context.Context) (*dcs.Client, error) {
+		store, err := etcd.Open(ctx, settings)
+		if err != nil {
+			return nil, fmt.Errorf("etcd3: %w", err)
+		}
+		return dcs.NewClient(store, nil), nil
+	}
 }
 
 func openEtcd(ctx context.Context, s config.Section, prefix string, log *slog.Logger) (dcs.Store, error) {

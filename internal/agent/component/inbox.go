@@ -24,6 +24,9 @@ func (in *Inbox) Open() bool {
 	return first
 }
 
+// Opened reports whether Open has been called.
+func (in *Inbox) Opened() bool { return in.opened }
+
 // Close records that the loop has ended. Later callbacks are dropped.
 func (in *Inbox) Close() { in.closed = true }
 

@@ -250,18 +250,20 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 		c.inbox.WakeLoop()
 		return nil, errors.New(reason)
 	}
-	err = c.inbox.RunInLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
+	c.problems.Clear(problem.LocalConfigInvalid)
+	apply := func() { // This runs even if ctx is done in the meantime.
 		c.options.Tags, c.options.Local = component.DeepCopy(r.Tags), component.DeepCopy(r.Local)
 		c.applyDynamic(c.Dynamic)
-		c.problems.Clear(problem.LocalConfigInvalid)
 		c.problems.Set(problem.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
 		c.options.Warnings = slices.Clone(r.Warnings)
 		c.options.CertificateExpiry = maps.Clone(r.CertificateExpiry)
 		c.log.Info("reloaded local configuration")
 		onApplied()
-		return nil
-	})
-	if err != nil {
+	}
+	if !c.inbox.Opened() {
+		// The agent is waiting for the DCS. Waiting for the loop would block the reload that corrects the DCS's address.
+		c.inbox.Post(apply)
+	} else if err := c.inbox.RunInLoop(ctx, func() error { apply(); return nil }); err != nil {
 		return nil, err
 	}
 	if r.Waiting != "" {
