@@ -9,11 +9,15 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
+// stableSiteDuration is how long the preferred site must keep the leadership for its return to count as a success.
+const stableSiteDuration = time.Hour
+
 // preferredSiteTimer measures how long policy.PreferredSiteIsReady has held in every HA cycle.
 type preferredSiteTimer struct {
 	running  bool
 	since    time.Duration
 	attempts int
+	flaps    siteFlaps
 }
 
 // addToView records one HA cycle and sets the view's fields for the preferred site.
@@ -24,12 +28,45 @@ func (t *preferredSiteTimer) addToView(v *policy.View, c policy.Config) {
 	if site := c.Dynamic.PreferredSite; site == "" || v.Cluster.Status.CurrentSite == site {
 		t.attempts = 0
 	}
-	v.PreferredSiteReadyFor, v.PreferredSiteAttempts = v.Now-t.since, t.attempts
+	t.flaps.observe(c.Dynamic.PreferredSite, v.Cluster.Status.CurrentSite, v.Now)
+	v.PreferredSiteReadyFor = v.Now - t.since
+	v.PreferredSiteAttempts = t.attempts + t.flaps.count
+}
+
+// siteFlaps counts how often in a row the preferred site has lost the leadership soon after regaining it. Every member
+// counts, because any of them can be the next leader.
+type siteFlaps struct {
+	preferred  string
+	wasAway    bool // another site has had the leadership
+	returned   bool // the preferred site has it again
+	returnedAt time.Duration
+	count      int
+}
+
+// observe records the site of the last leader.
+func (f *siteFlaps) observe(preferred, current string, now time.Duration) {
+	stable := f.returned && now-f.returnedAt >= stableSiteDuration
+	if stable || preferred != f.preferred {
+		*f = siteFlaps{preferred: preferred}
+	}
+	switch {
+	case current == "": // The DCS has not been read yet, or has lost its contents.
+	case current != preferred:
+		if f.returned {
+			f.count++
+		}
+		f.wasAway = true
+		f.returned = false
+	case f.wasAway && !f.returned:
+		f.returned = true
+		f.returnedAt = now
+	}
 }
 
 // requestSwitchover carries out policy.SwitchToSite. It does not overwrite a request that an operator has just made.
 func (n *Node) requestSwitchover(ctx context.Context, a policy.SwitchToSite) error {
-	n.preferredSite = preferredSiteTimer{attempts: n.preferredSite.attempts + 1}
+	n.preferredSite.running = false
+	n.preferredSite.attempts++
 	n.log.Info("requesting switchover to preferred site", "site", a.Site, "attempt", n.preferredSite.attempts)
 	return n.lease.Commit(ctx, withFailoverKey(dcs.Txn{}, n.store.Cluster, cluster.Failover{Leader: n.cfg.Name, Site: a.Site}))
 }

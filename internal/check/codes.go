@@ -19,6 +19,7 @@ const (
 	codeFailoverManual       problem.Code = "failover_manual"
 	codeSiteLossLosesCommits problem.Code = "site_loss_loses_commits"
 	codeSiteLossStopsWrites  problem.Code = "site_loss_stops_writes"
+	codeSiteNamesSimilar     problem.Code = "site_names_similar"
 	codePreferredSiteEmpty   problem.Code = "preferred_site_empty"
 	codeTooFewSyncStandbys   problem.Code = "too_few_sync_standbys"
 

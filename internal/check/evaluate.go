@@ -66,6 +66,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkPreferredSite()
+		e.checkSiteNames()
 		e.checkDifferences()
 		if !e.checkCutover() {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it

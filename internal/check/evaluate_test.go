@@ -222,6 +222,10 @@ var evaluateTests = []struct {
 		f.configure(`,"preferred_site":"east"`)
 		f.inSites("east", "east", "east")
 	}, OK, ""},
+	{"sites that differ in case", func(f *fixture) {
+		f.synchronous("")
+		f.inSites("east", "East", "west")
+	}, Warning, "site_names_similar"},
 	{"misspelled preferred site", func(f *fixture) {
 		f.configure(`,"preferred_site":"eats"`)
 		f.inSites("east", "east", "east")

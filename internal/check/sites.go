@@ -23,6 +23,13 @@ func (e *evaluation) checkSites() (sites []api.SiteOverview) {
 	return sites
 }
 
+func (e *evaluation) checkSiteNames() {
+	if cause := e.clusterState.SiteSpellingWarning(); cause != "" {
+		e.addFinding(Warning, codeSiteNamesSimilar, "", cause,
+			"give site the same spelling in the configuration files of these members, and restart their agents")
+	}
+}
+
 func (e *evaluation) checkPreferredSite() {
 	if cause := e.clusterState.PreferredSiteWarning(); cause != "" {
 		e.addFinding(Warning, codePreferredSiteEmpty, "", cause,

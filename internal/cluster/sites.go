@@ -96,6 +96,21 @@ func (c *Cluster) PreferredSiteWarning() string {
 		cmp.Or(strings.Join(c.Sites(), ", "), "none"))
 }
 
+// SiteSpellingWarning returns a warning if two sites differ only in case or surrounding white space, and "" otherwise.
+// They count as two sites, so a standby next to the leader could pass for a remote one.
+func (c *Cluster) SiteSpellingWarning() string {
+	sites := c.Sites()
+	for i, a := range sites {
+		for _, b := range sites[i+1:] {
+			if strings.EqualFold(strings.TrimSpace(a), strings.TrimSpace(b)) {
+				return fmt.Sprintf("%q (%s) and %q (%s) differ only in case or white space, but count as two sites",
+					a, strings.Join(c.MembersInSite(a), ", "), b, strings.Join(c.MembersInSite(b), ", "))
+			}
+		}
+	}
+	return ""
+}
+
 // LeaderIgnoresSites reports whether the leader is a Patroni member without a site, such as any of version 4.1.
 func (c *Cluster) LeaderIgnoresSites() bool {
 	leader, ok := c.Member(c.Leader.Name)

@@ -38,7 +38,8 @@ type View struct {
 	RequestedFor time.Duration
 	// PreferredSiteReadyFor is how long PreferredSiteIsReady has held without interruption.
 	PreferredSiteReadyFor time.Duration
-	// PreferredSiteAttempts counts this node's SwitchToSite actions since a primary last ran in the preferred site.
+	// PreferredSiteAttempts counts this node's SwitchToSite actions since a primary last ran in the preferred site,
+	// and the recent returns to that site that did not last.
 	PreferredSiteAttempts int
 	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest

@@ -133,6 +133,7 @@ func TestLeaderMoves(t *testing.T) {
 		manual  = cluster + " failover=manual"
 		quorum  = " synchronous_mode=quorum early=on"
 	)
+	const flapped = "cluster a@east d@north preferred_site=north preferred_site_delay=25; run 60s; kill d; run 40s; restart d"
 	for _, c := range []struct{ name, commands, leader string }{
 		{"the last leader's site wins a tie", cluster + "; tag b failover_priority=5; run 3s; kill a", "c"},
 		{"more WAL wins", cluster + "; slow-wal c 10s; write a; run 1s; kill a", "b"},
@@ -148,6 +149,8 @@ func TestLeaderMoves(t *testing.T) {
 		{"not while paused", cluster + "; pause on; set preferred_site=north preferred_site_delay=5", "a"},
 		{"after the site returns", cluster + quorum + " synchronous_cross_site=remote_only preferred_site=east " +
 			"preferred_site_delay=10; run 10s; kill a c; run 20s; restart a", "a"},
+		{"a site that flaps waits longer", flapped, "a"},
+		{"a site that flaps still takes over", flapped + "; run 40s", "d"},
 
 		{"a failed link, with a local standby to fall back to", "cluster a@east b@east c@west early=on synchronous_mode=on " +
 			"synchronous_cross_site=prefer_remote; run 10s; cut c a b", "a"},
