@@ -70,6 +70,9 @@ func (p *dynamicParser) warnOverridden(d Dynamic) {
 	if requested && d.StandbyCluster {
 		p.warn("synchronous_mode has no effect while standby_cluster is set")
 	}
+	if _, isText := p.raw["preferred_site"].(string); d.PreferredSite != "" && !isText {
+		p.warn("preferred_site is read as a number, which changes values such as 0123; put it in quotes")
+	}
 	if d.SynchronousModeStrict && !requested {
 		p.warn("synchronous_mode_strict has no effect while synchronous_mode is off")
 	}
@@ -150,6 +153,8 @@ func whyParameterIgnored(name string, value any) string {
 		return ""
 	case name == "listen_addresses", name == "port":
 		return "it is taken from postgresql.listen"
+	case isInvalidSegmentCount(name, value):
+		return expectedSegmentCount
 	case name == "cluster_name":
 		return "it is taken from scope"
 	case name == "primary_conninfo", name == "primary_slot_name", name == "standby_mode":

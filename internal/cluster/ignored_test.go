@@ -53,3 +53,14 @@ func TestMisreadTagsAreNamed(t *testing.T) {
 	valid := `{"nofailover": false, "nosync": "true", "failover_priority": 2, "replicatefrom": "a", "zone": "east", "version": 3}`
 	require.Empty(t, Tags(config(t, valid)).Warnings())
 }
+
+func TestValuesThatWouldBeDroppedAreRefused(t *testing.T) {
+	for section, want := range map[string]int{
+		`{"parameters": {"wal_keep_segments": "4GB"}}`:    1,
+		`{"parameters": {"wal_keep_segments": 256}}`:      0,
+		`{"callbacks": {"on_start": ["/bin/echo", "a"]}}`: 1,
+		`{"callbacks": {"on_start": "/bin/echo a"}}`:      0,
+	} {
+		require.Len(t, ValidateChange(nil, config(t, `{"postgresql": `+section+`}`)), want, section)
+	}
+}

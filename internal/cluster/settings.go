@@ -69,7 +69,8 @@ func Settings() []Setting {
 		{"preferred_site", TypeText, "", false,
 			"A leader in another site switches over to this one once a standby there has been healthy for preferred_site_delay."},
 		{"preferred_site_delay", TypeSeconds, "60", false,
-			"How long a standby in preferred_site must be healthy before the switchover. Each failed attempt doubles it."},
+			"How long a standby in preferred_site must be healthy before the switchover. Each failed attempt doubles it, " +
+				"and so does each loss of the leadership within an hour of its return."},
 		{"early_failover", TypeBool, "on", false,
 			"With synchronous replication, fails over as soon as the leader's host is unreachable, without waiting " +
 				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
@@ -126,7 +127,7 @@ func Settings() []Setting {
 			"archive. It replaces the members' own restore_command."},
 		{"standby_cluster.archive_cleanup_command", TypeText, "", false, "Replaces the members' own archive_cleanup_command."},
 		{"standby_cluster.recovery_min_apply_delay", TypeDuration, "", false, "Delays replay on the standby leader. " +
-			"The other members add no further delay."},
+			"The other members add no further delay. As in PostgreSQL, a number without a unit is in milliseconds."},
 		{"standby_cluster.create_replica_methods", TypeReplicaMethods, "basebackup", false, "Methods for creating the " +
 			"standby leader; see postgresql.create_replica_methods."},
 		{"slots", TypeMapping, "", false,

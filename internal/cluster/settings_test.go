@@ -15,7 +15,7 @@ func TestSettings(t *testing.T) {
 		value := any(s.Default)
 		switch s.Type {
 		case TypeMapping:
-			value = map[string]any{"host": "h", "group": 0}
+			value = map[string]any{"host": "h", "group": "0"}
 		case TypeParameters:
 			value = map[string]any{"host": "h"}
 		case TypeMappings:

@@ -81,6 +81,7 @@ func validateConfig(raw map[string]any) (faults []InvalidValue, warnings []strin
 			at := append(slices.Clone(path), name)
 			if t, ok := settingTypes[strings.Join(at, ".")]; ok && !strings.Contains(name, ".") {
 				faults = append(faults, t.validate(at, in[name])...)
+				warnings = append(warnings, t.inexactNumberWarnings(at, in[name])...)
 			} else {
 				warnings = append(warnings, unknownKeyWarnings(parent, name, in)...)
 			}
@@ -129,10 +130,18 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 		return []InvalidValue{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describeValue(v), want)}}
 	}
 	m, _ := v.(map[string]any)
-	if t != TypeParameters {
-		return nil
-	}
 	var out []InvalidValue
+	if name == "postgresql.callbacks" {
+		for _, action := range slices.Sorted(maps.Keys(m)) {
+			if _, isText := m[action].(string); !isText && m[action] != nil {
+				out = append(out, InvalidValue{append(slices.Clone(path), action),
+					name + "." + sanitizeForMessage(action) + " is not a string, expected a command; put it in quotes"})
+			}
+		}
+	}
+	if t != TypeParameters {
+		return out
+	}
 	for _, p := range slices.Sorted(maps.Keys(m)) {
 		at, full := append(slices.Clone(path), p), name+"."+sanitizeForMessage(p)
 		switch _, isMap := m[p].(map[string]any); {
@@ -141,11 +150,25 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 		case isMap || isList(m[p]):
 			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a string, a number or a boolean", full,
 				t.describeValue(m[p]))})
+		case isInvalidSegmentCount(p, m[p]):
+			out = append(out, InvalidValue{at, full + " is invalid: " + expectedSegmentCount})
 		case WhyParameterForbidden(p) != "" && m[p] != nil:
 			out = append(out, InvalidValue{at, full + " is not allowed because " + WhyParameterForbidden(p)})
 		}
 	}
 	return out
+}
+
+const expectedSegmentCount = "expected a number of segments without a unit; use wal_keep_size for a size"
+
+// isInvalidSegmentCount reports whether a parameter is wal_keep_segments with an invalid value. PostgreSQL cannot check it,
+// because it is translated to wal_keep_size.
+func isInvalidSegmentCount(name string, value any) bool {
+	if value == nil || !strings.EqualFold(name, "wal_keep_segments") {
+		return false
+	}
+	_, err := strconv.ParseUint(strings.TrimSpace(fmt.Sprint(value)), 10, 31)
+	return err != nil
 }
 
 // WhyParameterForbidden returns why the dynamic configuration must not set a PostgreSQL parameter, or "" if it may.
@@ -212,7 +235,7 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 			return "a list of mappings"
 		}
 	case TypeReplicaMethods:
-		if !isList && !isText {
+		if !isText && TypeList.expectationIfInvalid(name, v) != "" {
 			return "a list of names"
 		}
 	}
@@ -247,6 +270,22 @@ func (t SettingType) numberExpectationIfInvalid(name string, v any) string {
 	return want
 }
 
+// inexactNumberWarnings warns if an integer setting is not read as the decimal number that it appears to be: it is
+// rounded, octal or too large. That is no error, because Patroni accepts it.
+func (t SettingType) inexactNumberWarnings(path []string, v any) []string {
+	if !slices.Contains([]SettingType{TypeSeconds, TypeBytes, TypeNumber}, t) {
+		return nil
+	}
+	n, ok := parseInt(v)
+	written, err := strconv.ParseFloat(strings.TrimSpace(pythonStr(v)), 64)
+	differs := err == nil && written != float64(n)
+	if !ok || !differs {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s is %s, which is read as %d; write a whole decimal number", strings.Join(path, "."),
+		t.describeValue(v), n)}
+}
+
 // intRange returns the valid range of an integer setting. Timing settings are unrestricted here because they are
 // clamped instead, as in Patroni.
 func intRange(name string) (minimum, maximum int64) {
@@ -269,7 +308,7 @@ func (t SettingType) describeValue(v any) string {
 	case map[string]any:
 		return "a mapping"
 	case []any:
-		if t == TypeList || t == TypeMappings {
+		if t == TypeList || t == TypeMappings || t == TypeReplicaMethods {
 			return "a list with an element of another type"
 		}
 		return "a list"

@@ -12,16 +12,11 @@ import (
 // warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
 func warnIgnored(r *reader) {
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		setting, value := schema()[path], r.valueAt(path)
-		_, isFraction := value.(float64)
-		_, isInteger := value.(int)
-		isSecret := strings.Contains(path, "password") || strings.HasSuffix(path, "token")
-		switch {
-		case value == nil:
-		case setting.Change == ChangeIgnored:
+		setting := schema()[path]
+		if setting.Change != ChangeIgnored {
+			checkStrings(r, setting)
+		} else if r.valueAt(path) != nil {
 			r.warnf("%s is ignored. %s", path, setting.Description)
-		case setting.Type == kindText && (isFraction || isInteger && isSecret):
-			r.warnf("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
 		}
 	}
 	for _, pair := range [][2]string{
@@ -79,6 +74,8 @@ func checkParameters(r *reader) {
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name
 			switch parameters[name].(type) {
+			case nil:
+				r.warnf("%s has no value, which is read as an empty string; write '' for that, or remove it", path)
 			case []any, map[string]any:
 				r.errorf("%s is a list or a mapping, expected a single value; separate the items of a list with commas", path)
 			}

@@ -30,6 +30,10 @@ func TestIgnoredSettingsAreNamed(t *testing.T) {
 		"  recovery_conf: {primary_conninfo: host=x}":                         "primary_conninfo",
 		"  database: 1.10":                                                    "postgresql.database",
 		"  authentication: {superuser: {username: postgres, password: 0123}}": "superuser.password",
+		"  parameters: {search_path: }":                                       "search_path",
+		"  parameters: {wal_keep_segments: 4GB}":                              "wal_keep_segments",
+		"  bin_name: {postgres: on}":                                          "bin_name.postgres",
+		"ctl:\n  keyfile_password: #secret":                                   "ctl.keyfile_password",
 		"log: {level: VERBOSE}":                                               "log.level",
 		"log: {type: JSON}":                                                   "log.type",
 		"log: {file_size: many}":                                              "log.file_size",
@@ -71,5 +75,13 @@ func TestAwkwardSiteNames(t *testing.T) {
 		_, warnings, err := load(t, minimalFile+"site: '"+site+"'")
 		require.NoError(t, err, site)
 		require.Len(t, warnings, len(baseline)+want, site)
+	}
+}
+
+func TestPasswordThatIsYAMLSyntaxIsRefused(t *testing.T) {
+	for _, indicator := range []string{"!", "!!", "&", "*"} {
+		_, _, err := load(t, minimalFile+"  authentication: {superuser: {username: postgres, password: "+indicator+"canary }}")
+		require.ErrorContains(t, err, "line 9", indicator)
+		require.NotContains(t, err.Error(), "canary")
 	}
 }

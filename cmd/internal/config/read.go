@@ -9,7 +9,7 @@ import (
 
 // parseTree parses a configuration document as Patroni does.
 func parseTree(name string, b []byte) (tree map[string]any, warnings []string, err error) {
-	v, repeated, err := yaml11.Read(b, false)
+	v, suspicious, err := yaml11.Read(b, false)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s is not a YAML mapping: %w", name, err)
 	}
@@ -17,7 +17,7 @@ func parseTree(name string, b []byte) (tree map[string]any, warnings []string, e
 	if !ok {
 		return nil, nil, fmt.Errorf("%s is empty or is not a YAML mapping", name)
 	}
-	for _, r := range repeated {
+	for _, r := range suspicious {
 		warnings = append(warnings, name+", "+r)
 	}
 	return tree, warnings, nil

@@ -93,7 +93,10 @@ func (s Section) List(path string) []string {
 		}
 		return out
 	case string:
-		return []string{strings.Trim(v, "[]")}
+		if strings.HasPrefix(v, "[") && strings.HasSuffix(v, "]") { // An IPv6 address with a port keeps its brackets.
+			v = v[1 : len(v)-1]
+		}
+		return []string{v}
 	}
 	return nil
 }

@@ -83,11 +83,11 @@ func matchesType(k string, v any) bool {
 	case string:
 		switch k {
 		case kindInt:
-			_, err := strconv.ParseInt(strings.TrimSpace(v), 0, 64)
-			return err == nil
+			n, err := strconv.Atoi(v)
+			return err == nil && strconv.Itoa(n) == v // A leading zero could mean octal or decimal.
 		case kindBool:
-			return slices.Contains([]string{"on", "true", "yes", "1", "off", "false", "no", "0"},
-				strings.ToLower(strings.TrimSpace(v)))
+			_, ok := cluster.ParseBoolStrict(v)
+			return ok
 		}
 		return k == kindText || k == kindTextOrList || k == kindAny
 	case bool:

@@ -16,16 +16,16 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// Read parses one document into JSON-compatible values, with numbers as json.Number. Empty input yields nil. repeated
-// describes each duplicate key with its line. A value that JSON cannot represent, such as a date or infinity, is an
-// error if strict is set and is otherwise returned as its source text.
-func Read(b []byte, strict bool) (value any, repeated []string, err error) {
+// Read parses one document into JSON-compatible values, with numbers as json.Number. Empty input yields nil. warnings
+// describe duplicate keys and suspicious anchors with their lines. A value that JSON cannot represent, such as a date or
+// infinity, is an error if strict is set and is otherwise returned as its source text.
+func Read(b []byte, strict bool) (value any, warnings []string, err error) {
 	var doc, second yaml.Node
 	d := yaml.NewDecoder(bytes.NewReader(b))
 	if err := d.Decode(&doc); errors.Is(err, io.EOF) {
 		return nil, nil, nil
 	} else if err != nil {
-		return nil, nil, err
+		return nil, nil, explainUnknownAlias(err, b)
 	}
 	switch err := d.Decode(&second); {
 	case err == nil:
@@ -36,9 +36,12 @@ func Read(b []byte, strict bool) (value any, repeated []string, err error) {
 	if len(doc.Content) == 0 {
 		return nil, nil, nil
 	}
+	if warnings, err = checkProperties(&doc); err != nil {
+		return nil, nil, err
+	}
 	r := reader{strict: strict}
 	value, err = r.convertNode(doc.Content[0], 0)
-	return value, r.duplicateKeys, err
+	return value, append(warnings, r.duplicateKeys...), err
 }
 
 // These limits stop recursive aliases and exponential alias expansion.
@@ -144,7 +147,11 @@ func (r *reader) convertKey(n *yaml.Node, depth int) (string, error) {
 
 func (r *reader) convertScalar(n *yaml.Node) (any, error) {
 	quoted := n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0
-	if quoted || n.Style&yaml.TaggedStyle != 0 && n.Tag == "!!str" {
+	isString := quoted
+	if n.Style&yaml.TaggedStyle != 0 {
+		isString = n.Tag == "!!str"
+	}
+	if isString {
 		return n.Value, nil
 	}
 	switch resolveImplicitKind(n.Value) {

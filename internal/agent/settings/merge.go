@@ -26,7 +26,9 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	if rc := configSection(dynamic, "recovery_conf"); len(rc) > 0 {
 		merged := map[string]string{}
 		for k, v := range rc {
-			if v != nil {
+			if command, ok := cluster.BooleanCommand(k, v); ok {
+				merged[k] = command
+			} else if v != nil {
 				merged[k] = formatParameterValue(v)
 			}
 		}
