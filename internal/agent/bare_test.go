@@ -15,6 +15,7 @@ func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
 	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
 		Disk: dirDisk{dir: t.TempDir()}, DataDisk: dirDisk{dir: t.TempDir()}})
+	n.inbox.Open()
 	n.host.Go(func() {
 		for n.host.Await(t.Context(), sched.NoTimeout, n.inbox.HasPending) {
 			n.inbox.Drain()

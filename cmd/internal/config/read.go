@@ -11,7 +11,7 @@ import (
 func parseTree(name string, b []byte) (tree map[string]any, warnings []string, err error) {
 	v, suspicious, err := yaml11.Read(b, false)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s is not a YAML mapping: %w", name, err)
+		return nil, nil, fmt.Errorf("%s is not valid YAML: %w", name, err)
 	}
 	tree, ok := convertNumbers(v).(map[string]any)
 	if !ok {
