@@ -33,6 +33,26 @@ groups:
             primary was started manually, is managed by Patroni, or belongs to another cluster with the same scope.
             Block its clients, then stop it. Its diverged WAL is preserved when it rejoins as a replica.
 
+      - alert: PgregentCriticalFinding
+        # Every member reports its findings on the whole cluster. The rule names no code, so it covers them all.
+        expr: group by (scope, code, member) (pgregent_findings{severity="critical"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.code }} {{ $labels.member }}"
+          description: >-
+            Writes or failover do not work. Run "pgregent check {{ $labels.scope }}" for the cause and the remedy.
+
+      - alert: PgregentFinding
+        # To accept a finding, add a matcher such as code!="failover_manual".
+        expr: group by (scope, code, member) (pgregent_findings{severity!="critical"})
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.code }} {{ $labels.member }}"
+          description: >-
+            Run "pgregent check {{ $labels.scope }}" for the cause and the remedy.
+
       - alert: PgregentMemberIneligible
         expr: pgregent_ineligible == 1
         for: 5m

@@ -6,6 +6,8 @@ import (
 
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/check"
 )
 
 // Node is one member of a cluster. Its methods are safe for concurrent use.
@@ -24,6 +26,8 @@ func New(c Config) (*Node, error) {
 		config.Peers = rest.NewClient(rest.ClientOptions{})
 	}
 	config.OnEvent = subscribers.publish
+	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
+	config.Judge = func(ctx context.Context, o api.Observation) api.Verdict { return check.Judge(ctx, diagnostics, o) }
 	a, err := agent.New(config)
 	if err != nil {
 		return nil, err

@@ -53,6 +53,11 @@ func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, er
 	return p.credentials.Load().client.Status(ctx, apiURL)
 }
 
+// ObservedDiagnostics is the method of rest.Client.
+func (p *peerCaller) ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error) {
+	return p.credentials.Load().client.ObservedDiagnostics(ctx, apiURL)
+}
+
 // WatchHeartbeats is the method of rest.Client.
 func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {

@@ -133,6 +133,8 @@ type Config struct {
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
+	// Judge, if not nil, provides the verdict for the metrics and the overview.
+	Judge Judge
 
 	Clock dcs.Clock // defaults to CLOCK_BOOTTIME
 	// Log receives the node's log; nil discards it. A blocked handler does not block the node: up to 4096 records are

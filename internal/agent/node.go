@@ -91,6 +91,7 @@ type Node struct {
 	upgrade       *upgrade.Member
 	requests      *requests
 	scripts       *scripts
+	monitor       *verdictMonitor
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
@@ -166,7 +167,8 @@ func NewOn(c Config, deps Deps) *Node {
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
-	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.report)
+	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
+	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)
 
 	n.report.Store(&api.Report{
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
@@ -369,6 +371,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.stateDir.Probe(n.config.LoopWait * 9 / 10)
 	n.dataDisk.probe(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
+	n.monitor.reconcile(ctx)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again
 }

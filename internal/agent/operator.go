@@ -248,7 +248,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, e
 		if err != nil {
 			return snap, err
 		}
-		statuses = n.overviewCache.pollAllMembers(ctx, dcsstate.Decode(snap))
+		statuses = n.monitor.pollAllMembers(ctx, dcsstate.Decode(snap))
 		return snap, nil
 	})
 	if err != nil {

@@ -24,7 +24,7 @@ type overviewCache struct {
 	store    *dcsstate.Store
 	peers    *peers.Poller
 	eventLog *journal.Log
-	report   *report
+	monitor  *verdictMonitor
 
 	eventCache   journal.Cache
 	lastOverview api.Overview
@@ -35,14 +35,14 @@ type overviewCache struct {
 }
 
 func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Poller, eventLog *journal.Log,
-	report *report) *overviewCache {
+	monitor *verdictMonitor) *overviewCache {
 	return &overviewCache{
 		self:     env.Self,
 		host:     env.Host,
 		store:    store,
 		peers:    peers,
 		eventLog: eventLog,
-		report:   report,
+		monitor:  monitor,
 	}
 }
 
@@ -88,16 +88,16 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	}
 	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
-	snap, err := c.store.Read(call)
-	dcsDown := err != nil
+	snap, dcsErr := c.store.Read(call)
+	dcsDown := dcsErr != nil
 	if dcsDown && !c.store.HasRead {
-		return o, fmt.Errorf("cannot read the DCS: %w", err)
+		return o, fmt.Errorf("cannot read the DCS: %w", dcsErr)
 	}
 	if dcsDown {
 		snap = c.store.Snapshot
 	}
 	state := dcsstate.Decode(snap)
-	statuses := c.pollAllMembers(ctx, state)
+	statuses := c.monitor.pollAllMembers(ctx, state)
 	c.fetchEvents(ctx, state.KnownMembers(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
 	now, report, cached := c.host.Date(), c.eventCache.LastReport, c.eventCache.Clone()
@@ -111,19 +111,14 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 			return nil
 		})
 	})
-	if err == nil {
-		c.eventCache.SetReport(report)
+	if err != nil {
+		return o, err
 	}
-	return o, err
-}
-
-// pollAllMembers fetches the status of all members. The local status is read directly.
-func (c *overviewCache) pollAllMembers(ctx context.Context, state cluster.Cluster) []api.PollResult {
-	others := slices.DeleteFunc(slices.Clone(state.KnownMembers(state.Config.FailsafeMode)), func(m cluster.Member) bool {
-		return m.Name == c.self.Name || m.APIURL == ""
-	})
-	own := api.PollResult{Member: c.self.Name, Status: c.report.Load().PeerStatus(c.host.Date())}
-	return append(c.peers.Poll(ctx, others), own)
+	c.eventCache.SetReport(report)
+	if c.monitor.judge != nil {
+		o.SetVerdict(c.monitor.evaluate(ctx, snap, dcsErr, statuses))
+	}
+	return o, nil
 }
 
 // fetchEvents fetches the members' events concurrently, each within component.PeerTimeout. It sets Events to a non-nil

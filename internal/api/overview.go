@@ -30,6 +30,8 @@ type Overview struct {
 	Summary string `json:"summary"`
 	Healthy bool   `json:"healthy"`
 	Paused  bool   `json:"paused,omitempty"`
+	// Verdict holds the findings of `pgregent check` that need no probe.
+	Verdict *Verdict `json:"verdict,omitempty"`
 
 	Commits    string `json:"commits"`           // the current durability guarantee
 	LostLeader string `json:"failover_forecast"` // the expected failover time if the leader's host fails, and what limits it

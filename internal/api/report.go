@@ -20,6 +20,8 @@ type Report struct {
 	Name, Scope string
 	Site        string
 	Tags        cluster.Tags
+	// Verdict is the member's latest verdict on the cluster, or nil if it has none yet.
+	Verdict *Verdict
 
 	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...

@@ -69,6 +69,8 @@ type PgregentStatus struct {
 	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
 	// problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
+	// Unreachable names the members that did not respond when this one last polled them all. Only forecasts use it.
+	Unreachable []string `json:"unreachable,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.IsRolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.

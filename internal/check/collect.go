@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -64,7 +64,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 		}
 	}
 
-	state := ha.Decode(facts.Snapshot)
+	state := dcsstate.Decode(facts.Snapshot)
 	for _, m := range state.KnownMembers(state.Config.FailsafeMode) {
 		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
 	}
@@ -135,7 +135,7 @@ func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Durati
 	if local == nil || !local.Stale {
 		return local
 	}
-	members := ha.Decode(local.Snapshot()).Members
+	members := dcsstate.Decode(local.Snapshot()).Members
 	copies := make([]*rest.DCSSnapshot, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -26,6 +26,8 @@ type Options struct {
 	MaxArchiveDelay              time.Duration // how long a WAL file may wait to be archived
 	// IgnoredCodes lists the codes of findings to leave out.
 	IgnoredCodes []string
+
+	omitSurvival bool // Result.Survival costs a forecast for each machine, and no finding depends on it.
 }
 
 // DefaultOptions returns the default thresholds.
@@ -50,7 +52,7 @@ type evaluation struct {
 
 // Evaluate returns the verdict for the facts. It reads no clock and performs no I/O.
 func Evaluate(facts Facts, options Options) Result {
-	e := &evaluation{Facts: facts, options: options, clusterState: ha.Decode(facts.Snapshot)}
+	e := &evaluation{Facts: facts, options: options, clusterState: dcsstate.Decode(facts.Snapshot)}
 	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
 		Members: []string{}, Findings: []Finding{}}
 
@@ -72,7 +74,9 @@ func Evaluate(facts Facts, options Options) Result {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
 		}
 		if result.Failover != nil && !e.isDCSOutage() {
-			result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
+			if !options.omitSurvival {
+				result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
+			}
 			result.Sites = e.checkSites()
 		}
 	}
@@ -82,7 +86,7 @@ func Evaluate(facts Facts, options Options) Result {
 			result.Findings = append(result.Findings, f)
 		}
 	}
-	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return b.Severity.rank() - a.Severity.rank() })
+	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return rank(b.Severity) - rank(a.Severity) })
 	if len(result.Findings) > 0 {
 		result.Verdict = result.Findings[0].Severity
 	}
@@ -255,7 +259,7 @@ func (e *evaluation) checkAvailability() *Failover {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
 		e.addFinding(Critical, codeFailoverImpossible, "",
-			fmt.Sprintf("no member would take over if %s failed: %s", leader, forecast.Why), remedy)
+			fmt.Sprintf("no member would take over if %s failed: %s", leader, forecast.Why), cmp.Or(forecast.LinkRemedy(), remedy))
 	case failover.Obstacle != "":
 		remedy := "add a replica that can be a synchronous standby"
 		if mode := e.clusterState.Config.SynchronousCrossSite; mode.Relaxed() != mode {
@@ -263,22 +267,22 @@ func (e *evaluation) checkAvailability() *Failover {
 		}
 		e.addFinding(Warning, codeFailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", forecast.Leader, leader, forecast.Why),
-			remedy+", or turn off synchronous_mode_strict")
+			cmp.Or(forecast.LinkRemedy(), remedy+", or turn off synchronous_mode_strict"))
 	}
 	return failover
 }
 
 // forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.
-func (e *evaluation) forecast(failed string) ha.Forecast {
+func (e *evaluation) forecast(failed string) forecast.Forecast {
 	var lost []string
 	if _, ok := e.clusterState.Member(failed); ok { // a member without a key counts as failed anyway
 		lost = append(lost, failed)
 	}
 	if e.isDCSOutage() {
-		lost = append(lost, ha.LostDCS)
+		lost = append(lost, forecast.LostDCS)
 	}
-	forecast, _ := ha.WhatIf(e.Snapshot, e.statuses(), lost...) // it fails only for a name that is not a member
-	return forecast
+	f, _ := forecast.WhatIf(e.Snapshot, e.statuses(), lost...) // it fails only for a name that is not a member
+	return f
 }
 
 // statuses returns the members' statuses as input to a forecast.
@@ -307,11 +311,11 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	return status
 }
 
-func (e *evaluation) reportNoLeader(f ha.Forecast) {
-	if predicted := forecast.Forecast(f); f.Leader != "" {
+func (e *evaluation) reportNoLeader(f forecast.Forecast) {
+	if f.Leader != "" {
 		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
-				predicted.DescribeOutage(), predicted.DescribeLeader()))
+				f.DescribeOutage(), f.DescribeLeader()))
 		return
 	}
 	// The forecast includes each member's reason.
@@ -343,6 +347,6 @@ func (e *evaluation) checkWrites() {
 }
 
 // remedyOf lists the changes that would restore writes according to a forecast.
-func remedyOf(forecast ha.Forecast, otherwise string) string {
-	return cmp.Or(strings.Join(forecast.Remedies, "; or "), otherwise)
+func remedyOf(f forecast.Forecast, otherwise string) string {
+	return cmp.Or(strings.Join(f.Remedies, "; or "), otherwise)
 }

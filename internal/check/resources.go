@@ -137,7 +137,7 @@ func (e *evaluation) checkCertificates(m Member) {
 
 func (e *evaluation) checkAPI(m Member) {
 	u, err := url.Parse(m.APIURL)
-	if err != nil || isLoopback(u.Hostname()) {
+	if hasAddress := err == nil && u.Host != ""; !hasAddress || isLoopback(u.Hostname()) {
 		return
 	}
 	switch {

@@ -1,7 +1,7 @@
 // Package check implements `pgregent check`, which reduces the state of a cluster to one verdict and a list of findings.
 //
 // [Collect] gathers [Facts] from the DCS and the members within a deadline. [Evaluate] is a pure function of those
-// facts. docs/tasks/check.md describes the finding codes.
+// facts. [Judge] applies the same rules on behalf of the agent. docs/tasks/check.md describes the finding codes.
 package check
 
 import (
@@ -17,31 +17,20 @@ import (
 )
 
 // Severity ranks a finding. The verdict is the highest severity among the findings.
-type Severity string
+type Severity = api.Severity
 
-// Severities, in ascending order.
+// Severities, in ascending order. Package api documents them.
 const (
-	OK       Severity = "ok"       // as the severity of a finding: advice that does not affect the verdict
-	Warning  Severity = "warning"  // an operator should act, but writes and failover work
-	Unknown  Severity = "unknown"  // the state of the cluster could not be determined
-	Critical Severity = "critical" // writes or failover do not work
+	OK       = api.SeverityOK
+	Warning  = api.SeverityWarning
+	Unknown  = api.SeverityUnknown
+	Critical = api.SeverityCritical
 )
 
-func (s Severity) rank() int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
-
-// ExitStatus returns the exit status of a Nagios plugin for the verdict s.
-func (s Severity) ExitStatus() int {
-	return slices.Index([]Severity{OK, Warning, Critical, Unknown}, s)
-}
+func rank(s Severity) int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
 
 // Finding is one condition that needs attention.
-type Finding struct {
-	Code     problem.Code `json:"code"`
-	Severity Severity     `json:"severity"`
-	Member   string       `json:"member,omitempty"` // empty if it concerns the whole cluster
-	Cause    string       `json:"cause"`
-	Remedy   string       `json:"remedy"`
-}
+type Finding = api.Finding
 
 // Failover is the forecast for a failure of the leader's machine or, if there is no leader, for the current election.
 type Failover struct {
@@ -94,7 +83,7 @@ func (r Result) Text() string {
 		b.WriteString(strings.ReplaceAll(replaceControlChars(fmt.Sprintf(format, args...)), "|", "/") + "\n")
 	}
 	groups := groupFindings(r.Findings)
-	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.summary(groups))
+	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.Summary())
 	line("Failover: %s", r.describeFailover())
 	if r.Survival != "" {
 		line("Survival: %s", r.Survival)
@@ -115,7 +104,7 @@ func (r Result) Text() string {
 			label = "NOTE"
 		}
 		line("")
-		line("%s %s", label, g.title())
+		line("%s %s", label, title(g))
 		line("  Cause:  %s", g.Cause)
 		line("  Remedy: %s", g.Remedy)
 	}
@@ -125,11 +114,12 @@ func (r Result) Text() string {
 // maxSummaryFindings is the number of findings that the first line names.
 const maxSummaryFindings = 4
 
-func (r Result) summary(groups []Finding) string {
+// Summary names the cluster and its most severe findings.
+func (r Result) Summary() string {
 	var titles []string
-	for _, g := range groups {
-		if g.Severity != OK && !slices.Contains(titles, g.title()) {
-			titles = append(titles, g.title())
+	for _, g := range groupFindings(r.Findings) {
+		if g.Severity != OK && !slices.Contains(titles, title(g)) {
+			titles = append(titles, title(g))
 		}
 	}
 	if more := len(titles) - maxSummaryFindings; more > 0 {
@@ -144,7 +134,7 @@ func (r Result) summary(groups []Finding) string {
 	return "cluster " + r.Cluster + ": " + strings.Join(titles, ", ")
 }
 
-func (f Finding) title() string {
+func title(f Finding) string {
 	if f.Member == "" {
 		return string(f.Code)
 	}

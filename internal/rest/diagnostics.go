@@ -78,8 +78,11 @@ func (i *inspectionCache) get(ctx context.Context, inspect func(context.Context)
 // getDiagnostics handles GET /diagnostics.
 func (a *API) getDiagnostics(x *exchange) *textResponse {
 	s := x.settings
-	d := newDiagnostics(x.report)
+	d := NewDiagnostics(x.report)
 	d.Authentication = !s.authDisabled() || s.ClientCert || len(s.Allow) > 0 || s.AllowMembers
+	if x.query().Has("observed") {
+		return x.writeJSON(d)
+	}
 	if s.Inspect != nil && x.report.Server.Responding {
 		if inspection, err := a.inspectionCache.get(x.req.Context(), s.Inspect); err != nil {
 			d.InspectionError = err.Error()
@@ -90,8 +93,8 @@ func (a *API) getDiagnostics(x *exchange) *textResponse {
 	return x.writeJSON(d)
 }
 
-// newDiagnostics returns the diagnostics that the HA loop has already observed.
-func newDiagnostics(r *Report) Diagnostics {
+// NewDiagnostics returns the diagnostics that the HA loop has already observed.
+func NewDiagnostics(r *Report) Diagnostics {
 	server := r.Server
 	d := Diagnostics{Member: r.Name, Disks: server.Disks, CertificateExpiry: map[string]time.Time{}}
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
@@ -127,12 +130,21 @@ var ErrNoDiagnostics = errors.New("rest: the member does not provide diagnostics
 
 // Diagnostics fetches a member's diagnostics. If the member has access control, the client needs the role read.
 func (c *Client) Diagnostics(ctx context.Context, apiURL string) (Diagnostics, error) {
+	return c.fetchDiagnostics(ctx, apiURL, "")
+}
+
+// ObservedDiagnostics is like Diagnostics, but returns only what the member's HA loop has already observed.
+func (c *Client) ObservedDiagnostics(ctx context.Context, apiURL string) (Diagnostics, error) {
+	return c.fetchDiagnostics(ctx, apiURL, "?observed")
+}
+
+func (c *Client) fetchDiagnostics(ctx context.Context, apiURL, query string) (Diagnostics, error) {
 	var d Diagnostics
 	u, err := api.EndpointURL(apiURL, "/diagnostics")
 	if err != nil {
 		return d, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
 	if err != nil {
 		return d, err
 	}

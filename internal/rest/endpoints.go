@@ -98,7 +98,8 @@ func readEndpoints() []Endpoint {
 	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",
 		"200 503", (*API).getHeartbeat)
 	heartbeat.Extension = true
-	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
+	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions. "+
+		"With `?observed`, only those that need no query.",
 		"200", (*API).getDiagnostics)
 	diagnostics.Extension = true
 	diagnostics.Role = RoleRead

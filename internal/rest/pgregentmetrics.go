@@ -40,7 +40,8 @@ func pgregentMetrics() []Metric {
 			func(r *Report) float64 { return r.Warmth.Ratio() }).onlyWhen(func(r *Report) bool { return r.Warmth != nil }),
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
-	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
+	}, verdictMetrics(), fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(),
+		counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
 func fenceMetrics() []Metric {

@@ -23,11 +23,12 @@ import (
 // TestAlerts runs real nodes through incidents and evaluates the alert rules over the scraped metrics with promtool.
 // Each incident must fire exactly the expected alerts.
 func TestAlerts(t *testing.T) {
+	const critical = "PgregentCriticalFinding"
 	for _, c := range []struct {
 		name     string
 		settings map[string]any
 		incident func(c *testCluster)
-		fire     map[string]int // number of members for which each alert fired
+		fire     map[string]int // number of members or findings for which each alert fired
 	}{
 		{"normal operation", nil, func(c *testCluster) { c.advance(20 * time.Minute) }, nil},
 		{"a switchover", nil, func(c *testCluster) {
@@ -49,25 +50,25 @@ func TestAlerts(t *testing.T) {
 			c.lose(c.requireLeader())
 			c.lose(c.replica())
 			c.advance(10 * time.Minute)
-		}, map[string]int{"PgregentMemberDown": 2, "PgregentNoPrimary": 1}},
+		}, map[string]int{critical: 1, "PgregentMemberDown": 2, "PgregentNoPrimary": 1}},
 		{"DCS outage", map[string]any{"failsafe_mode": false}, dcsOutage,
-			map[string]int{"PgregentNoPrimary": 1, "PgregentDCSSlow": 3}},
+			map[string]int{critical: 2, "PgregentNoPrimary": 1, "PgregentDCSSlow": 3}},
 		{"DCS outage in failsafe mode", nil, dcsOutage,
-			map[string]int{"PgregentDCSSlow": 3}},
+			map[string]int{critical: 1, "PgregentDCSSlow": 3}},
 		{"DCS writes fail", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				n.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
 			}
 			c.advance(5 * time.Minute)
-		}, map[string]int{"PgregentLeaseRenewalsFailing": 1}},
+		}, map[string]int{critical: 4, "PgregentLeaseRenewalsFailing": 1}},
 		{"a disk fills up", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			c.replica().fake.UpdateState(func(s *fakepg.FakeState) {
 				s.Disks = []postgres.Disk{{Name: "data", Free: 20e6, Size: 100e9, Need: 32e6}}
 			})
 			c.advance(20 * time.Minute)
-		}, map[string]int{"PgregentDiskSpaceLow": 1, "PgregentMemberIneligible": 1, "PgregentProblemsReported": 1}},
+		}, map[string]int{critical: 1, "PgregentDiskSpaceLow": 1, "PgregentMemberIneligible": 1, "PgregentProblemsReported": 1}},
 		{"no standby is left", map[string]any{"synchronous_mode": true}, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
@@ -76,7 +77,7 @@ func TestAlerts(t *testing.T) {
 				}
 			}
 			c.advance(10 * time.Minute)
-		}, map[string]int{"PgregentNoSynchronousStandby": 1, "PgregentReplicationLagHigh": 2}},
+		}, map[string]int{critical: 1, "PgregentNoSynchronousStandby": 1, "PgregentReplicationLagHigh": 2}},
 		{"fencing is not guaranteed", nil, func(c *testCluster) {
 			c.replica().guard.unbounded.Store(true)
 			c.advance(10 * time.Minute)
@@ -103,6 +104,7 @@ func TestHandwrittenAlertRules(t *testing.T) {
 	t.Parallel()
 	promtool(t, "test", "rules", "../../docs/alerts_test.yml")
 	promtool(t, "check", "rules", "../../docs/alerts.yml")
+	promtool(t, "check", "config", "--syntax-only", "../../docs/prometheus.yml")
 }
 
 // promtool runs promtool. If it is not installed, the test is skipped, or fails when PGREGENT_REQUIRE is 1.

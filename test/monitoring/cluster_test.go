@@ -36,6 +36,8 @@ type testCluster struct {
 	nodes  map[string]*node
 	began  time.Time
 	series series
+
+	diagnosticsRequests atomic.Int64
 }
 
 type node struct {
@@ -203,12 +205,19 @@ func (c network) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	if err != nil {
 		return rest.Status{}, err
 	}
-	r := n.Report()
-	s, own := r.Server, r.PgregentStatus
-	own.DCSAge = time.Since(r.ClusterAt).Seconds()
-	return rest.Status{Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
-		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline, Location: s.Current,
-		Received: s.Received, Replayed: s.Replayed, Pgregent: &own}, nil
+	return n.Report().PeerStatus(time.Now()), nil
+}
+
+// ObservedDiagnostics is the method of rest.Client.
+func (c network) ObservedDiagnostics(_ context.Context, apiURL string) (rest.Diagnostics, error) {
+	c.diagnosticsRequests.Add(1)
+	n, err := c.find(apiURL)
+	if err != nil {
+		return rest.Diagnostics{}, err
+	}
+	d := rest.NewDiagnostics(n.Report())
+	d.Authentication = true
+	return d, nil
 }
 
 // Post implements ha.Peers.

@@ -103,7 +103,12 @@ func requireResults(t *testing.T, seen series, queries []string) {
 // fire.
 func TestAlertsUseExistingMetrics(t *testing.T) {
 	t.Parallel()
-	seen := run(t, nil, func(c *testCluster) { c.advance(time.Minute) })
+	seen := run(t, nil, func(c *testCluster) {
+		c.advance(time.Minute)
+		c.lose(c.requireLeader())
+		c.lose(c.replica()) // A healthy cluster exports no findings.
+		c.advance(2 * time.Minute)
+	})
 	for _, r := range rules(t) {
 		legend := r.Annotations["summary"] + r.Annotations["description"]
 		require.Empty(t, seen.missing(t, r.Expr, strings.ReplaceAll(legend, "$labels.", "")), r.Alert)

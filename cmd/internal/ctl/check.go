@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -95,9 +94,8 @@ func (k *checkCommand) print(result check.Result) error {
 		encoder.SetIndent("", "  ")
 		err = encoder.Encode(result)
 	} else {
-		colors := map[check.Severity]color{check.OK: green, check.Warning: yellow, check.Critical: red}
 		verdict, rest, _ := strings.Cut(result.Text(), " ")
-		_, err = fmt.Fprint(k.app.Out, k.app.colorize(cmp.Or(colors[result.Verdict], bold), verdict), " ", rest)
+		_, err = fmt.Fprint(k.app.Out, k.app.colorize(severityColor(result.Verdict), verdict), " ", rest)
 	}
 	switch {
 	case err != nil:

@@ -83,6 +83,10 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 	a.jsonResult = o
 	a.printVerdict(verdictColor, verdict, o.Summary)
 	a.printDistinctProblems(o.Members)
+	if len(names) == 0 {
+		a.wrapNotes = true
+		a.printFindings(o)
+	}
 	a.printHeading("Cluster " + o.Scope)
 	a.printLeader(o)
 	if len(names) == 0 {
@@ -190,6 +194,6 @@ func (a *app) printEvents(o rest.Overview, all bool) {
 			a.printLine("  (%d more; use --all)", len(o.Incidents)-i)
 			break
 		}
-		a.printWrapped("  ", 4, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")
+		a.printWrapped("  ", 4, r.Text) // It may begin with a member's name, so it is not capitalized.
 	}
 }

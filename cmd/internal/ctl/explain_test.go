@@ -2,22 +2,28 @@ package ctl_test
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // TestExplain checks the text and JSON formatting of an overview. internal/sim/simcluster checks its contents.
 func TestExplain(t *testing.T) {
-	runCommand := program(t, statuses())
+	responses := statuses()
+	require.Regexp(t, `^DEGRADED: (?s:.*)not_streaming`, program(t, responses)("explain"), "check would not say OK")
+	responses["pg2 /patroni"] = strings.Replace(responses["pg2 /patroni"], "{", `{"replication_state":"streaming",`, 1)
+	runCommand := program(t, responses)
 	all := runCommand("explain")
 	for _, part := range []string{
 		"\nCluster demo\n  Leader:         pg1\n",
 		"  Leader failure: failover to pg2 takes up to 8.5s",
 		"\npg1 (leader, running)\n  If it fails:    pg2 is promoted within 8.5s",
-		"\npg2 (replica, running)\n  Lag:            1000 bytes\n  Candidate:      would be promoted",
+		"\npg2 (replica, streaming)\n  Lag:            1000 bytes\n  Candidate:      would be promoted",
 		"\nNo outages are recorded.\n",
 	} {
 		require.Contains(t, all, part)
@@ -46,10 +52,11 @@ func TestExplainWithoutMembers(t *testing.T) {
 	require.Contains(t, all, "\n  If it fails:    the cluster is left without a leader: no other member is reachable")
 }
 
-// explain names the state of a standby as list does.
-func TestExplainShowsReplicationState(t *testing.T) {
+func TestExplainKeepsCaseOfMemberNames(t *testing.T) {
 	responses := statuses()
-	responses["pg2 /patroni"] = `{"state":"running","role":"replica","replication_state":"streaming","timeline":1,` +
-		`"xlog":{"received_location":4000},"pgregent":{"version":"1"}}`
-	require.Contains(t, program(t, responses)("explain"), "\npg2 (replica, streaming)\n")
+	at := time.Now().Add(-time.Minute)
+	log, err := json.Marshal([]events.Event{{At: at, Member: "pg2", What: events.DCSUnreachable}})
+	require.NoError(t, err)
+	responses["pg2 /events"] = string(log)
+	require.Contains(t, program(t, responses)("explain"), "\n  pg2 could not reach the DCS")
 }

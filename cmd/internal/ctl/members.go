@@ -99,7 +99,7 @@ func (a *app) listCommand() *cobra.Command {
 					return err
 				}
 				s.printMemberWarnings(o)
-				s.printRedundancyWarnings(o)
+				a.printFindings(o)
 				if verbose {
 					a.printGuarantees(o)
 				} else if o.Survival != "" {

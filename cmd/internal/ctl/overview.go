@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -54,26 +56,6 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 	}
 	if o.Leader == "" || s.clusterState.LeaderIsStarting() {
 		a.printNote(" ", o.Summary)
-	}
-}
-
-// printRedundancyWarnings warns about missing synchronous standbys, an empty preferred site, and missing votes of an
-// embedded DCS.
-func (s *session) printRedundancyWarnings(o rest.Overview) {
-	a, config := s.app, s.clusterState.Config
-	prefix := " " + a.colorize(yellow, "Warning:") + " "
-	// The leader reports a problem of its own if it has no synchronous standby at all.
-	standbys := len(s.clusterState.Sync.Standbys)
-	synchronous := config.SynchronousMode != "" && !config.StandbyCluster
-	if synchronous && o.Leader != "" && standbys > 0 && standbys < config.SynchronousNodeCount {
-		a.printNote(prefix, fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d; "+
-			"repair or add replicas", config.SynchronousNodeCount, standbys))
-	}
-	if cause := s.clusterState.PreferredSiteWarning(); cause != "" {
-		a.printNote(prefix, cause+"; correct the setting or start the members of that site")
-	}
-	if down := forecast.Voters(s.snap).Unreachable; len(down) > 0 {
-		a.printNote(prefix, "the embedded DCS is unreachable on "+strings.Join(down, ", ")+"; see pgregent member list")
 	}
 }
 
@@ -150,5 +132,7 @@ func (s *session) buildOverview(ctx context.Context, withEvents bool) (rest.Over
 		}
 	}
 	wg.Wait()
-	return forecast.NewOverview(s.config.Scope, s.snap, statuses, time.Now()), nil
+	o := forecast.NewOverview(s.config.Scope, s.snap, statuses, time.Now())
+	o.SetVerdict(check.Judge(ctx, s.client, api.Observation{Scope: o.Scope, At: o.At, Snapshot: s.snap, Statuses: statuses}))
+	return o, nil
 }

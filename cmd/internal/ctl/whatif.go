@@ -81,7 +81,11 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 // printForecast prints the verdict for one case, followed by the details.
 func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailure(f.Lost)
+	leaderIsStarting := f.Leader == s.clusterState.Leader.Name && s.clusterState.LeaderIsStarting()
+	resumesByItself := !f.Writes && len(f.Remedies) == 0
 	switch {
+	case leaderIsStarting && resumesByItself:
+		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but is still starting")
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printFact("Leader", cmp.Or(f.Leader, "none"))

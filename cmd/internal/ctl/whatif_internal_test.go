@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // The loss of a synchronous standby can stop writes although the leader stays the same.
@@ -17,6 +18,17 @@ func TestForecastWithOutageIsNotOK(t *testing.T) {
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.clusterState.Leader.Name = "pg1"
 		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage}, "none")
+		require.Regexp(t, verdict, out.String())
+	}
+}
+
+func TestForecastWhileLeaderIsStarting(t *testing.T) {
+	for verdict, remedies := range map[string][]string{"^INTERRUPTION: ": nil, "^OUTAGE: ": {"bring pg2 back online"}} {
+		var out strings.Builder
+		s := &session{app: &app{Env: Env{Out: &out}}}
+		s.clusterState.Leader.Name = "pg1"
+		s.clusterState.Members = []cluster.Member{{Name: "pg1", State: cluster.StateStarting}}
+		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Remedies: remedies}, "none")
 		require.Regexp(t, verdict, out.String())
 	}
 }

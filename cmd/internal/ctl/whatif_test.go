@@ -77,8 +77,10 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 // statuses returns the responses of two healthy members.
 func statuses() map[string]string {
 	return map[string]string{
-		"pg1 /patroni": `{"state":"running","role":"primary","xlog":{"location":5000},"timeline":1,"pgregent":{"version":"1","epoch":1}}`,
-		"pg2 /patroni": `{"state":"running","role":"replica","xlog":{"received_location":4000},"timeline":1,"pgregent":{"version":"1"}}`,
+		"pg1 /diagnostics": `{"member":"pg1"}`,
+		"pg2 /diagnostics": `{"member":"pg2"}`,
+		"pg1 /patroni":     `{"state":"running","role":"primary","xlog":{"location":5000},"timeline":1,"pgregent":{"version":"1","epoch":1}}`,
+		"pg2 /patroni":     `{"state":"running","role":"replica","xlog":{"received_location":4000},"timeline":1,"pgregent":{"version":"1"}}`,
 	}
 }
 
@@ -129,7 +131,7 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	require.Contains(t, run("list"), "survives the loss of any one machine, but a failover can lose")
 
 	run = withVoters(`{"voters":["pg1","pg2","w"],"unreachable":["w"]}`)
-	require.Regexp(t, `unreachable on w(?s:.*)does not survive the loss of pg1 or pg2`, run("list"))
+	require.Regexp(t, `dcs_voter_unreachable .w.(?s:.*)does not survive the loss of pg1 or pg2`, run("list"))
 
 	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
 }

@@ -36,14 +36,18 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 }
 
 // otherCandidates returns the eligible streaming standbys other than next, if WAL is being written. Their positions were
-// observed at different times and keep advancing, so any of them may win the election.
+// observed at different times and keep advancing, so any of them may win the election. So may a standby with the same
+// WAL as next while next has a replay backlog, because it can finish its replay first.
 func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
 	receivesWAL := func(s *simMember) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.ReceiveRate > 0 }
-	if !slices.ContainsFunc(w.survivors, receivesWAL) {
-		return nil
-	}
+	underLoad := slices.ContainsFunc(w.survivors, receivesWAL)
 	for _, s := range w.survivors {
-		competes := s != next && s.Status.ReplicationState == cluster.ReplicationStreaming && s.dcsFailureReason == ""
+		if s == next || s.dcsFailureReason != "" {
+			continue
+		}
+		mayReceiveMore := underLoad && s.Status.ReplicationState == cluster.ReplicationStreaming
+		mayReplayFirst := s.peer.End == next.peer.End && replayBacklog(next.PollResult) > 0
+		competes := mayReceiveMore || mayReplayFirst
 		if competes && evaluateCandidate(w.observerView(s), w.policyConfig, s.Member).Eligible {
 			others = append(others, s)
 		}

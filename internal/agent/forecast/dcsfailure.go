@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -51,7 +52,7 @@ func (w *simulation) recordDCSFailures() {
 	}
 	usable := false
 	for _, s := range w.survivors {
-		s.dcsFailureReason = describeDCSFailure(s.PollResult, w.statuses, w.beforeFailure.Leader.Name)
+		s.dcsFailureReason = cmp.Or(describeDCSFailure(s.PollResult, w.statuses, w.beforeFailure.Leader.Name), s.dcsFailureReason)
 		usable = usable || s.dcsFailureReason == ""
 		if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" {
 			s.peer.StoreAge = time.Hour // it keeps growing, and the others do not wait for such a member

@@ -111,7 +111,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
 	}
-	for _, o := range w.survivors {
+	for _, o := range w.reachableFrom(s.Member) {
 		switch {
 		case o.peer.Patroni:
 			round.AddPatroniConsent(o.Member)
@@ -128,7 +128,7 @@ func (w *simulation) describeMissingGrants() string {
 	r, _ := lease.ParseRecord(item.Value)
 	l := r.FailsafeList()
 	isPresent := func(name string) bool {
-		return slices.ContainsFunc(w.survivors, func(s *simMember) bool {
+		return slices.ContainsFunc(w.reachableFrom(w.beforeFailure.Leader.Name), func(s *simMember) bool {
 			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
 		})
 	}

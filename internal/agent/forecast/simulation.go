@@ -38,6 +38,10 @@ type simulation struct {
 	lostVoters         []string
 	missingVotes       int    // to a majority
 	lostMajorityReason string // empty while there is a majority
+	votesSplit         bool   // enough voters remain, but broken links separate them
+
+	brokenLinks  []link // between survivors
+	linksAtFault bool   // repairing them would restore a leader or writes
 }
 
 // simMember is a remaining member, with its own view of the lease.
@@ -74,6 +78,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
+	w.recordBrokenLinks()
 	w.recordLostVotes(Voters(snap))
 	w.recordDCSFailures()
 	return w
@@ -141,6 +146,7 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	}
 	end += longestGrant * 101 / 100 // The steps below grow with end.
 	step := max(end/500, 50*time.Millisecond)
+	var lastDeadline, deadline time.Duration
 	for ; at <= end; at += step {
 		for _, s := range w.survivors {
 			if w.becomesLeader(s, at) {
@@ -148,8 +154,18 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 				return s, at
 			}
 		}
-		// Skip the steps in which nothing can happen. The last one always runs, because its decisions are reported.
-		at = max(at, w.idleUntil(at, end).Truncate(step)-step)
+		if at >= deadline {
+			lastDeadline = at
+		}
+		deadline = w.nextDeadline(at, end)
+		skipTo := deadline
+		if slices.ContainsFunc(w.survivors, (*simMember).mayActBeforeDeadline) {
+			// Only the policy knows how long a member defers to another. Growing steps find an upper bound for that
+			// time, and keep a forecast without a winner cheap.
+			skipTo = min(deadline, at+(at-lastDeadline)/2)
+		}
+		// The last step always runs, because its decisions are reported.
+		at = max(at, skipTo.Truncate(step)-step)
 	}
 	w.endedAt = end
 	return nil, 0
@@ -209,7 +225,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
-		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
+		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 && w.linked(s.Member, m.Name) {
 			p = w.survivors[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
 		}
@@ -239,7 +255,8 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 	for _, m := range b.Members {
 		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
 			votes := !o.peer.Patroni && o.failsafeStatus().GivesVotes() && o.grantRemaining(at) == 0
-			return o.Member == m && votes
+			isReached := o.Member == m && w.linked(s.Member, m)
+			return isReached && votes
 		}) {
 			s.lease.AddVotes(b.Version, m)
 		} else {

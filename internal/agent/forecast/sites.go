@@ -125,6 +125,8 @@ func (w *simulation) adviseOnWrites(f SiteForecast) string {
 	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
 	relaxed := d.SynchronousCrossSite.Relaxed()
 	switch {
+	case w.linksAtFault || w.votesSplit:
+		return w.repairLinksRemedy()
 	case f.DCSMajorityLost && len(alreadyDown) >= w.missingVotes:
 		return restoreMemberRemedy(strings.Join(alreadyDown, " and "))
 	case f.DCSMajorityLost:

@@ -107,7 +107,7 @@ func (w *simulation) syncTarget(leader string, mode cluster.CrossSiteMode) syncr
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
-	for _, s := range w.survivors {
+	for _, s := range w.reachableFrom(leader) {
 		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
 			standbys = append(standbys, syncrep.Standby{Name: s.Member, Site: s.peer.Site})
 		}

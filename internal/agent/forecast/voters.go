@@ -36,6 +36,8 @@ func (w *simulation) recordLostVotes(voters cluster.DCSVoters) {
 		w.missingVotes = voters.Majority() - remaining
 		w.lostMajorityReason = fmt.Sprintf("the embedded DCS needs %d of its %s, and has %d without %s",
 			voters.Majority(), formatCount(len(voters.Names), "vote"), remaining, strings.Join(w.lostVoters, " and "))
+	} else if voters.Embedded() {
+		w.recordSplitVotes(voters)
 	}
 }
 
@@ -55,6 +57,9 @@ func (w *simulation) reportsFailedEtcd(name string) bool {
 
 // lostMajorityRemedies returns the ways to give the embedded DCS a majority again.
 func (w *simulation) lostMajorityRemedies() []string {
+	if w.votesSplit {
+		return nil // See blameBrokenLinks. Recovering the DCS on one side would leave the other side running.
+	}
 	var offline, failedEtcd []string
 	for _, name := range w.lostVoters {
 		if w.reportsFailedEtcd(name) {

@@ -25,7 +25,7 @@ type Forecast struct {
 	Loses bool
 	Lacks int64
 	// OtherCandidates names the standbys that may be promoted instead of Leader. Under a write load, it is unknown which
-	// one will have the most WAL.
+	// one will have the most WAL. Lacks and UnreadySlots then describe the worst case among them and Leader.
 	OtherCandidates []string
 	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
 	// promotion, or 0 if that is negligible. Outage does not include the time for it.
@@ -61,6 +61,12 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forec
 
 // simulateFailure returns a forecast, the simulation behind it, and the resulting leader.
 func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+	f, w, next = simulateOutcome(snap, statuses, lost)
+	w.blameBrokenLinks(&f, snap)
+	return f, w, next
+}
+
+func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCS(snap, statuses, f.Lost)
 	now := w.beforeFailure
@@ -91,7 +97,12 @@ func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		for _, s := range w.otherCandidates(next) {
 			f.OtherCandidates = append(f.OtherCandidates, s.Member)
 			f.ReplayBacklog = max(f.ReplayBacklog, replayBacklog(s.PollResult))
+			_, lacks := w.mayLoseCommits(s)
+			f.Lacks = max(f.Lacks, lacks)
+			f.UnreadySlots = append(f.UnreadySlots, UnreadySlots(now, s.PollResult)...)
 		}
+		slices.Sort(f.UnreadySlots)
+		f.UnreadySlots = slices.Compact(f.UnreadySlots)
 	}
 	wait := w.predictCommitStall(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
@@ -123,8 +134,8 @@ func (f Forecast) DescribeUnreadySlots() string {
 	if len(f.UnreadySlots) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s", f.Leader,
-		strings.Join(f.UnreadySlots, ", "))
+	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s",
+		strings.Join(append([]string{f.Leader}, f.OtherCandidates...), " or "), strings.Join(f.UnreadySlots, ", "))
 }
 
 // minReplayBacklog is the smallest backlog that is reported, in bytes. Replaying less takes about 0.1 s at most.

@@ -44,6 +44,8 @@ const decodeCluster = raw => ({
 	leaderSince: parseTime(raw.since),
 	acceptsWrites: raw.accepts_writes,
 	healthy: raw.healthy,
+	severity: raw.verdict?.severity,
+	findings: raw.verdict?.findings,
 	paused: raw.paused,
 	summary: raw.summary,
 	durability: raw.commits,
@@ -249,6 +251,7 @@ function verdict() {
 		return { tone: 'critical', title: leader ? 'Not accepting writes' : 'No leader', note }
 	}
 	const note = standbyCluster && 'standby cluster'
+	if (cluster.severity === 'critical') return { tone: 'critical', title: 'Critical', note }
 	if (cluster.paused) return { tone: 'warning', title: 'Paused', note: 'automatic failover is disabled' }
 	return cluster.healthy ? { tone: 'ok', title: 'Healthy', note } : { tone: 'warning', title: 'Degraded', note }
 }
@@ -257,8 +260,10 @@ function renderHealth() {
 	const { cluster, staleReason } = data
 	const current = verdict()
 	const { tone, title, note } = staleReason ? { tone: 'muted', title: 'Unknown', note: `last known state: ${current.title}` } : current
-	const problems = cluster.members.flatMap(member => member.problems.map(problem =>
-		h('li', null, h('span', { class: 'dot warning' }), h('b', null, member.name), ': ', problem)))
+	const findings = cluster.findings ?? cluster.members.flatMap(({ name, problems }) => problems.map(cause => ({ member: name, cause })))
+	const problems = findings.map(({ severity, member, cause, remedy }) => h('li', null,
+		h('span', { class: classes('dot', severity === 'critical' ? 'critical' : 'warning') }),
+		h('b', null, member ?? cluster.scope), ': ', cause, remedy && `; ${remedy}`))
 
 	document.title = `${title} · ${cluster.scope} · pgregent`
 	update('scope', cluster.scope)

@@ -31,6 +31,7 @@ func TestHealth(t *testing.T) {
 		change  func(o *api.Overview)
 	}{
 		{"Degraded", func(o *api.Overview) { o.Healthy = false }},
+		{"Critical", func(o *api.Overview) { o.SetVerdict(api.Verdict{Severity: api.SeverityCritical}) }},
 		{"Paused", func(o *api.Overview) { o.Healthy, o.Paused = false, true }},
 		{"Not accepting writes", func(o *api.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
 		{"Healthy standby cluster", func(o *api.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},

@@ -1,0 +1,47 @@
+package ctl
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// printFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the lines
+// about single members do not give.
+func (a *app) printFindings(o api.Overview) {
+	v := o.Verdict
+	if v == nil || v.Severity == check.OK {
+		return
+	}
+	result := check.Result{Cluster: o.Scope, Findings: v.Findings}
+	a.printNote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
+		result.Summary()+"; run `pgregent check` for the remedies")
+	for _, f := range v.Findings {
+		switch {
+		case isShownElsewhere(o, f):
+		case f.Member == "":
+			a.printNote("   ", f.Cause)
+		default:
+			a.printNote("   ", f.Member+": "+f.Cause)
+		}
+	}
+}
+
+// isShownElsewhere reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
+func isShownElsewhere(o api.Overview, f api.Finding) bool {
+	i := slices.IndexFunc(o.Members, func(m api.MemberOverview) bool { return m.Name == f.Member })
+	if i < 0 {
+		return f.Code == problem.NoLeader
+	}
+	m := o.Members[i]
+	isSame := func(p problem.Problem) bool { return p.Code == f.Code }
+	return !m.Reachable || slices.ContainsFunc(problem.Merge(m.ProblemDetails, m.Problems), isSame)
+}
+
+func severityColor(s check.Severity) color {
+	return cmp.Or(map[check.Severity]color{check.OK: green, check.Warning: yellow, check.Critical: red}[s], bold)
+}

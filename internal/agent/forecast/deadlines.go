@@ -1,0 +1,25 @@
+package forecast
+
+import "time"
+
+// nextDeadline returns the first time after at when a lease, a key or a grant expires, or end if that is earlier.
+func (w *simulation) nextDeadline(at, end time.Duration) time.Duration {
+	deadlines := []time.Duration{revocationTime, w.policyConfig.Dynamic.TTL} // Keys expire after a ttl.
+	for _, s := range w.survivors {
+		deadlines = append(deadlines, at+s.lastLease.AcquirableIn, s.grantRemaining(0))
+	}
+	for _, deadline := range deadlines {
+		if deadline > at {
+			end = min(end, deadline)
+		}
+	}
+	return end
+}
+
+// mayActBeforeDeadline reports whether the member has anything to wait for other than nextDeadline.
+func (s *simMember) mayActBeforeDeadline() bool {
+	l := s.lastLease
+	heldByOther := l.Present && !l.Open
+	mayAcquire := l.Acquirable || l.NeedVotes
+	return !heldByOther || mayAcquire
+}

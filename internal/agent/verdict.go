@@ -1,0 +1,135 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Judge returns the verdict on an observation of the cluster. It may block until ctx is done.
+type Judge func(context.Context, api.Observation) api.Verdict
+
+const (
+	// verdictInterval is the time between two evaluations of a cluster in which nothing changes.
+	verdictInterval = time.Minute
+	// verdictRetryInterval applies while the verdict is new or critical, or a member is unreachable.
+	verdictRetryInterval = 5 * time.Second
+	// verdictDelay keeps an evaluation from competing with the failover that has triggered it, and merges changes.
+	verdictDelay = 2 * time.Second
+	// Every member polls every other, so the times above grow by their own length for this many members.
+	verdictMembersPerStep = 8
+	judgeTimeout          = 3 * time.Second
+)
+
+// verdictMonitor keeps this member's verdict on the cluster current. No decision depends on it.
+type verdictMonitor struct {
+	self   component.Identity
+	host   sched.Host
+	store  *dcsstate.Store
+	peers  *peers.Poller
+	report *report
+	judge  Judge // nil disables the monitor
+
+	verdict     *api.Verdict
+	unreachable []string // the members that did not respond to the last poll
+	scheduled   bool
+	dueAt       time.Duration
+	lastDigest  string
+}
+
+func newVerdictMonitor(env component.Env, store *dcsstate.Store, peers *peers.Poller, report *report, judge Judge) *verdictMonitor {
+	return &verdictMonitor{self: env.Self, host: env.Host, store: store, peers: peers, report: report, judge: judge}
+}
+
+// reconcile starts an evaluation in the background if one is due or the cluster has changed.
+func (m *verdictMonitor) reconcile(ctx context.Context) {
+	enabled := m.judge != nil && m.store.HasRead
+	if !enabled || m.scheduled {
+		return
+	}
+	if m.host.Now() < m.dueAt && m.digest() == m.lastDigest {
+		return
+	}
+	m.scheduled = true
+	m.host.Go(func() {
+		defer func() { m.scheduled = false }()
+		m.host.Await(ctx, m.scaled(verdictDelay), func() bool { return false })
+		if ctx.Err() != nil {
+			return
+		}
+		m.lastDigest = m.digest()
+		snap := m.store.Snapshot
+		dcsErr := m.store.ReadErr
+		m.evaluate(ctx, snap, dcsErr, m.pollAllMembers(ctx, m.store.Cluster))
+	})
+}
+
+func (m *verdictMonitor) scaled(d time.Duration) time.Duration {
+	return d * time.Duration(1+len(m.store.Members)/verdictMembersPerStep)
+}
+
+// digest summarizes the parts of the DCS whose change is likely to change the verdict. It omits WAL positions, which
+// change all the time. A change that it misses is noticed after verdictInterval.
+func (m *verdictMonitor) digest() string {
+	var b strings.Builder
+	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(m.report.Load().Problems))
+	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters} {
+		item, _ := m.store.Snapshot.Item(key)
+		b.Write(item.Value)
+	}
+	for _, member := range m.store.Members {
+		fmt.Fprintln(&b, member.Name, member.State, member.ReplicationState, member.PendingRestart, len(member.Problems))
+	}
+	return b.String()
+}
+
+// pollAllMembers fetches the status of all members. The local status is read directly.
+func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Cluster) []api.PollResult {
+	others := slices.DeleteFunc(slices.Clone(state.KnownMembers(state.Config.FailsafeMode)), func(other cluster.Member) bool {
+		return other.Name == m.self.Name || other.APIURL == ""
+	})
+	own := api.PollResult{Member: m.self.Name, Status: m.report.Load().PeerStatus(m.host.Date())}
+	statuses := m.peers.Poll(ctx, others)
+	return append(statuses, own.WithUnreachable(api.UnreachableMembers(statuses)))
+}
+
+// evaluate publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
+func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr error, statuses []api.PollResult) api.Verdict {
+	observation := api.Observation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
+		Statuses: statuses, Observer: m.report.Load()}
+	call, cancel := m.host.Within(ctx, m.scaled(judgeTimeout))
+	defer cancel()
+	// The rules run like user code, without the host's lock, so that neither their duration nor a panic affects the lease.
+	verdict, err := sched.CallUserCode(call, m.host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
+	if err != nil {
+		verdict = api.Verdict{Severity: api.SeverityUnknown, Findings: []api.Finding{{Code: "check_failed",
+			Severity: api.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
+	}
+
+	isNew := m.verdict == nil || m.verdict.Severity != verdict.Severity
+	m.verdict = &verdict
+	m.unreachable = api.UnreachableMembers(statuses)
+	m.report.update(m.fillReport)
+
+	interval := verdictInterval
+	if isUrgent := verdict.Severity == api.SeverityCritical || len(m.unreachable) > 0; isNew || isUrgent {
+		interval = verdictRetryInterval
+	}
+	m.dueAt = m.host.Now() + m.scaled(interval)
+	return verdict
+}
+
+func (m *verdictMonitor) fillReport(r *api.Report) {
+	r.Verdict = m.verdict
+	r.Unreachable = m.unreachable
+}

@@ -1,0 +1,101 @@
+package check_test
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// fixedReport is a node that always has the same report.
+type fixedReport struct {
+	rest.Node
+	report rest.Report
+}
+
+func (n *fixedReport) Report() *rest.Report { return &n.report }
+
+// TestEveryFindingFiresAnAlert passes each documented code, and one that does not exist yet, through GET /metrics and
+// the alert rules.
+func TestEveryFindingFiresAnAlert(t *testing.T) {
+	codes := append(documentedCodes(t), "not_invented_yet")
+	for _, c := range []struct {
+		severity api.Severity
+		after    time.Duration
+		alert    string
+	}{
+		{api.SeverityCritical, time.Minute, "PgregentCriticalFinding"},
+		{api.SeverityUnknown, 30 * time.Minute, "PgregentFinding"},
+	} {
+		verdict := api.Verdict{Severity: c.severity}
+		for _, code := range codes {
+			finding := api.Finding{Code: code, Severity: c.severity}
+			verdict.Findings = append(verdict.Findings, finding, finding)
+		}
+		w := httptest.NewRecorder()
+		node := &fixedReport{report: rest.Report{Scope: "orders", Name: "pg1", Verdict: &verdict}}
+		rest.Handler(node).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		lines := regexp.MustCompile(`(?m)^pgregent_findings.*\n`).FindAll(w.Body.Bytes(), -1)
+		require.Len(t, lines, len(codes), "series must be unique")
+		all := series{}
+		for i := range int(c.after/interval) + 1 {
+			all.add(i, "pg1", bytes.Join(lines, nil))
+		}
+		requireFired(t, all, map[string]int{c.alert: len(codes)})
+	}
+}
+
+// documentedCodes returns the codes that begin a table row in the documentation of findings and problems.
+func documentedCodes(t *testing.T) (codes []problem.Code) {
+	for _, page := range []string{"../../docs/tasks/check.md", "../../docs/errors.md"} {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		for _, match := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` ").FindAllSubmatch(text, -1) {
+			codes = append(codes, problem.Code(match[1]))
+		}
+	}
+	require.Subset(t, codes, []problem.Code{"failover_impossible", problem.DiskFull})
+	slices.Sort(codes)
+	return slices.Compact(codes)
+}
+
+// TestVerdictIsContinuous checks that the members of an idle cluster evaluate it at most once a minute, and that they
+// all notice a condition that changes nothing in the DCS.
+func TestVerdictIsContinuous(t *testing.T) {
+	run(t, nil, func(c *testCluster) {
+		c.advance(2 * time.Minute)
+		before := c.diagnosticsRequests.Load()
+		c.advance(5 * time.Minute)
+		const pairs = 3 * 2
+		require.LessOrEqual(c.t, c.diagnosticsRequests.Load()-before, int64(5*pairs))
+		for _, n := range c.nodes {
+			require.Equal(c.t, &api.Verdict{Severity: api.SeverityOK, Findings: []api.Finding{}, FailoverPossible: new(true)},
+				n.Report().Verdict)
+		}
+
+		c.nodes["pg2"].fake.UpdateState(func(s *fakepg.FakeState) {
+			s.Disks = []postgres.Disk{{Name: "data", Free: 5e9, Size: 100e9, Need: 32e6}}
+		})
+		c.advance(90 * time.Second)
+		for _, n := range c.nodes {
+			require.Contains(c.t, string(scrape(c.t, n)), `code="disk_low",severity="warning",member="pg2"} 1`)
+			background := n.Report().Verdict
+			o, err := n.API().Overview(c.t.Context())
+			require.NoError(c.t, err)
+			require.False(c.t, o.Healthy)
+			require.Equal(c.t, background, o.Verdict)
+		}
+	})
+}
