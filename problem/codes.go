@@ -27,6 +27,7 @@ const (
 	CertificateExpired   Code = "certificate_expired"
 	DataDirIncomplete    Code = "data_dir_incomplete"
 	RelationFilesMissing Code = "relation_files_missing"
+	DataDamaged          Code = "data_damaged"
 	DataDirUnusable      Code = "data_dir_unusable"
 	SystemIDMismatch     Code = "system_id_mismatch"
 	MajorVersionMismatch Code = "major_version_mismatch"

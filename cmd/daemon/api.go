@@ -102,6 +102,7 @@ func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context)
 	}
 	o := r.ServerOptions()
 	o.Log = a.log
+	o.Verify = a.postgres.Verify
 	o.Inspect = a.postgres.Inspect
 	if o.Audit, err = openAuditLog(r.AuditLog); err != nil {
 		return nil, err

@@ -221,6 +221,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	go d.detachOnSignal(ctx, node)
+	go d.verifyOnSchedule(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",

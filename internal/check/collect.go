@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // Facts is everything that a check knows about a cluster.
@@ -23,6 +24,8 @@ type Facts struct {
 	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
 	Copy    *rest.DCSSnapshot
 	Members []Member
+	// Verifications holds the results of VerifyData by member. It is nil unless a deep check was requested.
+	Verifications map[string]postgres.Verification
 }
 
 // Member holds the responses of one member.

@@ -54,12 +54,13 @@ type evaluation struct {
 func Evaluate(facts Facts, options Options) Result {
 	e := &evaluation{Facts: facts, options: options, clusterState: dcsstate.Decode(facts.Snapshot)}
 	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
-		Members: []string{}, Findings: []Finding{}}
+		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications}
 
 	e.checkDCS()
 	for _, m := range facts.Members {
 		result.Members = append(result.Members, m.Name)
 		e.checkMember(m)
+		e.checkVerification(m)
 	}
 	if len(facts.Snapshot.Items) > 0 {
 		e.checkMissingMembers()

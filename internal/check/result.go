@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -66,6 +67,8 @@ type Result struct {
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
 	Sites    []api.SiteOverview `json:"sites,omitempty"`
 	Findings []Finding          `json:"findings"` // by descending severity
+	// Verifications holds the results of a deep check by member.
+	Verifications map[string]postgres.Verification `json:"verifications,omitempty"`
 }
 
 // FailedResult returns the result of a check that could not be run, for example because of an invalid option.
@@ -97,6 +100,9 @@ func (r Result) Text() string {
 			members[i] += " (leader)"
 		}
 		line("Members:  %s", strings.Join(members, ", "))
+	}
+	if len(r.Verifications) > 0 {
+		line("Data:     %s", r.describeVerifications())
 	}
 	for _, g := range groups {
 		label := strings.ToUpper(string(g.Severity))

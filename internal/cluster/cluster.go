@@ -398,6 +398,8 @@ type Dynamic struct {
 	CrashFailoverThreshold      int64         // bytes; negative means that a crashed primary always recovers in place
 	Prewarm                     PrewarmMode
 	PrewarmTimeout              time.Duration
+	DeepCheckInterval           time.Duration // 0 disables the schedule
+	DeepCheckRate               int64         // bytes per second; 0 is unlimited
 	CheckTimeline               bool
 	Pause                       bool
 	MemberSlotsTTL              time.Duration

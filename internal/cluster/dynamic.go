@@ -52,6 +52,8 @@ func ParseDynamic(raw map[string]any) Dynamic {
 		MemberSlotsTTL:        p.memberSlotsTTL(),
 	}
 	d.CrashFailoverThreshold = p.intSetting("crash_failover_threshold", 128<<20)
+	d.DeepCheckInterval = p.timeoutSetting(0, "deep_check_interval")
+	d.DeepCheckRate = max(0, p.intSetting("deep_check_rate", 64<<20))
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()

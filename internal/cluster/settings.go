@@ -82,6 +82,10 @@ func Settings() []Setting {
 				"before a switchover. With continuous, the standbys that a failover can promote also do about once a minute."},
 		{"prewarm_timeout", TypeSeconds, "30", false,
 			"How long the candidate of a switchover may spend loading pages. The primary accepts writes meanwhile."},
+		{"deep_check_interval", TypeSeconds, "0", false,
+			"How often each member verifies its data files, as `pgregent check --deep` does. 0 turns the schedule off."},
+		{"deep_check_rate", TypeBytes, "67108864", false,
+			"How much of its data files a member verifies per second. 0 removes the limit."},
 		{"check_timeline", TypeBool, "off", false,
 			"Has no effect. Timelines are always compared, including the promotion that created each."},
 		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +

@@ -168,6 +168,7 @@ func changeEndpoints() []Endpoint {
 		cancel,
 		upgrade,
 		cancelUpgrade,
+		verifyEndpoint(),
 		e("POST", "/reload", "Reloads the local configuration, like SIGHUP, and lists the changes that have not taken effect. "+
 			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).postReload),
 		e("POST", "/sigterm", "Returns Patroni's response but has no effect.", "", "202", func(*API, *exchange) *textResponse {

@@ -37,6 +37,8 @@ type Options struct {
 	Audit io.Writer
 	// Token is the Server header. It defaults to pgregent and its version.
 	Token string
+	// Verify, if not nil, serves POST /verify for `pgregent check --deep`. Set it to the Verify method of a local.Server.
+	Verify func(context.Context, postgres.VerifyOptions) postgres.Verification
 	// Inspect, if not nil, adds facts from PostgreSQL to GET /diagnostics. It is called only for such a request, at most
 	// once per second. Set it to the Inspect method of a local.Server.
 	Inspect func(context.Context) (postgres.Inspection, error)

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
+	"github.com/pgregent/pgregent/postgres/local/internal/verify"
 )
 
 // createComponents creates the components, each from those before it. s.programs must be set.
@@ -63,6 +64,7 @@ func (s *Server) createComponents() {
 	}, s.dir, s.programs, s.client, s.log)
 	s.warmer = prewarm.New(s.client, cfg.Database)
 	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, cfg.UseUnixSocket, s.log)
+	s.verifier = verify.New(verify.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.client, s.remote, s.log)
 	s.createDataComponents()
 
 	s.observer.init()

@@ -35,7 +35,11 @@ func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Posi
 // The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.
 // Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	return s.cloner.Clone(ctx, from, progress)
+	if err := s.cloner.Clone(ctx, from, progress); err != nil {
+		return err
+	}
+	s.verifier.Forget()
+	return nil
 }
 
 // Configure implements postgres.Controller. A reload is enough to follow a new leader, because all supported versions

@@ -94,6 +94,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = slices.Concat(s.problems(), st.Problems, s.archiver.ForeignTimelines(s.observer.lifetimeCtx, st))
+		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
 	}
 	if st.Responding && st.Role == postgres.RolePrimary {
 		s.wal.RecordFlushed(st.Position())

@@ -30,6 +30,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
+	"github.com/pgregent/pgregent/postgres/local/internal/verify"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -59,6 +60,7 @@ type Server struct {
 	cloner       *clone.Cloner
 	bootstrapper *bootstrap.Bootstrapper
 	upgrader     *upgrade.Upgrader
+	verifier     *verify.Verifier
 
 	// The state of observations.
 	observer        sqlObserver     // persistent connections and cached state

@@ -28,6 +28,7 @@ type checkCommand struct {
 	format  string
 	timeout time.Duration
 	options check.Options
+	deep    deepOptions
 
 	maxLagMB, maxRetainedMB uint32
 	certificateDays         uint16
@@ -54,6 +55,7 @@ func (a *app) checkCommand() *cobra.Command {
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return k.print(check.FailedResult(FlagError(c, err), time.Now()))
 	})
+	k.deep.addFlags(c)
 	f := c.Flags()
 	f.StringVarP(&k.format, "format", "f", "pretty", "output `format`: pretty or json")
 	f.DurationVar(&k.timeout, "timeout", checkTimeout, "maximum `time` to wait for the DCS and the members")
@@ -78,10 +80,15 @@ func (k *checkCommand) run(ctx context.Context, args []string) (check.Result, er
 	k.options.MaxLag = uint64(k.maxLagMB) << 20
 	k.options.MaxRetainedWAL = uint64(k.maxRetainedMB) << 20
 	k.options.MinCertificateValidity = time.Duration(k.certificateDays) * 24 * time.Hour
+	verifications, err := k.verifyData(ctx, args)
+	if err != nil {
+		return check.Result{}, err
+	}
 	_, facts, err := k.app.collectFacts(ctx, args, k.timeout)
 	if err != nil {
 		return check.Result{}, err
 	}
+	facts.Verifications = verifications
 	return check.Evaluate(facts, k.options), nil
 }
 

@@ -1,0 +1,107 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	codeDataUnverified problem.Code = "data_unverified"
+	codeChecksumsOff   problem.Code = "checksums_off"
+)
+
+// An incomplete verification is repeated for long enough to outlast a switchover or a restart.
+const (
+	verifyRetryTimeout = 30 * time.Second
+	verifyBackoff      = 2 * time.Second
+)
+
+// VerifyData has all members verify their data concurrently, and returns the value for Facts.Verifications. maxRate is the
+// field of rest.VerifyRequest. It can take hours, so collect the other facts again afterwards.
+func VerifyData(ctx context.Context, client *rest.Client, members []Member, leader string,
+	maxRate *uint32) map[string]postgres.Verification {
+	// A standby's restartpoint needs the primary's checkpoint, and each member needs its peers' pages on disk. Without a
+	// checkpoint, a verification is still correct up to the horizon that it reports.
+	var wg sync.WaitGroup
+	for _, isLeader := range []bool{true, false} {
+		for _, m := range members {
+			if m.Err == nil && isLeader == (m.Name == leader) {
+				wg.Go(func() { _, _ = client.Verify(ctx, m.APIURL, rest.VerifyRequest{CheckpointOnly: true}) })
+			}
+		}
+		wg.Wait()
+	}
+	var mu sync.Mutex
+	results := map[string]postgres.Verification{}
+	for _, m := range members {
+		wg.Go(func() {
+			result := m.verify(ctx, client, rest.VerifyRequest{MaxRate: maxRate})
+			mu.Lock()
+			defer mu.Unlock()
+			results[m.Name] = result
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+func (m *Member) verify(ctx context.Context, client *rest.Client, q rest.VerifyRequest) postgres.Verification {
+	if m.Err != nil {
+		return postgres.Verification{Incomplete: m.Err.Error()}
+	}
+	var deadline time.Time
+	for {
+		result, err := client.Verify(ctx, m.APIURL, q)
+		if err != nil {
+			return postgres.Verification{Incomplete: err.Error()}
+		}
+		if deadline.IsZero() {
+			deadline = time.Now().Add(verifyRetryTimeout)
+		}
+		if hasVerdict := result.Incomplete == "" || len(result.Damage) > 0; hasVerdict || time.Now().After(deadline) {
+			return result
+		}
+		select {
+		case <-ctx.Done():
+			return result
+		case <-time.After(verifyBackoff):
+		}
+	}
+}
+
+// checkVerification reports what a deep check could not establish. A member reports its damage itself, as a problem.
+func (e *evaluation) checkVerification(m Member) {
+	if e.Verifications == nil || e.hasProblem(m, problem.DataDamaged) {
+		return
+	}
+	repeat := fmt.Sprintf("run `pgregent check %s --deep` again", e.Cluster)
+	switch v, ok := e.Verifications[m.Name]; {
+	case !ok:
+		e.addFinding(Unknown, codeDataUnverified, m.Name, "the member was not listed when the verification began", repeat)
+	case len(v.Damage) > 0:
+		e.addFinding(Critical, problem.DataDamaged, m.Name, "the data is damaged: "+strings.Join(v.Damage, "; "),
+			"resolve the member's other findings, and "+repeat)
+	case v.Incomplete != "":
+		e.addFinding(Unknown, codeDataUnverified, m.Name, "the data was not verified completely: "+v.Incomplete,
+			"correct the cause, and "+repeat)
+	case !v.Checksums:
+		e.addFinding(OK, codeChecksumsOff, m.Name, "data_checksums is off, so damage within a page is not detected",
+			"enable checksums with pg_checksums on one stopped member at a time")
+	}
+}
+
+// describeVerifications says how much data a deep check has read.
+func (r Result) describeVerifications() string {
+	var parts []string
+	for _, name := range r.Members {
+		parts = append(parts, formatBytes(uint64(r.Verifications[name].Bytes))+" on "+name)
+	}
+	return "read " + strings.Join(parts, ", ")
+}

@@ -1,0 +1,116 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// tornReadDelay is the time allowed for a write that overlapped a read to finish.
+const tornReadDelay = time.Second
+
+// confirmInvalid returns a defect if a page is invalid or ahead of the WAL, and stays so.
+func (r *run) confirmInvalid(ctx context.Context, rel relation, block uint32) error {
+	const attempts = 10
+	var previous page
+	for range attempts {
+		p, err := r.readLocalPage(rel, block)
+		if err != nil {
+			return err
+		}
+		if err := r.updateWALEnd(ctx); err != nil {
+			return err
+		}
+		switch valid := p.isValid(block, r.result.Checksums); {
+		case valid && p.lsn() <= r.walEnd:
+			return nil
+		case *p != previous:
+			previous = *p
+		case valid:
+			return defect(fmt.Sprintf("block %d has LSN %s, which is beyond the end of the WAL", block, p.lsn()))
+		default:
+			return defect(fmt.Sprintf("block %d has an invalid checksum or header", block))
+		}
+		if err := op.Sleep(ctx, tornReadDelay); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("block %d of %s was invalid and different in each of %d reads", block, rel.Path, attempts)
+}
+
+func (r *run) updateWALEnd(ctx context.Context) error {
+	text, err := r.local.query(ctx,
+		"SELECT (CASE WHEN pg_is_in_recovery() THEN "+standbyEndSQL+" ELSE pg_current_wal_insert_lsn() END)::text")
+	if err != nil {
+		return err
+	}
+	return r.walEnd.UnmarshalText(text)
+}
+
+const unlockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
+	AND relation = $2 AND mode = 'AccessExclusiveLock' AND granted)`
+
+// confirmOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The package
+// comment explains the order of the steps.
+func (r *run) confirmOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
+	ours, err := r.readLocalPage(rel, block)
+	if err != nil {
+		return err
+	}
+	if !ours.isValid(block, r.result.Checksums) {
+		return r.confirmInvalid(ctx, rel, block)
+	}
+	isOutdated := func() (bool, error) {
+		theirs, err := p.readPage(ctx, rel, block)
+		isEvidence := theirs.isValid(block, p.checksums) && r.isWritten(theirs.lsn())
+		return isEvidence && ours.lacksChangeOf(theirs), err
+	}
+	if outdated, err := isOutdated(); !outdated {
+		return err
+	}
+	if err := p.catchUp(ctx, r.local, awaitTimeout); err != nil {
+		return err
+	}
+	if err := p.await(ctx, awaitTimeout, "release its lock on "+rel.Name, unlockedSQL, rel.DatabaseOID, rel.OID); err != nil {
+		return err
+	}
+	if err := r.checkSameHistory(ctx, p); err != nil {
+		return err
+	}
+	if outdated, err := isOutdated(); !outdated {
+		return err
+	}
+	// Without checksums, only a second read shows that the first did not overlap a write.
+	if again, err := r.readLocalPage(rel, block); err != nil || again.lsn() != ours.lsn() {
+		return err
+	}
+	if ours.isNew() {
+		return defect(fmt.Sprintf("block %d is missing or zeroed, but has data on %s", block, p.source.Name))
+	}
+	return defect(fmt.Sprintf("block %d is older than on %s", block, p.source.Name))
+}
+
+// checkSameHistory returns an error unless the peer's history includes the WAL that has changed the local files.
+func (r *run) checkSameHistory(ctx context.Context, p peer) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	control, err := datadir.ReadControl(r.dir.Path)
+	if err != nil {
+		return err
+	}
+	info, err := r.remote.Identify(ctx, p.source)
+	if err != nil {
+		return err
+	}
+	related := info.SystemID == control.SystemID && info.ConflictingTimeline == 0
+	for _, at := range []wal.Position{control.Checkpoint, control.MinRecovery} {
+		if contained := at.LSN == 0 || info.History.Contains(at); !contained || !related {
+			return fmt.Errorf("the timeline history of %s does not contain the local position %s", p.source.Name, at)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// maxDamage is the number of damaged relations at which a verification stops. More would not change the remedy.
+const maxDamage = 5
+
+const checksumsSQL = "current_setting('data_checksums') = 'on'"
+
+// run is one verification.
+type run struct {
+	*Verifier
+	options   postgres.VerifyOptions
+	local     *session
+	peers     []peer
+	isStandby bool
+	walEnd    wal.LSN   // the latest known end of the local WAL
+	nextRead  time.Time // when MaxRate allows the next chunk
+	buffer    []byte
+	result    postgres.Verification
+}
+
+type peer struct {
+	*session
+	checksums bool
+}
+
+// skip records the first reason for which something was not verified. It ignores nil.
+func (r *run) skip(err error) {
+	if err != nil {
+		r.result.Incomplete = cmp.Or(r.result.Incomplete, err.Error())
+	}
+}
+
+// execute opens the sessions, calls work, and returns the result.
+func (r *run) execute(ctx context.Context, work func(context.Context) error) postgres.Verification {
+	var err error
+	if r.local, err = r.connect(ctx, postgres.Source{Name: r.cfg.Name}, ""); err != nil {
+		r.skip(err)
+		return r.result
+	}
+	defer pgsql.Close(r.local.conn)
+	for _, source := range r.options.Peers {
+		var p peer
+		if p.session, err = r.connect(ctx, source, ""); err == nil {
+			defer pgsql.Close(p.conn)
+			p.checksums, err = p.holds(ctx, checksumsSQL)
+		}
+		if err == nil {
+			r.peers = append(r.peers, p)
+		}
+		r.skip(err) // Checksums can be verified without the peer.
+	}
+	r.skip(work(ctx))
+	return r.result
+}
+
+// checkpoint advances the horizon. A standby can do so only up to the last checkpoint of the primary that it has replayed.
+func (r *run) checkpoint(ctx context.Context) error {
+	const replayTimeout, checkpointTimeout = 10 * time.Second, 30 * time.Minute
+	for _, p := range r.peers {
+		// A delayed standby does not catch up, and is verified at an earlier horizon.
+		_ = r.local.catchUp(ctx, p.session, replayTimeout)
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	return pgsql.Exec(ctx, r.local.conn, "SET statement_timeout = 0; CHECKPOINT")
+}
+
+// begin records the state on which the rules rely.
+func (r *run) begin(ctx context.Context) error {
+	supported, err := r.local.holds(ctx, "database_block_size = $1 AND blocks_per_segment = $2 FROM pg_control_init()",
+		pageSize, segmentPages)
+	if !supported {
+		return cmp.Or(err, errors.New("only the default block_size and segment_size are supported"))
+	}
+	if r.isStandby, err = r.local.holds(ctx, "pg_is_in_recovery()"); err != nil {
+		return err
+	}
+	control, err := datadir.ReadControl(r.dir.Path)
+	r.result.Horizon = control.Redo
+	r.result.Checksums = control.DataChecksums
+	r.buffer = make([]byte, readSize)
+	return err
+}
+
+// checkUnchanged returns an error if the state that begin recorded no longer holds.
+func (r *run) checkUnchanged(ctx context.Context) error {
+	same, err := r.local.holds(ctx, "pg_is_in_recovery() = $1 AND ("+checksumsSQL+") = $2", r.isStandby, r.result.Checksums)
+	if !same {
+		return cmp.Or(err, errors.New("the server's role or data_checksums changed during the verification"))
+	}
+	return nil
+}
+
+func (r *run) verifyDatabases(ctx context.Context) error {
+	if err := r.begin(ctx); err != nil {
+		return err
+	}
+	databases, err := queryList[database](ctx, r.local, databasesSQL, allOIDs)
+	if err != nil {
+		return err
+	}
+	shared := map[string]bool{} // Every database lists the shared catalogs.
+	for _, db := range databases {
+		relations, err := r.listRelations(ctx, db.OID, allOIDs)
+		r.skip(err)
+		for _, rel := range relations {
+			if shared[rel.Path] {
+				continue
+			}
+			if strings.HasPrefix(rel.Path, "global/") {
+				shared[rel.Path] = true
+			}
+			if err := r.verifyRelation(ctx, rel); err != nil {
+				return err
+			}
+			if len(r.result.Damage) == maxDamage {
+				return fmt.Errorf("stopped after %d damaged relations", maxDamage)
+			}
+		}
+	}
+	for _, p := range r.peers {
+		r.skip(r.checkSameHistory(ctx, p))
+	}
+	return r.checkUnchanged(ctx)
+}
+
+// verifyRelation adds the first defect of a relation to the result, unless the relation was dropped or rewritten meanwhile.
+func (r *run) verifyRelation(ctx context.Context, rel relation) error {
+	var found defect
+	if err := r.scanRelation(ctx, rel); !errors.As(err, &found) {
+		return err
+	}
+	if exists, err := r.isInCatalog(ctx, rel); !exists {
+		return err
+	}
+	if err := r.checkUnchanged(ctx); err != nil {
+		return err
+	}
+	r.result.Damage = append(r.result.Damage, fmt.Sprintf("%s (%s): %s", rel.Name, rel.Path, found))
+	return nil
+}

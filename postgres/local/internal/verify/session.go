@@ -1,0 +1,126 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+)
+
+const (
+	queryTimeout = time.Minute
+	// awaitTimeout bounds the wait for replay and for the release of a lock.
+	awaitTimeout = 45 * time.Second
+	pollInterval = 50 * time.Millisecond
+)
+
+// session is a connection to the local server or to a peer. It never reconnects, so a response proves that the server has
+// not been restarted. Statements for a peer need only the privileges that pg_rewind needs.
+type session struct {
+	source   postgres.Source // without a host for the local server
+	conn     *pgconn.PgConn
+	prepared map[string]string // statement names by text
+}
+
+// connect opens a session. An empty database selects the configured one.
+func (v *Verifier) connect(ctx context.Context, to postgres.Source, database string) (_ *session, err error) {
+	defer op.WrapError(&err, "connect to "+to.Name)
+	params := map[string]string{"jit": "off", "statement_timeout": fmt.Sprint(queryTimeout.Milliseconds()),
+		"idle_session_timeout": "0", "default_transaction_isolation": "read committed"}
+	s := &session{source: to, prepared: map[string]string{}}
+	if to.Host == "" {
+		s.conn, err = v.client.ConnectLocalWithoutFallback(ctx, database, params)
+	} else {
+		s.conn, err = v.client.Connect(ctx,
+			pgclient.Target{Host: to.Host, Port: to.Port, Account: pgclient.Rewind, Database: database, Params: params})
+	}
+	return s, err
+}
+
+// query returns the only value of a statement in binary format, or nil if it is NULL or there is no row.
+func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte, err error) {
+	defer op.WrapError(&err, "query "+s.source.Name)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	name, ok := s.prepared[sql]
+	if !ok {
+		name = fmt.Sprint("verify", len(s.prepared))
+		if _, err := s.conn.Prepare(ctx, name, sql, nil); err != nil {
+			return nil, err
+		}
+		s.prepared[sql] = name
+	}
+	values := make([][]byte, len(args))
+	for i, arg := range args {
+		values[i] = fmt.Append([]byte{}, arg)
+	}
+	const binaryFormat = 1
+	result := s.conn.ExecPrepared(ctx, name, values, nil, []int16{binaryFormat}).Read()
+	if result.Err != nil || len(result.Rows) == 0 {
+		return nil, result.Err
+	}
+	return result.Rows[0][0], nil
+}
+
+// holds evaluates a boolean expression.
+func (s *session) holds(ctx context.Context, condition string, args ...any) (bool, error) {
+	value, err := s.query(ctx, "SELECT "+condition, args...)
+	return string(value) == "\x01", err
+}
+
+// await waits until a boolean expression is true. what describes it for the error.
+func (s *session) await(ctx context.Context, timeout time.Duration, what, condition string, args ...any) error {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
+		if ok, err := s.holds(ctx, condition, args...); ok || err != nil {
+			return err
+		}
+		if err := op.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%s did not %s within %v", s.source.Name, what, timeout)
+}
+
+// standbyEndSQL is a position beyond every record that a streaming standby has begun to replay.
+const standbyEndSQL = "greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
+
+// catchUp waits until the server has applied all WAL that the other one has now.
+func (s *session) catchUp(ctx context.Context, other *session, timeout time.Duration) error {
+	end, err := other.query(ctx,
+		"SELECT (CASE WHEN pg_is_in_recovery() THEN "+standbyEndSQL+" ELSE pg_current_wal_flush_lsn() END)::text")
+	if err != nil {
+		return err
+	}
+	return s.await(ctx, timeout, "replay the WAL of "+other.source.Name,
+		"NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= $1", string(end))
+}
+
+// pageLSNsSQL returns the first 8 bytes of each page in a range of a file, so that the pages do not cross the network. OFFSET 0
+// keeps the planner from repeating the read for each page.
+const pageLSNsSQL = `SELECT string_agg(
+		(SELECT string_agg(substr(data, page, 8), '') FROM generate_series(1, length(data) - 8191, 8192) page), '')
+	FROM (SELECT pg_read_binary_file($1, start, $4, true) AS data
+		FROM generate_series($2::bigint, least($2::bigint + $3::bigint, coalesce((pg_stat_file($1, true)).size, 0)) - 1,
+			$4::bigint) start
+		OFFSET 0) pieces`
+
+// readLSNs returns the concatenated LSNs of the chunk that begins at the given block.
+func (s *session) readLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
+	path, offset := rel.locate(block)
+	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
+}
+
+// readPage reads a page from the server's files, bypassing its shared buffers.
+func (s *session) readPage(ctx context.Context, rel relation, block uint32) (*page, error) {
+	path, offset := rel.locate(block)
+	data, err := s.query(ctx, "SELECT pg_read_binary_file($1, $2, $3, true)", path, offset, pageSize)
+	if len(data) < pageSize {
+		return new(page), err
+	}
+	return (*page)(data), nil
+}

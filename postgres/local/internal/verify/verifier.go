@@ -1,0 +1,124 @@
+package verify
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/remote"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// verdictFile holds the last verdict. It is in the state directory, because pg_rewind would delete it from the data
+// directory without repairing the damage.
+const verdictFile = "verification"
+
+type verdict struct {
+	At       time.Time `json:"at"`
+	Damage   []string  `json:"damage,omitempty"`
+	Compared bool      `json:"compared"` // with at least one peer
+}
+
+// Config names the member and its cluster.
+type Config struct{ Name, Scope string }
+
+// Verifier runs verifications and remembers the last verdict. It is safe for concurrent use.
+type Verifier struct {
+	cfg    Config
+	dir    *datadir.Dir
+	client *pgclient.Client
+	remote *remote.Inspector
+	log    *slog.Logger
+
+	sem  chan struct{} // semaphore, held during a verification
+	last atomic.Pointer[verdict]
+}
+
+// New returns a Verifier with the verdict that is saved in the state directory.
+func New(cfg Config, dir *datadir.Dir, client *pgclient.Client, inspector *remote.Inspector, log *slog.Logger) *Verifier {
+	v := &Verifier{cfg: cfg, dir: dir, client: client, remote: inspector, log: log, sem: make(chan struct{}, 1)}
+	var saved verdict
+	if text, found := dir.ReadMarker(verdictFile); found {
+		if err := json.Unmarshal([]byte(text), &saved); err != nil {
+			log.Warn("failed to read the result of the last data verification; run `pgregent check --deep`", "error", err)
+		}
+	}
+	v.last.Store(&saved)
+	return v
+}
+
+// Verify runs a verification after any that is in progress. It returns when ctx ends, even if a read hangs.
+func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) postgres.Verification {
+	r := &run{Verifier: v, options: options}
+	if options.CheckpointOnly {
+		return r.execute(ctx, r.checkpoint)
+	}
+	select {
+	case v.sem <- struct{}{}:
+		result, ok := op.RunCancellable(ctx, func() postgres.Verification {
+			defer func() { <-v.sem }()
+			r.skip(v.record(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
+			v.log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
+				"damaged_relations", len(r.result.Damage), "incomplete", r.result.Incomplete)
+			return r.result
+		})
+		if ok {
+			return result
+		}
+	case <-ctx.Done():
+	}
+	return postgres.Verification{Incomplete: context.Cause(ctx).Error()}
+}
+
+// record saves the verdict of a verification. One that could have overlooked known damage does not clear it.
+func (v *Verifier) record(result postgres.Verification, compared bool) error {
+	last := v.last.Load()
+	if needsPeer := len(last.Damage) > 0 && last.Compared; needsPeer && !compared {
+		return fmt.Errorf("no other member is available to show that the damage on %s is repaired", v.cfg.Name)
+	}
+	if len(result.Damage) == 0 && result.Incomplete != "" {
+		return nil
+	}
+	next := &verdict{At: time.Now(), Damage: result.Damage, Compared: compared}
+	v.last.Store(next)
+	text, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	return v.dir.WriteMarker(verdictFile, string(text))
+}
+
+// Forget discards the verdict after the data has been replaced.
+func (v *Verifier) Forget() {
+	v.last.Store(&verdict{})
+	if err := v.dir.RemoveMarker(verdictFile); err != nil {
+		v.log.Warn("failed to remove the result of the last data verification", "error", err)
+	}
+}
+
+// VerifiedAt returns the time of the last verdict, or the zero time.
+func (v *Verifier) VerifiedAt() time.Time { return v.last.Load().At }
+
+// Problems returns the known damage, with the remedy for a server in the given role. It does no I/O.
+func (v *Verifier) Problems(role postgres.Role) []problem.Problem {
+	damage := strings.Join(v.last.Load().Damage, "; ")
+	if damage == "" {
+		return nil
+	}
+	reinit := fmt.Sprintf("`pgregent reinit %s %s --force --wait`", v.cfg.Scope, v.cfg.Name)
+	if role != postgres.RolePrimary {
+		return []problem.Problem{{Code: problem.DataDamaged, Cause: "the data of this member is damaged: " + damage,
+			Remedy: "unless the leader is damaged too, run " + reinit}}
+	}
+	return []problem.Problem{{Code: problem.DataDamaged, Cause: "the data of the primary is damaged: " + damage,
+		Remedy: fmt.Sprintf("run `pgregent switchover %s --force` and then %s; if no standby is sound, restore a backup",
+			v.cfg.Scope, reinit)}}
+}

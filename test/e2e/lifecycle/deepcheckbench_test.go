@@ -1,0 +1,59 @@
+package lifecycle
+
+import (
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
+
+// BenchmarkDeepCheck compares the whole unthrottled command with pg_checksums on a stopped copy of 1.2 GB, both from the page
+// cache. The two running members share this machine, so pg_checksums also runs twice at once. speed-ratio should be at
+// least 0.5.
+func BenchmarkDeepCheck(b *testing.B) {
+	c := initrig.New(b)
+	pg1 := c.Init("pg1")
+	c.Exec("CREATE TABLE big WITH (fillfactor = 10) AS SELECT i, repeat('x', 500) FROM generate_series(1, 150000) i")
+	c.Exec("VACUUM (FREEZE, ANALYZE)")
+	c.Join("pg2")
+	pg3 := c.Join("pg3")
+	c.AwaitHealthy()
+	stopped := selectText(pg3, "current_setting('data_directory')")
+	pg3.Stop()
+	deep := func() {
+		results := checkResult(pg1, unthrottled...).Verifications
+		for _, name := range []string{"pg1", "pg2"} {
+			require.Empty(b, results[name].Incomplete)
+			require.Empty(b, results[name].Damage)
+			require.Greater(b, results[name].Bytes, int64(150000*8192))
+		}
+	}
+	checksums := func() {
+		done := make(chan error, 2)
+		for range cap(done) {
+			go func() { done <- exec.Command(filepath.Join(c.BinDir, "pg_checksums"), "--check", stopped).Run() }()
+		}
+		for range cap(done) {
+			require.NoError(b, <-done)
+		}
+	}
+	measure := func(f func()) float64 {
+		f() // This fills the page cache.
+		began := time.Now()
+		f()
+		return time.Since(began).Seconds()
+	}
+	var ours, theirs float64
+	for b.Loop() {
+		ours += measure(deep)
+		theirs += measure(checksums)
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(ours/float64(b.N), "deep-s")
+	b.ReportMetric(theirs/float64(b.N), "pg_checksums-s")
+	b.ReportMetric(theirs/ours, "speed-ratio")
+}
