@@ -49,6 +49,8 @@ type Capabilities struct {
 	TransferWAL WALTransferer
 	// Profile is not needed by any setting. Without it, a standby does not notice that it would serve worse than the leader.
 	Profile Profiler
+	// Probe is not needed by any setting. Without it, a check does not test commits, logins and replication connections.
+	Probe Prober
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes.
 	WatchExits ExitWatcher

@@ -21,6 +21,8 @@ type ArchiverStatus struct {
 	// Pending is the number of files that wait to be archived, and PendingSince is when the oldest became ready.
 	Pending      int       `json:"pending"`
 	PendingSince time.Time `json:"pending_since,omitzero"`
+	// Archived is the number of files that this server has archived since its statistics were reset.
+	Archived int64 `json:"archived,omitempty"`
 	// FailedFile is the file of the latest attempt if that attempt failed, and otherwise empty.
 	FailedFile string `json:"failed_file,omitempty"`
 }

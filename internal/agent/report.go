@@ -34,6 +34,7 @@ type report struct {
 	decisionRing
 	lastDecision     policy.Decision // the last one
 	decisionProblems decisionProblems
+	planned          plannedTracker
 }
 
 func newReport(env component.Env) *report {
@@ -151,6 +152,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		}
 		r.Writable = s.RunsAsPrimary()
 	}
+	n.report.planned.update(r)
 	n.report.task.Store(n.tasks.Current)
 	n.report.Store(r)
 }

@@ -122,7 +122,10 @@ func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr
 	m.report.update(m.fillReport)
 
 	interval := verdictInterval
-	if isUrgent := verdict.Severity == api.SeverityCritical || len(m.unreachable) > 0; isNew || isUrgent {
+	// A planned operation becomes overdue without any change in the DCS.
+	isPlanned := func(s api.PollResult) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.Planned.Kind != "" }
+	mayChange := isNew || slices.ContainsFunc(statuses, isPlanned)
+	if isUrgent := verdict.Severity == api.SeverityCritical || len(m.unreachable) > 0; mayChange || isUrgent {
 		interval = verdictRetryInterval
 	}
 	m.dueAt = m.host.Now() + m.scaled(interval)

@@ -61,6 +61,8 @@ type Report struct {
 	PendingRestart  map[string]postgres.Change
 	// ScheduledRestart is the pending scheduled restart, or nil.
 	ScheduledRestart *RestartRequest
+	// PlannedUntil is when the time for Planned ends.
+	PlannedUntil time.Time
 	// LoopAt is the start of the latest HA cycle.
 	LoopAt time.Time
 
@@ -179,6 +181,9 @@ func (r *Report) pgregentStatus(now time.Time) *PgregentStatus {
 		p.DCSAge = now.Sub(r.ClusterAt).Seconds()
 	}
 	p.DCSReadError = r.StoreError
+	if !now.Before(r.PlannedUntil) {
+		p.Planned = PlannedOperation{}
+	}
 	if !r.WritesFailingSince.IsZero() {
 		p.DCSFailingFor = now.Sub(r.WritesFailingSince).Seconds()
 	}

@@ -73,6 +73,8 @@ type PgregentStatus struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.IsRolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
+	// Planned is zero unless a planned operation is within its time.
+	Planned PlannedOperation `json:"planned,omitzero"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.
 	Superseded bool `json:"superseded,omitempty"`
 	// LeaseRevision identifies the newest lease record that the member has read.

@@ -23,6 +23,16 @@ const (
 	codePreferredSiteEmpty   problem.Code = "preferred_site_empty"
 	codeTooFewSyncStandbys   problem.Code = "too_few_sync_standbys"
 
+	codeCommitFailed        problem.Code = "commit_failed"
+	codeDatabaseReadOnly    problem.Code = "database_read_only"
+	codeDatabaseUnavailable problem.Code = "database_unavailable"
+	codeStateNotWritable    problem.Code = "state_not_writable"
+	codeReplicationFailed   problem.Code = "replication_failed"
+	codeLinkBroken          problem.Code = "link_broken"
+	codeNotTested           problem.Code = "not_tested"
+	codeNotArchived         problem.Code = "not_archived"
+	codePlannedOperation    problem.Code = "planned_operation"
+
 	codeMemberUnreachable      problem.Code = "member_unreachable"
 	codeMemberMissing          problem.Code = "member_missing"
 	codeMemberAccessDenied     problem.Code = "member_access_denied"

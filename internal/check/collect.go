@@ -37,6 +37,9 @@ type Member struct {
 	// Diagnostics is zero if Err or DiagnosticsErr is set.
 	Diagnostics    rest.Diagnostics
 	DiagnosticsErr error
+	// Probes is zero if they were not requested, or if Err or ProbesErr is set.
+	Probes    api.Probes
+	ProbesErr error
 	// Comparison is nil if it was not requested, or if the member does not provide one.
 	Comparison *api.Comparison
 }
@@ -81,6 +84,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(ctx, source.Client, facts.Members[i].APIURL) })
 	}
 	wg.Wait()
+	noteLateOperations(ctx, source.Client, facts.Members)
 	facts.At = time.Now()
 	return facts
 }
@@ -155,7 +159,16 @@ func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Durati
 
 func (m *Member) query(ctx context.Context, client *rest.Client) {
 	m.Status, m.Err = client.Status(ctx, m.APIURL)
-	if m.Err == nil {
-		m.Diagnostics, m.DiagnosticsErr = client.Diagnostics(ctx, m.APIURL)
+	if m.Err != nil {
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { m.Diagnostics, m.DiagnosticsErr = client.Diagnostics(ctx, m.APIURL) })
+	// The member must give up first, so that its response can say which probe timed out.
+	deadline, _ := ctx.Deadline()
+	m.Probes, m.ProbesErr = client.Probes(ctx, m.APIURL, time.Until(deadline)*2/3)
+	wg.Wait()
+	if m.ProbesErr == nil && m.Status.Pgregent != nil {
+		m.Status.Pgregent.Unreachable = m.Probes.Unreachable() // The member's own poll can be a minute old.
 	}
 }

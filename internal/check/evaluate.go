@@ -81,6 +81,9 @@ func Evaluate(facts Facts, options Options) Result {
 			result.Sites = e.checkSites()
 		}
 	}
+	e.excusePlannedOperations()
+	e.checkProbes()
+	e.checkArchived()
 
 	for _, f := range e.findings {
 		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
@@ -205,7 +208,7 @@ func (e *evaluation) checkSyncStandbys() {
 }
 
 // checkCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is one. The
-// finding is critical, because a cutover that hangs is an outage like any other.
+// finding remains only if the cutover is overdue, which is an outage like any other; see excusePlannedOperations.
 func (e *evaluation) checkCutover() bool {
 	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
 	if !ok || !e.clusterState.InCutover() {

@@ -188,6 +188,25 @@ var evaluateTests = []struct {
 	{"leader stopped", func(f *fixture) {
 		f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
 	}, Critical, "leader_not_writable:pg1"},
+	{"read-only database", func(f *fixture) { failProbe(f.pg1, "writable", "shop") }, Critical, "database_read_only:pg1"},
+	{"login fails on a standby", func(f *fixture) { failProbe(f.pg2, "login", "shop") }, Warning, "database_unavailable:pg2"},
+	{"state write fails", func(f *fixture) { failProbe(f.pg2, "state", "") }, Critical, "state_not_writable:pg2"},
+	{"replication is refused", func(f *fixture) { failProbe(f.pg2, "replication", "pg3") }, Warning, "replication_failed:pg2"},
+	{"broken link", func(f *fixture) { failProbe(f.pg2, "api", "pg3") }, Warning, "link_broken:pg2"},
+	{"no probe results", func(f *fixture) { f.pg1.ProbesErr = errRefused }, Unknown, "not_tested:pg1"},
+	{"no archive", func(f *fixture) { f.pg1.Probes.Member = "pg1" }, OK, "not_archived:pg1"},
+	{"a standby's restart does not excuse a commit", func(f *fixture) {
+		f.plan(f.pg2, false)
+		failProbe(f.pg1, "commit", "")
+	}, Critical, "commit_failed:pg1 planned_operation:pg2"},
+	{"a finished restart does not excuse a commit", func(f *fixture) {
+		f.plan(f.pg1, true)
+		failProbe(f.pg1, "commit", "")
+	}, Critical, "commit_failed:pg1"},
+	{"cutover within its time", func(f *fixture) {
+		f.cutover()
+		f.plan(f.pg1, false)
+	}, OK, "planned_operation:pg1"},
 	{"cutover of a major upgrade", (*fixture).cutover, Critical, "upgrade_cutover:pg1"},
 	{"leader lost during a cutover", func(f *fixture) {
 		f.cutover()

@@ -134,6 +134,8 @@ func (r Result) Summary() string {
 	switch {
 	case r.Cluster == "":
 		return r.Findings[0].Cause
+	case len(titles) == 0 && slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Code == codePlannedOperation }):
+		return "cluster " + r.Cluster + " is in a planned operation"
 	case len(titles) == 0:
 		return "cluster " + r.Cluster + " is healthy"
 	}

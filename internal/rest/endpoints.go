@@ -98,6 +98,11 @@ func readEndpoints() []Endpoint {
 	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",
 		"200 503", (*API).getHeartbeat)
 	heartbeat.Extension = true
+	probes := e(api.ProbesPath, "Tests a commit, logins, the state directory and the connections to other members.",
+		"200", (*API).getProbes)
+	probes.Query = "timeout"
+	probes.Extension = true
+	probes.Role = RoleRead
 	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions. "+
 		"With `?observed`, only those that need no query.",
 		"200", (*API).getDiagnostics)
@@ -123,6 +128,7 @@ func readEndpoints() []Endpoint {
 		eventLog,
 		decisions,
 		operations,
+		probes,
 		diagnostics,
 		comparison,
 		upgrade,

@@ -47,6 +47,7 @@ type API struct {
 	heartbeatStreams atomic.Int32 // number of open streams
 	startedAt        time.Time
 	inspectionCache  inspectionCache
+	probes           probeRunner
 	eventsSem        chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
 	bulkSem          chan struct{} // limits the memory of large requests to one and the one that replaces it
 	jsonContentType  []string      // the Content-Type header

@@ -24,6 +24,7 @@ const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'archiver', CASE WHEN current_setting('archive_mode') = 'always'
 			OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() THEN
 		(SELECT json_build_object('pending', count(*), 'pending_since', min(modification),
+			'archived', (SELECT archived_count FROM pg_stat_archiver),
 			'failed_file', (SELECT last_failed_wal FROM pg_stat_archiver
 				WHERE last_failed_time > coalesce(last_archived_time, '-infinity')))
 		FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready') END)`

@@ -43,5 +43,8 @@ func TestInspect(t *testing.T) {
 	})
 	r.must(os.WriteFile(gate, nil, 0o600))
 	switchWAL()
-	r.eventually("the failure clears", func() bool { return *inspect().Archiver == postgres.ArchiverStatus{} })
+	r.eventually("the failure clears", func() bool {
+		archiver := *inspect().Archiver
+		return archiver.Archived > 0 && archiver == postgres.ArchiverStatus{Archived: archiver.Archived}
+	})
 }

@@ -124,6 +124,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.WALTail = s
 	caps.TransferWAL = s
 	caps.Profile = s
+	caps.Probe = s
 	caps.WatchExits = s
 	caps.Upgrade = s
 	caps.StandbySignal = s

@@ -56,7 +56,7 @@ func TestRestoreToAnyPointInTime(t *testing.T) {
 		}
 		r.AwaitHealthy(30 * time.Second)
 		rig.Eventually(t, time.Minute, "the archive has the WAL that the previous leader had not archived", func() bool {
-			return strings.Contains(unwrap(run(t, "list", "-c", l.ConfigFile, "--verbose")), "with no gap")
+			return strings.Contains(unwrap(run(t, "list", "-c", l.ConfigFile, "--verbose")), "no gap is known")
 		})
 	}
 	ended := time.Now()

@@ -98,7 +98,8 @@ func (s *clusterView) describeDCSOutage() string {
 	}
 }
 
-// describeArchive describes whether the WAL archive is complete, and any gaps from leader changes.
+// describeArchive describes the archiver's backlog, and any gaps from leader changes. An empty backlog does not show that
+// anything has been archived.
 func describeArchive(c cluster.Cluster) string {
 	a := c.Status.Archive
 	leader, _ := c.Member(c.Leader.Name)
@@ -108,12 +109,12 @@ func describeArchive(c cluster.Cluster) string {
 	case len(a.Missing) > 0:
 		return a.DescribeGap()
 	case a.Timeline != leader.Timeline:
-		return "complete up to " + a.Until.String() + "; the WAL that the previous leader did not archive is still pending"
+		return "nothing is pending before " + a.Until.String() + "; the WAL that the previous leader did not archive is still pending"
 	case a.Until < c.Status.Optime && c.Status.Optime-a.Until > 1<<30:
-		return "complete up to " + a.Until.String() + ", more than 1 GB behind the leader; check archive_command and " +
+		return "nothing is pending before " + a.Until.String() + ", more than 1 GB behind the leader; check archive_command and " +
 			"the archive's throughput"
 	}
-	return "complete up to " + a.Until.String() + ", with no gap at the last leader change"
+	return "nothing is pending before " + a.Until.String() + ", and no gap is known; its contents were not checked"
 }
 
 // describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.

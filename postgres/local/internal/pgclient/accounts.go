@@ -58,6 +58,8 @@ type accountSet struct {
 	list     [accountCount]accountState
 	upstream postgres.Upstream // from the last Configure; zero: none
 
+	expiredAt map[string]string // by user name; see ReadExpiredRoles
+
 	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
 	digestCheckedAt time.Duration // when the digest was last queried
@@ -152,6 +154,10 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 		if is.rejection.previousWorks {
 			p.Remedy = "the previous password is used until you set the new one on that server with ALTER ROLE"
 		}
+		if cause, remedy := a.describeExpiry(Account(w)); cause != "" {
+			p.Cause = cause
+			p.Remedy = remedy
+		}
 		out = append(out, p)
 	}
 	return out
@@ -242,6 +248,9 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 		conn, err := cl.Connect(ctx, t)
 		if err != nil {
 			failed[t.Account] = err
+		}
+		if err == nil && t.Account == Superuser {
+			cl.ReadExpiredRoles(ctx, conn)
 		}
 		pgsql.Close(conn)
 	}

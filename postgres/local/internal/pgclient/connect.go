@@ -90,6 +90,7 @@ type Target struct {
 	Params      map[string]string // session settings
 	Replication bool
 	Database    string // empty: Config.Database
+	OnNotice    pgconn.NoticeHandler
 }
 
 // Connect opens a connection. If the current password is rejected, it tries the previous one; see account.
@@ -122,6 +123,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	}
 	cfg.Password, cfg.Database = a.Password, cmp.Or(t.Database, cfg.Database)
 	cfg.ConnectTimeout = connectTimeout
+	cfg.OnNotice = t.OnNotice
 	cfg.DialFunc = (&net.Dialer{Timeout: DialTimeout}).DialContext
 	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
 	if t.Replication {

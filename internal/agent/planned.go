@@ -1,0 +1,68 @@
+package agent
+
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+const (
+	// plannedTimeout is how long a planned operation may take, from the shutdown until the member is back in service.
+	plannedTimeout = 30 * time.Second
+	// settleTimeout is how long the standbys then have to reconnect and become synchronous. A WAL receiver retries every
+	// five seconds by default.
+	settleTimeout = 6 * time.Second
+)
+
+// plannedTracker follows a planned operation, so that a check can tell it from a failure. No decision depends on it.
+type plannedTracker struct {
+	operation api.PlannedOperation
+	until     time.Time
+	wasLeader bool // in the previous report
+}
+
+// update derives the operation from a new report and adds it there.
+func (t *plannedTracker) update(r *api.Report) {
+	kind := plannedKind(r)
+	inProgress := t.operation.Kind != "" && !t.operation.Settling
+	switch {
+	case kind != "" && !inProgress:
+		t.operation = api.PlannedOperation{Kind: kind, Began: r.LoopAt, OfLeader: t.wasLeader || r.IsLeader}
+		t.until = r.LoopAt.Add(plannedTimeout)
+		if r.Cluster.Upgrade.Active() {
+			t.until = t.until.Add(2 * r.Cluster.Upgrade.PredictedOutage)
+		}
+	case kind == "" && inProgress:
+		if isInService(r) {
+			t.operation.Settling = true
+			t.until = r.LoopAt.Add(settleTimeout)
+		}
+	}
+	t.wasLeader = r.IsLeader
+	r.Planned = t.operation
+	r.PlannedUntil = t.until
+}
+
+// plannedKind names the operation for which PostgreSQL is being stopped, or returns "". The preparation of a switchover or
+// restart is not a task and does not count, because it interrupts nothing.
+func plannedKind(r *api.Report) string {
+	switch reason := policy.Reason(r.Reason); {
+	case r.Cluster.InCutover():
+		return "upgrade"
+	case r.Task == "":
+	case reason == policy.ReasonUpgrading:
+		return "upgrade"
+	case reason == policy.ReasonSwitchover:
+		return "switchover"
+	case reason == policy.ReasonRestartRequested:
+		return "restart"
+	}
+	return ""
+}
+
+func isInService(r *api.Report) bool {
+	isUp := r.Task == "" && r.Server.Responding
+	hasRole := r.Writable || r.ReplicationState() != ""
+	return isUp && hasRole
+}

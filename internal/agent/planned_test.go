@@ -1,0 +1,28 @@
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+func TestPlannedOperationBecomesOverdue(t *testing.T) {
+	var tracker plannedTracker
+	r := &api.Report{LoopAt: time.Unix(1, 0), IsLeader: true}
+	kindAfter := func(d time.Duration) string {
+		r.LoopAt = r.LoopAt.Add(d)
+		tracker.update(r)
+		return r.PeerStatus(r.LoopAt).Pgregent.Planned.Kind
+	}
+	r.Reason = string(policy.ReasonSwitchover)
+	require.Empty(t, kindAfter(0), "a preparation interrupts nothing")
+	r.Task = string(policy.TaskStop)
+	require.Equal(t, "switchover", kindAfter(time.Hour))
+	require.Equal(t, "switchover", kindAfter(plannedTimeout/2))
+	require.Empty(t, kindAfter(plannedTimeout/2))
+	require.Empty(t, kindAfter(time.Second), "a retry gets no more time")
+}

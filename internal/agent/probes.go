@@ -1,0 +1,81 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Probe tests what this member must be able to do, and returns by the deadline of ctx. It runs outside the HA loop, and no
+// decision depends on its results. Calls must not overlap.
+func (n *Node) Probe(ctx context.Context) api.Probes {
+	r := n.Report()
+	others := slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
+	var state postgres.ProbeResult
+	var links []postgres.ProbeResult
+	var wg sync.WaitGroup
+	wg.Go(func() { state = n.probeStateDir(ctx) })
+	wg.Go(func() { links = n.probeAPIs(ctx, others) })
+	results := n.probePostgres(ctx, r, others)
+	wg.Wait()
+	return api.Probes{Member: r.Name, Results: append(append(results, state), links...)}
+}
+
+func (n *Node) probePostgres(ctx context.Context, r *api.Report, others []cluster.Member) []postgres.ProbeResult {
+	untested := func(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
+		return []postgres.ProbeResult{{Kind: postgres.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
+	}
+	prober := n.deps.Postgres.Capabilities().Probe
+	isRunning := r.Server.Responding || r.Writable
+	switch {
+	case prober == nil:
+		return untested(postgres.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
+	case !isRunning || r.Cluster.InCutover(): // pg_upgrade must find no new WAL and no other session.
+		return untested(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
+	}
+	isLeader := r.Cluster.Leader.Name == r.Name
+	isPrimary := isLeader && r.Server.RunsAsPrimary()
+	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover()}
+	for _, m := range others {
+		if host, port := m.HostPort(); host != "" && !r.Tags.NoStream() {
+			options.Peers = append(options.Peers, postgres.Source{Name: m.Name, Host: host, Port: port})
+		}
+	}
+	return prober.Probe(ctx, options)
+}
+
+// probeStateDir replaces a file in the same way as the state is saved. The periodic probe only overwrites one, which works
+// even in a directory that is not writable.
+func (n *Node) probeStateDir(ctx context.Context) postgres.ProbeResult {
+	var err error
+	n.host.Do(func() { err = n.stateDir.Save(ctx, "state-probe", []byte("\n")) })
+	return probeResult(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
+}
+
+// probeAPIs polls the members as an election would. It repeats a failed poll once, because the timeout is short.
+func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results []postgres.ProbeResult) {
+	const remedy = "repair the network between them; check firewalls, certificates and restapi.connect_address"
+	var failed []cluster.Member
+	for i, poll := range n.Ask(ctx, members) {
+		if poll.Err != nil {
+			failed = append(failed, members[i])
+		} else {
+			results = append(results, probeResult(api.ProbeAPI, poll.Member, nil, ""))
+		}
+	}
+	for _, poll := range n.Ask(ctx, failed) {
+		results = append(results, probeResult(api.ProbeAPI, poll.Member, poll.Err, remedy))
+	}
+	return results
+}
+
+func probeResult(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+	if err != nil {
+		return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: err.Error(), Remedy: remedy}
+	}
+	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbePassed}
+}

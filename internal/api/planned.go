@@ -1,0 +1,14 @@
+package api
+
+import "time"
+
+// PlannedOperation describes a requested interruption of a member's PostgreSQL. The member reports it only while it is
+// within its time.
+type PlannedOperation struct {
+	Kind  string    `json:"kind"` // switchover, restart or upgrade
+	Began time.Time `json:"began"`
+	// OfLeader reports whether the member was the leader when the operation began.
+	OfLeader bool `json:"of_leader,omitempty"`
+	// Settling reports that the member has just finished, so that replication may not be fully restored yet.
+	Settling bool `json:"settling,omitempty"`
+}

@@ -1,0 +1,28 @@
+package api
+
+import "github.com/pgregent/pgregent/postgres"
+
+// ProbesPath is the endpoint that returns Probes.
+const ProbesPath = "/probes"
+
+// The probes that the agent runs in addition to those of PostgreSQL.
+const (
+	ProbeState postgres.ProbeKind = "state" // a durable write to the state directory
+	ProbeAPI   postgres.ProbeKind = "api"   // a request to the REST API of the target member
+)
+
+// Probes holds the results of the tests that a member runs on request.
+type Probes struct {
+	Member  string                 `json:"member"`
+	Results []postgres.ProbeResult `json:"results"`
+}
+
+// Unreachable returns the members whose REST API returned no status.
+func (p Probes) Unreachable() (names []string) {
+	for _, r := range p.Results {
+		if r.Kind == ProbeAPI && r.Outcome == postgres.ProbeFailed {
+			names = append(names, r.Target)
+		}
+	}
+	return names
+}

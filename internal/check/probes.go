@@ -1,0 +1,173 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// probeGroup holds the probes that ended with the same error, which is reported once.
+type probeGroup struct {
+	postgres.ProbeResult // without a target
+	members, targets     []string
+}
+
+// checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.
+func (e *evaluation) checkProbes() {
+	var groups []probeGroup
+	for _, m := range e.Members {
+		e.checkProbed(m)
+		for _, r := range m.Probes.Results {
+			if r.Outcome == postgres.ProbePassed || e.isExplained(m, r) {
+				continue
+			}
+			target := r.Target
+			r.Target = ""
+			i := slices.IndexFunc(groups, func(g probeGroup) bool { return g.ProbeResult == r })
+			if i < 0 {
+				i = len(groups)
+				groups = append(groups, probeGroup{ProbeResult: r})
+			}
+			groups[i].members = appendNew(groups[i].members, m.Name)
+			groups[i].targets = appendNew(groups[i].targets, target)
+		}
+	}
+	for _, g := range groups {
+		e.reportProbes(g)
+	}
+}
+
+func appendNew(list []string, item string) []string {
+	if item == "" || slices.Contains(list, item) {
+		return list
+	}
+	return append(list, item)
+}
+
+// checkProbed reports a member that did not run its probes.
+func (e *evaluation) checkProbed(m Member) {
+	const cause = "its commits, logins and connections were not tested: "
+	switch {
+	case m.ProbesErr == nil:
+	case errors.Is(m.ProbesErr, errors.ErrUnsupported):
+		e.addFinding(OK, codeNotTested, m.Name, cause+"it runs Patroni or an earlier pgregent", "upgrade the member")
+	case m.DiagnosticsErr == nil:
+		e.addFinding(Unknown, codeNotTested, m.Name, cause+m.ProbesErr.Error(), "run `pgregent check --timeout 30s`")
+	}
+}
+
+// isExplained reports whether another finding already covers a probe that did not pass.
+func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
+	target, responds := e.respondingMember(r.Target)
+	switch r.Kind {
+	case api.ProbeState:
+		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
+	case api.ProbeAPI:
+		return !responds
+	case postgres.ProbeReplication:
+		isDown := !responds || !target.Status.HasPosition
+		return isDown || e.isInterrupted(r.Target)
+	case postgres.ProbeWritable:
+		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInterrupted(m.Name)
+	}
+	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
+	isKnownDown := hasAlarm && !m.Status.HasPosition
+	return e.isInterrupted(m.Name) || isKnownDown && !m.agentStatus().Writable
+}
+
+func (e *evaluation) reportProbes(g probeGroup) {
+	slices.Sort(g.targets)
+	targets := abbreviateList(g.targets)
+	severity := Critical
+	var code problem.Code
+	var attempt string
+	switch g.Kind {
+	case postgres.ProbeCommit:
+		code = codeCommitFailed
+		attempt = "a commit"
+	case postgres.ProbeWritable:
+		code = codeDatabaseReadOnly
+		attempt = "a write in database " + targets
+	case postgres.ProbeLogin:
+		code = codeDatabaseUnavailable
+		attempt = "a new session"
+		if targets != "" {
+			attempt += " in database " + targets
+		}
+		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
+			severity = Warning
+		}
+	case api.ProbeState:
+		code = codeStateNotWritable
+		attempt = "a write to the state directory"
+	case postgres.ProbeReplication:
+		severity = Warning
+		code = codeReplicationFailed
+		attempt = "a replication connection to " + targets
+		e.dropSameRefusal(g)
+	case api.ProbeAPI:
+		severity = Warning
+		code = codeLinkBroken
+		attempt = "a request to the REST API of " + targets
+	default: // The member runs a later version.
+		severity = Unknown
+		code = codeNotTested
+		attempt = fmt.Sprintf("the probe %q", g.Kind)
+	}
+	cause := attempt + " failed: " + g.Error
+	if g.Outcome != postgres.ProbeFailed {
+		severity = Unknown
+		code = codeNotTested
+		cause = attempt + " was not tested: " + g.Error
+	}
+	if g.Outcome == postgres.ProbeSkipped {
+		severity = OK
+	}
+	if i := slices.IndexFunc(e.findings, blocksCommits); i >= 0 && code == codeCommitFailed {
+		e.findings[i].Cause += "; " + oneLine(cause) // That finding has the more specific remedy.
+		return
+	}
+	for _, member := range g.members {
+		e.addFinding(severity, code, member, cause, g.Remedy)
+	}
+}
+
+func blocksCommits(f Finding) bool {
+	return slices.Contains([]problem.Code{problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.SyncStandbyNamesUnmet}, f.Code)
+}
+
+// dropSameRefusal removes the members' own reports of a rejected replication password, which a probe has just reproduced.
+func (e *evaluation) dropSameRefusal(g probeGroup) {
+	const invalidPassword = "28P01"
+	if g.SQLState != invalidPassword {
+		return
+	}
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool {
+		m, _ := e.respondingMember(f.Member)
+		isCovered := slices.Contains(g.members, f.Member) || !m.Status.HasPosition
+		return isCovered && slices.ContainsFunc(e.problemsOf(m), func(p problem.Problem) bool {
+			isRejection := p.Code == problem.PasswordRejected && strings.HasPrefix(p.Subject, "replication")
+			isRefusal := p.Code == problem.ReplicationRefused && strings.Contains(p.Cause, invalidPassword)
+			return (isRejection || isRefusal) && oneLine(p.Cause) == f.Cause
+		})
+	})
+}
+
+// checkArchived notes a primary that is not known to have archived any WAL.
+func (e *evaluation) checkArchived() {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	switch inspection := leader.Diagnostics.Inspection; {
+	case inspection == nil, leader.Probes.Member == "", leader.Status.InRecovery:
+	case inspection.Archiver == nil:
+		e.addFinding(OK, codeNotArchived, leader.Name, "archive_mode is off, so no WAL is archived for point-in-time recovery",
+			"set up backups and a WAL archive; replicas do not protect against a mistaken DELETE or DROP")
+	case inspection.Archiver.Archived == 0:
+		e.addFinding(OK, codeNotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
+			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
+	}
+}

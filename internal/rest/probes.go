@@ -1,0 +1,82 @@
+package rest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+const (
+	defaultProbeTimeout = 5 * time.Second
+	// Requests share a run, so one of them must not be able to make it fail or last for long.
+	minProbeTimeout = time.Second
+	maxProbeTimeout = 20 * time.Second
+	// minProbeInterval bounds the load that clients can put on PostgreSQL.
+	minProbeInterval = 250 * time.Millisecond
+)
+
+// prober is a Node that runs probes.
+type prober interface {
+	Probe(ctx context.Context) api.Probes
+}
+
+// probeRunner runs one set of probes at a time. A request that arrives during a run gets that run's results.
+type probeRunner struct {
+	mu         sync.Mutex
+	finishedAt time.Time
+	last       api.Probes
+}
+
+func (p *probeRunner) run(ctx context.Context, n prober, timeout time.Duration) api.Probes {
+	requestedAt := time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.finishedAt.After(requestedAt) {
+		time.Sleep(minProbeInterval - time.Since(p.finishedAt))
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+		defer cancel()
+		p.last = n.Probe(ctx)
+		p.finishedAt = time.Now()
+	}
+	return p.last
+}
+
+// getProbes handles GET /probes.
+func (a *API) getProbes(x *exchange) *textResponse {
+	timeout, err := time.ParseDuration(x.query().Get("timeout"))
+	if err != nil {
+		timeout = defaultProbeTimeout
+	}
+	var result api.Probes
+	if n, ok := a.node.(prober); ok {
+		result = a.probes.run(x.req.Context(), n, min(max(timeout, minProbeTimeout), maxProbeTimeout))
+	}
+	return x.writeJSON(result)
+}
+
+// Probes makes a member run its probes within about timeout. The error is errors.ErrUnsupported if the member has none,
+// for example because it runs Patroni.
+func (c *Client) Probes(ctx context.Context, apiURL string, timeout time.Duration) (api.Probes, error) {
+	var result api.Probes
+	u, err := api.EndpointURL(apiURL, api.ProbesPath)
+	if err != nil {
+		return result, err
+	}
+	text, code, err := c.do(ctx, http.MethodGet, fmt.Sprintf("%s?timeout=%dms", u, timeout.Milliseconds()), nil, maxLargeResponseSize)
+	if err != nil {
+		return result, err
+	}
+	if err := json.Unmarshal([]byte(text), &result); err != nil {
+		return api.Probes{}, fmt.Errorf("rest: GET %s: status %d: %s", u, code, truncate(text))
+	}
+	if result.Member == "" { // An unknown path is served as a health check.
+		return api.Probes{}, errors.ErrUnsupported
+	}
+	return result, nil
+}

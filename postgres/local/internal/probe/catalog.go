@@ -1,0 +1,60 @@
+package probe
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// catalog holds what an attempt cannot show: the limits from which a superuser is exempt, and the causes of waits.
+type catalog struct {
+	Current    string // the database of the agent's session
+	Sessions   int
+	Limit      int  // the number of sessions at which ordinary users are refused
+	Committing bool // An earlier commit probe has not returned.
+	Databases  []database
+}
+
+type database struct {
+	OID, Name string
+	Allowed   bool // datallowconn
+	Sessions  int
+	Limit     int  // datconnlimit
+	Busy      bool // A running statement, or its replay, is dropping, copying or moving the database.
+	Blocker   int  // the process for which a login has been waiting for a second, or 0
+}
+
+// catalogSQL returns a catalog. It does not count the sessions that the check itself has just opened. A process has no
+// database in pg_stat_activity until its login is complete. A datconnlimit of -2 marks a database that is being dropped.
+const catalogSQL = `WITH sessions AS (
+		SELECT datid FROM pg_stat_activity WHERE backend_type = 'client backend'
+			AND NOT (application_name LIKE 'pgregent%' AND backend_start > now() - interval '2 s')),
+	locks AS (
+		SELECT l.*, a.state, a.datid, CASE WHEN classid = 'pg_database'::regclass THEN objid ELSE l.database END AS db
+		FROM pg_locks l LEFT JOIN pg_stat_activity a USING (pid) WHERE classid = 'pg_database'::regclass OR NOT granted)
+	SELECT json_build_object('current', current_database(),
+		'sessions', (SELECT count(*) FROM sessions),
+		'limit', current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+			- coalesce(current_setting('reserved_connections', true)::int, 0),
+		'committing', EXISTS (SELECT FROM pg_stat_activity
+			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
+		'databases', (SELECT json_agg(json_build_object('oid', d.oid::text, 'name', datname, 'allowed', datallowconn,
+			'sessions', (SELECT count(*) FROM sessions WHERE datid = d.oid),
+			'limit', datconnlimit,
+			'busy', EXISTS (SELECT FROM locks WHERE db = d.oid AND granted AND mode IN ('ShareLock', 'AccessExclusiveLock')
+				AND coalesce(state, 'active') = 'active'),
+			'blocker', (SELECT (pg_blocking_pids(pid))[1] FROM locks WHERE db = d.oid AND datid IS NULL
+				AND mode <> 'AccessExclusiveLock' AND waitstart < now() - interval '1 s' LIMIT 1)) ORDER BY datname)
+			FROM pg_database d WHERE (datallowconn OR NOT datistemplate) AND datconnlimit <> -2))`
+
+func readCatalog(ctx context.Context, conn *pgconn.PgConn) (c catalog, _ error) {
+	text, err := pgsql.QueryText(ctx, conn, catalogSQL, pgclient.ProbeApplicationName)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &c)
+	}
+	return c, err
+}

@@ -1,0 +1,54 @@
+package probe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// lockRowSQL takes the weakest lock on a catalog row that is never updated. That assigns a transaction ID and writes WAL,
+// without which a commit is neither flushed nor replicated synchronously. Logical decoding shows no change.
+const lockRowSQL = `1 FROM pg_am WHERE amname = 'heap' FOR KEY SHARE`
+
+// commitSQL commits inside a DO block, because statement_timeout does not apply to an ordinary commit. The server thus ends
+// the wait for a standby by itself, even if the agent has exited. A weaker synchronous_commit may be the superuser's alone.
+const commitSQL = `DO $$BEGIN
+	IF current_setting('synchronous_commit') IN ('off', 'local') THEN SET LOCAL synchronous_commit = on; END IF;
+	PERFORM ` + lockRowSQL + `;
+	COMMIT;
+END$$`
+
+func (p prober) commit(ctx context.Context, c catalog) postgres.ProbeResult {
+	remedy := "correct what the error names; after a timeout, check the disk of pg_wal and the waits in pg_stat_activity"
+	if c.Committing { // A hung disk ignores statement_timeout, so each probe would use up another connection.
+		return newResult(postgres.ProbeCommit, "", errors.New("the commit of an earlier check is still waiting"), remedy)
+	}
+	t := p.client.ProbeTarget(c.Current)
+	t.Params["statement_timeout"] = strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10)
+	t.Params["default_transaction_read_only"] = "off" // The login probe tests this default in each database.
+	// A commit whose wait is cancelled succeeds, with only a warning.
+	var cancelledWait error
+	t.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+		if n.Routine == "SyncRepWaitForLSN" {
+			cancelledWait = (*pgconn.PgError)(n)
+			remedy = "start or repair the synchronous standbys; pg_stat_replication on the primary shows which are behind"
+		}
+	}
+	conn, err := p.connect(ctx, t)
+	connected := err == nil
+	if connected {
+		err = pgsql.Exec(ctx, conn, commitSQL)
+		pgsql.Close(conn)
+	}
+	r := newResult(postgres.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
+	if !connected || r.SQLState == undefinedObject { // PL/pgSQL can be dropped.
+		r.Outcome = postgres.ProbeUnknown
+	}
+	return r
+}

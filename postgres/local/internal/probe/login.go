@@ -1,0 +1,137 @@
+package probe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+const maxConcurrentLogins = 4
+
+// loginToAll opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five seconds
+// for other sessions to exit, so they do not fail because of it.
+func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before catalog, writable bool) []postgres.ProbeResult {
+	free := before.Limit - before.Sessions
+	if free <= 0 {
+		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
+		return []postgres.ProbeResult{newResult(postgres.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections")}
+	}
+	// The end of the time is reserved for the second look at the catalog.
+	deadline, _ := ctx.Deadline()
+	logins, cancel := context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/10))
+	defer cancel()
+	results := make([]postgres.ProbeResult, len(before.Databases))
+	running := make(chan struct{}, min(1+free/8, maxConcurrentLogins)) // The last connections are left to applications.
+	var wg sync.WaitGroup
+	for i, db := range before.Databases {
+		running <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-running }()
+			results[i] = p.login(logins, db, writable)
+			mayBeTransient := results[i].SQLState != "" && results[i].Kind == postgres.ProbeLogin
+			if mayBeTransient { // A recovery conflict, for example, terminates sessions.
+				results[i] = p.login(logins, db, writable)
+			}
+		})
+	}
+	wg.Wait()
+
+	after, err := readCatalog(ctx, conn)
+	for i, db := range before.Databases {
+		if err != nil || results[i].Outcome == postgres.ProbePassed {
+			continue
+		}
+		j := slices.IndexFunc(after.Databases, func(d database) bool { return d.OID == db.OID && d.Name == db.Name })
+		if j < 0 {
+			results[i] = skipped(db)
+		} else if r, found := findObstacle(after.Databases[j]); found {
+			results[i] = r
+		}
+	}
+	return results
+}
+
+func skipped(db database) postgres.ProbeResult {
+	return postgres.ProbeResult{Kind: postgres.ProbeLogin, Target: db.Name, Outcome: postgres.ProbeSkipped,
+		Error: "the database is being dropped, renamed or copied", Remedy: "run `pgregent check` again"}
+}
+
+// findObstacle returns the result of a login if the catalog determines it. A login that waits for a lock ignores timeouts
+// and the loss of its client, so none is added to one that is already waiting.
+func findObstacle(db database) (_ postgres.ProbeResult, found bool) {
+	switch {
+	case db.Busy:
+		return skipped(db), true
+	case db.Blocker != 0:
+		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("logins wait for a lock of process %d", db.Blocker),
+			"end the transaction on the primary that holds the lock"), true
+	case db.Limit >= 0 && db.Sessions >= db.Limit:
+		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("its connection limit of %d is reached", db.Limit),
+			runOnPrimary("ALTER DATABASE "+pgsql.QuoteIdent(db.Name)+" CONNECTION LIMIT -1")), true
+	}
+	return postgres.ProbeResult{}, false
+}
+
+func (p prober) login(ctx context.Context, db database, writable bool) postgres.ProbeResult {
+	if r, found := findObstacle(db); found {
+		return r
+	}
+	t := p.client.ProbeTarget(db.Name)
+	maps.Copy(t.Params, pgsql.StatementTimeoutFor(ctx))
+	conn, err := p.connect(ctx, t)
+	defer pgsql.Close(conn)
+	isReadOnly := err == nil && conn.ParameterStatus("default_transaction_read_only") == "on"
+	if writable && isReadOnly {
+		return p.explainReadOnly(ctx, conn, db)
+	}
+	r := newResult(postgres.ProbeLogin, db.Name, err,
+		"install on this member what the error names, or correct the setting that refers to it; PostgreSQL's log has details")
+	switch {
+	case err == nil:
+	case !db.Allowed:
+		r.Remedy = runOnPrimary("ALTER DATABASE " + pgsql.QuoteIdent(db.Name) + " ALLOW_CONNECTIONS true")
+	case r.SQLState == undefinedDatabase:
+		r.Remedy = "restore the database's directory, or reinitialize this member from one that has it"
+	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword: // Other rules may apply to applications.
+		r.Outcome = postgres.ProbeUnknown
+		r.Remedy = "let the superuser connect to the database from its own host, in postgresql.pg_hba"
+	case ctx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
+		r.Outcome = postgres.ProbeUnknown
+		r.Error = "the check ran out of time"
+		r.Remedy = "run `pgregent check --timeout 30s`"
+	case r.SQLState == "" || r.SQLState == tooManyConnections:
+		_, r.Remedy, _ = pgclient.ExplainLoginError(err)
+	}
+	return r
+}
+
+// explainReadOnly attempts a write in a session that is read-only by default, and finds where that default is set.
+func (p prober) explainReadOnly(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+	const parameter = "default_transaction_read_only"
+	source, _ := pgsql.QueryText(ctx, conn, "SELECT source FROM pg_settings WHERE name = $1", parameter)
+	name := pgsql.QuoteIdent(db.Name)
+	role := "ROLE " + pgsql.QuoteIdent(p.client.Credentials(pgclient.Superuser).Username)
+	objects := map[string]string{
+		"global": "ROLE ALL", "database": "DATABASE " + name, "user": role, "database user": role + " IN DATABASE " + name,
+	}
+	remedy := "turn off " + parameter + " in the server's configuration"
+	if object, ok := objects[source]; ok {
+		remedy = runOnPrimary("BEGIN READ WRITE; ALTER " + object + " RESET " + parameter + "; COMMIT")
+	}
+	// The transaction is never committed, so it cannot wait for a standby if a reload has just changed the default.
+	r := newResult(postgres.ProbeWritable, db.Name, pgsql.Exec(ctx, conn, "BEGIN; SELECT "+lockRowSQL), remedy)
+	if source == "user" || source == "database user" { // The superuser's own setting hides the one for applications.
+		r.Outcome = postgres.ProbeUnknown
+	}
+	return r
+}

@@ -1,0 +1,116 @@
+// Package probe tests whether commits, logins and replication connections work, by attempting them.
+package probe
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+const (
+	maxDuration = time.Minute
+
+	invalidAuthorization = "28000"
+	invalidPassword      = "28P01"
+	insufficientRights   = "42501"
+	undefinedDatabase    = "3D000"
+	undefinedObject      = "42704"
+	tooManyConnections   = "53300"
+)
+
+// prober holds the state of one run.
+type prober struct {
+	client *pgclient.Client
+	// timeout limits one attempt. It leaves time to find out why the attempt failed.
+	timeout time.Duration
+}
+
+// Run implements postgres.Prober.
+func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOptions) []postgres.ProbeResult {
+	ctx, cancel := context.WithTimeout(ctx, maxDuration)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	p := prober{client: client, timeout: time.Until(deadline) * 3 / 5}
+
+	// This session also proves that the local address belongs to this member's server, before anything is written there.
+	conn, err := client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
+	defer pgsql.Close(conn)
+	var before catalog
+	if err == nil {
+		client.ReadExpiredRoles(ctx, conn)
+		before, err = readCatalog(ctx, conn)
+	}
+	if err != nil {
+		_, remedy, _ := pgclient.ExplainLoginError(err)
+		return []postgres.ProbeResult{newResult(postgres.ProbeLogin, "", err, remedy)}
+	}
+
+	var wg sync.WaitGroup
+	var commits, logins []postgres.ProbeResult
+	peers := make([]postgres.ProbeResult, len(options.Peers))
+	for i, peer := range options.Peers {
+		wg.Go(func() { peers[i] = p.replicate(ctx, peer) })
+	}
+	if options.Commit {
+		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
+	}
+	if options.Login {
+		logins = p.loginToAll(ctx, conn, before, options.Commit)
+	}
+	wg.Wait()
+	return slices.Concat(commits, logins, peers)
+}
+
+// connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
+func (p prober) connect(ctx context.Context, t pgclient.Target) (*pgconn.PgConn, error) {
+	const retries, backoff = 4, 200 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, p.timeout)
+	defer cancel()
+	for i := 0; ; i++ {
+		conn, err := p.client.ConnectUnrecorded(ctx, t)
+		var refusal *pgconn.PgError
+		isFull := errors.As(err, &refusal) && refusal.Code == tooManyConnections
+		if !isFull || i == retries {
+			return conn, err
+		}
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(rand.N(backoff)):
+		}
+	}
+}
+
+// newResult returns a failure with the remedy, or a success if err is nil.
+func newResult(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+	if err == nil {
+		return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbePassed}
+	}
+	r := postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Remedy: remedy}
+	var server *pgconn.PgError
+	switch {
+	case errors.As(err, &server):
+		r.SQLState = server.Code
+		r.Error = server.Severity + ": " + server.Message
+		if more := strings.TrimSpace(server.Detail + " " + server.Hint); more != "" {
+			r.Error += " (" + more + ")"
+		}
+	case errors.Is(err, context.DeadlineExceeded):
+		r.Error = "the server did not respond in time"
+	default:
+		r.Error, _, _ = pgclient.ExplainLoginError(err)
+	}
+	return r
+}
+
+func runOnPrimary(sql string) string { return "run `" + sql + "` on the primary" }

@@ -1,0 +1,50 @@
+package postgres
+
+import "context"
+
+// Prober tests a running server by doing what clients and standbys do.
+type Prober interface {
+	// Probe runs the tests and returns by the deadline of ctx. A node calls it only on request. Calls do not overlap each
+	// other, but may overlap any other method.
+	Probe(ctx context.Context, options ProbeOptions) []ProbeResult
+}
+
+// ProbeOptions selects the tests.
+type ProbeOptions struct {
+	Commit bool     // commit a transaction that changes no data
+	Login  bool     // open a session in every database
+	Peers  []Source // open a replication connection to each
+}
+
+// ProbeKind says what a probe tests.
+type ProbeKind string
+
+// The kinds of probes.
+const (
+	ProbeCommit      ProbeKind = "commit"
+	ProbeLogin       ProbeKind = "login"       // The target is a database, or empty for all of them.
+	ProbeWritable    ProbeKind = "writable"    // The target is a database.
+	ProbeReplication ProbeKind = "replication" // The target is a member.
+)
+
+// ProbeOutcome says how a probe ended.
+type ProbeOutcome string
+
+// The outcomes of probes.
+const (
+	ProbePassed  ProbeOutcome = "passed"
+	ProbeFailed  ProbeOutcome = "failed"
+	ProbeUnknown ProbeOutcome = "unknown" // The probe could not determine what a client would see.
+	ProbeSkipped ProbeOutcome = "skipped" // The target is being changed, for example by DROP DATABASE.
+)
+
+// ProbeResult is the result of one test.
+type ProbeResult struct {
+	Kind    ProbeKind    `json:"kind"`
+	Target  string       `json:"target,omitempty"`
+	Outcome ProbeOutcome `json:"outcome"`
+	// Error is the server's own message if it sent one. Error and Remedy are empty if the probe passed.
+	Error    string `json:"error,omitempty"`
+	SQLState string `json:"sqlstate,omitempty"`
+	Remedy   string `json:"remedy,omitempty"`
+}
