@@ -30,8 +30,9 @@ type session struct {
 // connect opens a session. An empty database selects the configured one.
 func (v *Verifier) connect(ctx context.Context, to postgres.Source, database string) (_ *session, err error) {
 	defer op.WrapError(&err, "connect to "+to.Name)
+	// Most relations are so small that planning or compiling a statement would take longer than reading them.
 	params := map[string]string{"jit": "off", "statement_timeout": fmt.Sprint(queryTimeout.Milliseconds()),
-		"idle_session_timeout": "0", "default_transaction_isolation": "read committed"}
+		"idle_session_timeout": "0", "default_transaction_isolation": "read committed", "plan_cache_mode": "force_generic_plan"}
 	s := &session{source: to, prepared: map[string]string{}}
 	if to.Host == "" {
 		s.conn, err = v.client.ConnectLocalWithoutFallback(ctx, database, params)
@@ -112,7 +113,8 @@ const pageLSNsSQL = `SELECT string_agg(
 // readLSNs returns the concatenated LSNs of the chunk that begins at the given block.
 func (s *session) readLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
 	path, offset := rel.locate(block)
-	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
+	const pieceSize = 1 << 20 // The server opens the file for each piece.
+	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, pieceSize)
 }
 
 // readPage reads a page from the server's files, bypassing its shared buffers.
