@@ -20,12 +20,13 @@
 //
 // A page is outdated if a peer has a valid, newer version whose LSN does not exceed the horizon. The horizon is the redo
 // position of the last local checkpoint or restartpoint before the scan. Every change up to it has been written to the
-// local files, whatever is in shared buffers and however far either server has advanced since. Three cases remain in which
+// local files, whatever is in shared buffers and however far either server has advanced since. Four cases remain in which
 // a sound server lacks such a version:
 //
 //   - Only hint bits differ. A record that sets them does not always advance the page's LSN on both servers. The pages must
 //     therefore also differ in content that is always logged.
 //   - The page is empty. Extending a relation is not logged.
+//   - The LSN is not a position in the WAL. Index builds write pages with the LSNs 0 and 1, which are no evidence.
 //   - VACUUM has truncated the relation here and not yet on the peer. The peer's page is therefore read again after the peer
 //     has passed the local end of the WAL and has released its exclusive lock on the relation. A primary holds that lock
 //     from before it logs a truncation until the file is truncated.

@@ -7,6 +7,23 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
+func TestPlaceholderLSNsAreNoEvidence(t *testing.T) {
+	var r run
+	r.result.Horizon = 1 << 24
+	assert.False(t, r.isWritten(0))
+	assert.False(t, r.isWritten(1))
+	assert.True(t, r.isWritten(r.result.Horizon))
+	assert.False(t, r.isWritten(r.result.Horizon+1))
+}
+
+func BenchmarkChecksum(b *testing.B) {
+	var p page
+	b.SetBytes(pageSize)
+	for b.Loop() {
+		p.checksum(0)
+	}
+}
+
 // A real server produces a newer page that differs only in hints by a race, so these pages are constructed.
 func TestOnlyLoggedChangesOutdateAPage(t *testing.T) {
 	const length, tuple = 32, pageSize - 32

@@ -75,7 +75,12 @@ func (r *run) scanChunk(ctx context.Context, rel relation, first uint32) (pages 
 }
 
 // isWritten reports whether the local files must have the change that gave a page this LSN.
-func (r *run) isWritten(lsn wal.LSN) bool { return lsn != 0 && lsn <= r.result.Horizon }
+func (r *run) isWritten(lsn wal.LSN) bool {
+	// The primary writes the pages of a new GiST index with this placeholder and logs them afterwards. It says nothing about
+	// their age, and a standby may have them only in shared buffers.
+	const gistBuildLSN = 1
+	return lsn > gistBuildLSN && lsn <= r.result.Horizon
+}
 
 // scanLocalChunk applies the rules that need no peer, and returns the LSNs of the pages.
 func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) (lsns []wal.LSN, err error) {
