@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -47,7 +48,27 @@ func (s *session) statusesForForecast(ctx context.Context) ([]rest.PollResult, e
 			return nil, fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
 	}
+	s.refreshLinks(ctx, statuses)
 	return statuses, nil
+}
+
+// refreshLinks asks each member whom it cannot reach now. If that fails, its status has the result of its last poll.
+func (s *session) refreshLinks(ctx context.Context, statuses []rest.PollResult) {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, a := range statuses {
+		if a.Err != nil || a.Status.Pgregent == nil {
+			continue
+		}
+		m, _ := s.clusterState.Member(a.Member)
+		wg.Go(func() {
+			if names, err := s.client.UnreachableFrom(ctx, m.APIURL); err == nil {
+				statuses[i] = a.WithUnreachable(names)
+			}
+		})
+	}
+	wg.Wait()
 }
 
 func (s *session) whatIf(ctx context.Context, cases []string, format string) error {

@@ -183,3 +183,13 @@ func TestSites(t *testing.T) {
 	s["pg2 site"] = "east"
 	require.Contains(t, program(t, s)("list"), " Site: east, Cluster: demo ")
 }
+
+// The client reaches both members, but they cannot reach each other, so the witness holds the DCS together.
+func TestWhatIfAsksMembersForBrokenLinks(t *testing.T) {
+	responses := statuses()
+	responses["dcs_voters"] = `{"voters":["pg1","pg2","w"]}`
+	require.Regexp(t, "^OK: ", program(t, responses)("whatif", "--lost", "w"))
+	responses["pg1 /links"] = `{"member":"pg1","unreachable":["pg2"]}`
+	responses["pg2 /links"] = `{"member":"pg2","unreachable":["pg1"]}`
+	require.Regexp(t, "^OUTAGE: (?s:.*)repair the network between pg1 and pg2", program(t, responses)("whatif", "--lost", "w"))
+}
