@@ -29,6 +29,7 @@ type run struct {
 	walEnd    wal.LSN   // the latest known end of the local WAL
 	nextRead  time.Time // when MaxRate allows the next chunk
 	buffer    []byte
+	lsns      [chunkPages]wal.LSN
 	result    postgres.Verification
 }
 

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// chunkPages is the unit of throttling and of requests to peers. It divides segmentPages.
-	chunkPages = 1024
+	// chunkPages is the unit of throttling and of requests to peers. It divides segmentPages. A peer pays for page faults in
+	// new buffers once per request, so a chunk is much larger than readSize.
+	chunkPages = 4096
 	// readSize is small enough for the data to stay in the processor's cache.
 	readSize = 32 * pageSize
 )
@@ -82,13 +83,14 @@ func (r *run) isWritten(lsn wal.LSN) bool {
 	return lsn > gistBuildLSN && lsn <= r.result.Horizon
 }
 
-// scanLocalChunk applies the rules that need no peer, and returns the LSNs of the pages.
-func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) (lsns []wal.LSN, err error) {
+// scanLocalChunk applies the rules that need no peer, and returns the LSNs of the pages. The next call overwrites them.
+func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([]wal.LSN, error) {
 	f, offset, err := r.open(rel, first)
 	if f == nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
+	lsns := r.lsns[:0]
 	for n := readSize; n == readSize && len(lsns) < chunkPages; offset += readSize {
 		n, err = f.ReadAt(r.buffer, offset)
 		if err := classifyFileError(err); err != nil {

@@ -113,8 +113,7 @@ const pageLSNsSQL = `SELECT string_agg(
 // readLSNs returns the concatenated LSNs of the chunk that begins at the given block.
 func (s *session) readLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
 	path, offset := rel.locate(block)
-	const pieceSize = 1 << 20 // The server opens the file for each piece.
-	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, pieceSize)
+	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
 }
 
 // readPage reads a page from the server's files, bypassing its shared buffers.
