@@ -1,0 +1,222 @@
+package verdict
+
+// documented holds conditions from the documentation and from bug reports.
+var documented = []condition{{
+	name:   "nothing",
+	inject: steps(),
+}, {
+	name:   "after-switchover",
+	inject: shell(standby, "pgregent switchover --candidate $NAME --force"),
+}, {
+	name:   "standby-stopped",
+	inject: stop(standby),
+	names:  "start [^;]*(machine|agent)",
+	repair: start(standby),
+}, {
+	name:   "majority-lost",
+	inject: powerOff(standbys),
+	names:  "start [^;]*(machine|agent)",
+	repair: start(standbys),
+}, {
+	name:   "leader-lost",
+	inject: powerOff(firstLeader),
+	names:  "start [^;]*(machine|agent)",
+	repair: start(firstLeader),
+}, {
+	name:   "primary-crashes",
+	inject: crash(leader, "checkpointer"),
+}, {
+	name:   "etcd-hangs",
+	inject: suspend(standby, "pgregent-etcd"),
+	names:  "etcd|embedded DCS on",
+	repair: resumeProcesses,
+}, {
+	name:   "postmaster-suspended",
+	inject: suspend(leader, "bin/postgres"),
+	names:  "postmaster",
+	repair: resumeProcesses,
+}, {
+	name:   "replay-hangs",
+	inject: suspend(standbys, "startup"),
+	names:  "replay|startup process",
+	repair: resumeProcesses,
+}, {
+	name:   "replication-role-expired",
+	inject: sql(leader, "ALTER ROLE replicator VALID UNTIL 'yesterday'"),
+	names:  "expired|valid until",
+	repair: sql(leader, "ALTER ROLE replicator VALID UNTIL 'infinity'"),
+}, {
+	name:   "replication-role-cannot-log-in",
+	inject: sql(leader, "ALTER ROLE replicator NOLOGIN"),
+	names:  "not permitted to log in|NOLOGIN",
+	repair: sql(leader, "ALTER ROLE replicator LOGIN"),
+}, {
+	name:   "replication-attribute-revoked",
+	inject: sql(leader, "ALTER ROLE replicator NOREPLICATION"),
+	names:  "replication (role|attribute)",
+	repair: sql(leader, "ALTER ROLE replicator REPLICATION"),
+}, {
+	name:   "replication-password-changed",
+	inject: sql(leader, "ALTER ROLE replicator PASSWORD 'changed by hand'"),
+	names:  "password",
+	repair: restorePassword("replicator", "replication"),
+}, {
+	name:   "superuser-expired",
+	inject: sql(leader, "ALTER ROLE postgres VALID UNTIL 'yesterday'"),
+	names:  "expired|valid until",
+	repair: sql(leader, "ALTER ROLE postgres VALID UNTIL 'infinity'"),
+}, {
+	name:   "superuser-statement-timeout",
+	inject: sql(leader, "ALTER ROLE postgres SET statement_timeout = 1"),
+	names:  "statement.timeout",
+	repair: sql(leader, "ALTER ROLE postgres RESET statement_timeout"),
+}, {
+	name:   "database-refuses-connections",
+	inject: sql(leader, "ALTER DATABASE shop ALLOW_CONNECTIONS false"),
+	names:  "allow_connections|not currently accepting",
+	repair: sql(leader, "ALTER DATABASE shop ALLOW_CONNECTIONS true"),
+}, {
+	name:   "database-preloads-missing-library",
+	inject: sql(leader, "ALTER DATABASE shop SET session_preload_libraries = 'uninstalled'"),
+	names:  "uninstalled",
+	repair: sql(leader, "ALTER DATABASE shop RESET session_preload_libraries"),
+}, {
+	name:   "database-commits-asynchronously",
+	inject: sql(leader, "ALTER DATABASE shop SET synchronous_commit = off"),
+	names:  "synchronous_commit",
+	repair: sql(leader, "ALTER DATABASE shop RESET synchronous_commit"),
+}, {
+	name:   "locale-missing",
+	inject: shell(standby, "rm -r $LOCALES"),
+	names:  "locale",
+	repair: shell(standby, installLocale),
+}, {
+	name:   "alter-system-max-connections",
+	inject: alterSystem(firstLeader, "SET max_connections = 40"),
+	names:  "max_connections",
+	repair: alterSystem(firstLeader, "RESET max_connections"),
+}, {
+	name:   "alter-system-work-mem",
+	inject: alterSystem(standby, "SET work_mem = '33MB'"),
+	names:  "work_mem",
+	repair: alterSystem(standby, "RESET work_mem"),
+}, {
+	name:   "alter-system-read-only-leader",
+	inject: alterSystem(firstLeader, "SET default_transaction_read_only = on"),
+	names:  "default_transaction_read_only",
+	repair: alterSystem(firstLeader, "RESET default_transaction_read_only"),
+}, {
+	name:   "alter-system-read-only-standby",
+	inject: alterSystem(standby, "SET default_transaction_read_only = on"),
+	names:  "default_transaction_read_only",
+	repair: alterSystem(standby, "RESET default_transaction_read_only"),
+}, {
+	name:   "alter-system-asynchronous-commit",
+	inject: alterSystem(firstLeader, "SET synchronous_commit = off"),
+	names:  "synchronous_commit",
+	repair: alterSystem(firstLeader, "RESET synchronous_commit"),
+}, {
+	name:   "alter-system-unknown-standby",
+	inject: alterSystem(firstLeader, "SET synchronous_standby_names = 'retired'"),
+	names:  "synchronous_standby_names",
+	repair: alterSystem(firstLeader, "RESET synchronous_standby_names"),
+}, {
+	name:   "alter-system-no-synchronous-standby",
+	inject: alterSystem(firstLeader, "SET synchronous_standby_names = ''"),
+	names:  "synchronous_standby_names",
+	repair: alterSystem(firstLeader, "RESET synchronous_standby_names"),
+}, {
+	name:   "alter-system-missing-library",
+	inject: alterSystem(standby, "SET shared_preload_libraries = 'uninstalled'"),
+	names:  "shared_preload_libraries",
+	repair: alterSystem(standby, "RESET shared_preload_libraries"),
+}, {
+	name:   "standby-does-not-archive",
+	inject: configure(standby, "postgresql.parameters.archive_command", ""),
+	names:  "archive_command",
+	repair: restoreConfig(standby),
+}, {
+	name: "hba-omits-application",
+	inject: configure(standby, "postgresql.pg_hba", []string{
+		"local all all peer", "hostssl all postgres,rewinder all scram-sha-256", "hostssl replication replicator all scram-sha-256",
+	}),
+	names:  "pg_hba",
+	repair: restoreConfig(standby),
+}, {
+	name:   "hba-omits-replication",
+	inject: configure(standby, "postgresql.pg_hba", []string{"local all all peer", "hostssl all all all scram-sha-256"}),
+	names:  "pg_hba",
+	repair: restoreConfig(standby),
+}, {
+	name:   "every-standby-nosync",
+	inject: configure(standbys, "tags.nosync", true),
+	names:  "nosync",
+	repair: restoreConfig(standbys),
+}, {
+	name:   "parameter-invalid",
+	inject: configure(standby, "postgresql.parameters.work_mem", "plenty"),
+	names:  "work_mem",
+	repair: restoreConfig(standby),
+}, {
+	name:   "replay-delayed",
+	inject: configure(standby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h"),
+	names:  "recovery_min_apply_delay",
+	repair: restoreConfig(standby),
+}, {
+	name:   "restart-pending",
+	inject: editConfig("postgresql.parameters.max_files_per_process=900"),
+}, {
+	name:   "full-page-writes-off",
+	inject: editConfig("postgresql.parameters.full_page_writes=off"),
+	names:  "full_page_writes",
+	repair: editConfig("postgresql.parameters.full_page_writes=null"),
+}, {
+	name:   "failover-manual",
+	inject: editConfig("failover=manual"),
+	names:  "manual",
+	repair: editConfig("failover=null"),
+}, {
+	name:   "preferred-site-misspelled",
+	inject: editConfig("preferred_site=esat"),
+	names:  "preferred_site",
+	repair: editConfig("preferred_site=null"),
+}, {
+	name:   "too-many-synchronous-standbys",
+	inject: editConfig("synchronous_node_count=3"),
+	names:  "synchronous_node_count",
+	repair: editConfig("synchronous_node_count=null"),
+}, {
+	name:   "logical-slot-without-consumer",
+	inject: editConfig("slots.cdc.type=logical", "slots.cdc.database=shop", "slots.cdc.plugin=test_decoding"),
+	names:  "cdc",
+	repair: editConfig("slots=null"),
+}, {
+	name:   "state-directory-unwritable",
+	inject: shell(standby, "chmod 500 data.pgregent"),
+	names:  `state directory|data\.pgregent`,
+	repair: shell(standby, "chmod 700 data.pgregent"),
+}, {
+	name:   "data-directory-lost",
+	inject: steps(stop(standby), shell(standby, "rm -r $PGDATA"), start(standby)),
+}, {
+	name:   "table-file-missing",
+	deep:   true,
+	inject: damage("history", "rm $FILE"),
+}, {
+	name:   "table-file-truncated",
+	deep:   true,
+	inject: damage("history", "truncate --size 8192 $FILE"),
+}, {
+	name:   "table-page-zeroed",
+	deep:   true,
+	inject: damage("history", "dd if=/dev/zero of=$FILE bs=8192 seek=3 count=1 conv=notrunc"),
+}, {
+	name:   "index-checksum-wrong",
+	deep:   true,
+	inject: damage("history_pkey", "printf damage | dd of=$FILE bs=1 seek=14000 conv=notrunc"),
+}, {
+	name: "table-file-stale",
+	deep: true,
+	inject: steps(flush, withFile("orders", "cp $FILE snapshot"), (*testbed).commitEverywhere,
+		damage("orders", "mv snapshot $FILE")),
+}}

@@ -1,0 +1,159 @@
+package verdict
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	// noticeTimeout is how long check must say OK before the leader is lost. Members report some problems only after 10 s.
+	noticeTimeout = 13 * time.Second
+	// commitTimeout is how long the application retries a commit.
+	commitTimeout = 10 * time.Second
+	// recoveryTimeout limits a failover, and the time that a remedy may take to have an effect.
+	recoveryTimeout = 40 * time.Second
+	checkInterval   = 2 * time.Second
+	retryInterval   = 300 * time.Millisecond
+)
+
+// The ways in which a verdict can be wrong.
+var (
+	errNoCommit      = errors.New("check says OK, but the application cannot commit")
+	errNotSurvived   = errors.New("check said OK, but the application or its rows did not survive the loss of the leader")
+	errNotNamed      = errors.New("no finding names what to repair or prints a command")
+	errCommandFailed = errors.New("a printed command fails")
+	errNotCleared    = errors.New("check does not say OK after its remedy")
+)
+
+// condition is a fault, a misconfiguration or a harmless event. It does not say which verdict is expected.
+type condition struct {
+	name   string
+	deep   bool // files are damaged, so check runs with --deep
+	inject step
+	// names is a case-insensitive regular expression for the thing to repair. If it is empty, only a printed command or
+	// pgregent itself can clear a finding.
+	names string
+	// repair undoes inject. It stands in for a remedy in prose if the finding matches names. Otherwise it runs only after
+	// the judgment, so that the cluster can be reused.
+	repair step
+}
+
+func TestVerdict(t *testing.T) {
+	var b *testbed
+	discard := func(t *testing.T) {
+		if b != nil {
+			b.destroy(t)
+			b = nil
+		}
+	}
+	defer discard(t)
+
+	try := func(t *testing.T, c condition) {
+		reusable := false
+		defer func() {
+			if !reusable {
+				discard(t)
+			}
+		}()
+		if b == nil {
+			b = &testbed{}
+			b.create(t)
+		}
+		b.begin(t, c)
+		require.NoError(t, c.inject(b), "inject the condition")
+		err := b.judge()
+		if known := knownFailures[c.name]; known != nil {
+			require.ErrorIs(t, err, known, "the outcome has changed; update knownFailures")
+			t.Logf("known failure: %v", err)
+			return
+		}
+		require.NoError(t, err)
+		if err := b.reset(); err != nil {
+			t.Logf("the cluster cannot be reused: %v", err)
+			return
+		}
+		reusable = true
+	}
+	group := func(name string, conditions []condition) {
+		t.Run(name, func(t *testing.T) {
+			for _, c := range conditions {
+				t.Run(c.name, func(t *testing.T) { try(t, c) })
+			}
+		})
+	}
+	group("independent", independent)
+	group("documented", documented)
+}
+
+// judge returns an error if the verdict on the injected condition is wrong.
+func (b *testbed) judge() error {
+	operator := newOperator(b)
+	began := time.Now()
+	tick := time.NewTicker(checkInterval)
+	defer tick.Stop()
+	for ; ; <-tick.C {
+		r := b.check()
+		if !r.ok() {
+			if err := operator.respond(r); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := operator.failedCommands(); err != nil {
+			return err
+		}
+		if err := retry(commitTimeout, retryInterval, b.commitEverywhere); err != nil {
+			if b.check().ok() {
+				return fmt.Errorf("%w: %w", errNoCommit, err)
+			}
+			if time.Since(began) > 3*recoveryTimeout {
+				return fmt.Errorf("%w, and the verdict alternates: %w", errNoCommit, err)
+			}
+			continue // The condition may have taken effect after the first check.
+		}
+		if b.repaired {
+			return nil
+		}
+		// The condition may still be present, even if a finding has cleared by itself or after a printed command.
+		if time.Since(began) > noticeTimeout {
+			return b.loseLeader()
+		}
+	}
+}
+
+// loseLeader kills the leader at the worst moment, and verifies the application's data on its successor.
+func (b *testbed) loseLeader() error {
+	// The replication connections fail one after the other, and the application commits after each. This favors the
+	// standby that conditions affect, and exposes a commit that is acknowledged before it has been replicated.
+	for _, m := range append(otherStandby(b), b.firstLeader, b.standbys[0]) {
+		if m != b.leader {
+			b.suspendWALSender(m)
+			_ = b.commit("shop", time.Second) // It is right for this commit to wait.
+		}
+	}
+	b.t.Logf("killing the leader, %s", b.leader.Name)
+	b.leader.Kill()
+	err := retry(recoveryTimeout, retryInterval, b.commitEverywhere)
+	if err == nil {
+		err = retry(commitTimeout, time.Second, b.verifyRows)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotSurvived, err)
+	}
+	return nil
+}
+
+// retry calls f until it succeeds or the timeout expires, and returns its last error.
+func retry(timeout, interval time.Duration, f func() error) error {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for began := time.Now(); ; <-tick.C {
+		if err := f(); err == nil || time.Since(began) > timeout {
+			return err
+		}
+	}
+}
