@@ -24,7 +24,7 @@ var (
 	// manualPattern matches a clause that asks for manual work, as opposed to one that explains a command.
 	manualPattern = regexp.MustCompile(
 		`(?i)^(add|close|copy|correct|delete|free|give|install|make|remove|repair|replace|restore|set|start|terminate) `)
-	sqlPattern      = regexp.MustCompile(`^(ALTER|CHECKPOINT|COMMIT|CREATE|DROP|GRANT|REINDEX|ROLLBACK|SELECT|VACUUM)\b`)
+	sqlPattern      = regexp.MustCompile(`^(ALTER|BEGIN|CHECKPOINT|COMMIT|CREATE|DROP|GRANT|REINDEX|ROLLBACK|SELECT|VACUUM)\b`)
 	databasePattern = regexp.MustCompile(`\bin (?:the )?database "?(\w+)`)
 	locationPattern = regexp.MustCompile(`\bon (pg\d|the leader|the primary)\b`)
 	// editorPattern matches a command that opens an editor, so that the change itself is manual work.
