@@ -7,6 +7,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -32,7 +33,7 @@ const statusSQL = `SELECT json_build_object(
 		'Logical', pid IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical')) ORDER BY pid)
 		FROM pg_stat_replication WHERE NOT (state = 'startup' AND application_name = 'pgregent')),
 	'Slots', (SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn,
-		'HasXmin', xmin IS NOT NULL OR catalog_xmin IS NOT NULL, 'WALStatus', wal_status, 'Database', database, 'Plugin', plugin,
+		'HasXmin', xmin IS NOT NULL OR catalog_xmin IS NOT NULL, 'WALStatus', ` + slots.WALStatusSQL + `, 'Database', database, 'Plugin', plugin,
 		'Confirmed', confirmed_flush_lsn, 'Unready', CASE WHEN r.rec AND slot_type = 'logical' AND to_jsonb(s)->>'synced' IS DISTINCT FROM 'true'
 		THEN '?' END) ORDER BY slot_name) FROM pg_replication_slots s WHERE NOT temporary),
 	'segment', CASE WHEN NOT r.rec AND current_setting('archive_mode') <> 'off' THEN

@@ -167,7 +167,8 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 	m.direct = w.Direct
 	m.mu.Unlock()
 	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
-		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
+		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL,
+		'WALStatus', `+WALStatusSQL+`,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
 		'failover', (to_jsonb(s)->>'failover')::bool, 'synced', (to_jsonb(s)->>'synced')::bool)) FROM pg_replication_slots s))`)
 	if err != nil {
@@ -205,7 +206,11 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 	case slotKeep, slotCopy:
 		return nil
 	case slotDrop, slotRecreate:
-		gone, err := dropSlot(ctx, conn, step.name)
+		drop := dropSlot
+		if step.action == slotRecreate && v.existing[step.name].isLostPhysical() {
+			drop = dropActiveSlot
+		}
+		gone, err := drop(ctx, conn, step.name)
 		if err != nil || !gone {
 			return err // it became active again
 		}
