@@ -119,7 +119,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	if err := join.CheckPorts(self, services); err != nil {
 		return err
 	}
-	if err := m.checkDCSUnused(ctx, cl); err != nil {
+	if err := m.checkDCSUnused(ctx, cl, self); err != nil {
 		return err
 	}
 
@@ -197,9 +197,12 @@ func readDCSFile(name string) (map[string]any, error) {
 }
 
 // checkDCSUnused returns an error unless the DCS can hold the new cluster.
-func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster) error {
+func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster, self join.Candidate) error {
 	if cl.HasEmbeddedDCS() {
-		return m.checkEmbeddedDCS()
+		if err := m.checkEmbeddedDCS(); err != nil {
+			return err
+		}
+		return checkNoFormerPeers(ctx, self)
 	}
 	snap, err := m.readExternalDCS(ctx, cl)
 	if err != nil {

@@ -1,0 +1,57 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/join"
+)
+
+// formerPeerTimeout is how long init listens for the members of an existing cluster. etcd dials a missing peer ten times
+// per second, and an attempt that began while the machine was down is retransmitted after a second.
+const formerPeerTimeout = 1500 * time.Millisecond
+
+// checkNoFormerPeers returns an error if the embedded DCS of an existing cluster expects a member at this address. That is
+// the only trace of the cluster after a machine was reinstalled. A second cluster here would lock out the clients of the
+// first, because libpq does not try the next host after a certificate or password error.
+func checkNoFormerPeers(ctx context.Context, self join.Candidate) error {
+	address := self.ListenAddress(join.EtcdPeer)
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = l.Close() }()
+	listening, cancel := context.WithTimeout(ctx, formerPeerTimeout)
+	defer cancel()
+	context.AfterFunc(listening, func() { _ = l.Close() })
+	for {
+		conn, err := l.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return ctx.Err()
+		}
+		if err != nil {
+			return err
+		}
+		if startsTLSHandshake(conn) {
+			peer, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
+			return fmt.Errorf("this machine appears to belong to an existing cluster: %s is connecting to its etcd peer "+
+				"address %s; to return it to that cluster, run `pgregent member remove %s` and `pgregent token create` on "+
+				"a member, then pgregent join here; to create a new cluster, remove this member from the old one or stop "+
+				"that cluster first", peer, address, self.Name)
+		}
+	}
+}
+
+// startsTLSHandshake distinguishes a peer from a monitor that only tests the port. It closes conn.
+func startsTLSHandshake(conn net.Conn) bool {
+	defer func() { _ = conn.Close() }()
+	const handshakeRecord = 22 // RFC 8446, 5.1
+	var first [1]byte
+	_ = conn.SetReadDeadline(time.Now().Add(formerPeerTimeout / 3))
+	_, err := io.ReadFull(conn, first[:])
+	return err == nil && first[0] == handshakeRecord
+}
