@@ -102,15 +102,24 @@ type Options struct {
 	// Addresses are the IP addresses that the callback assigns to the primary's host. The node passes them to its guard,
 	// which removes them if the host no longer runs a primary and the agent cannot do so.
 	Addresses []netip.Addr
+	// CheckRoute, if not nil, tests whether the external system leads clients to this member now. It is called only on
+	// the primary and only on request, as by "pgregent check", which shows its error; see [RouteError] and
+	// [ErrRouteUnverified]. It must change nothing, and must return when ctx is done, after two seconds. Its calls do
+	// not overlap each other, but may overlap Apply.
+	CheckRoute func(ctx context.Context, p Primary) error
 }
 
 // With returns c with its options replaced by o. The addresses of c are kept in addition to those of o, because the guard
-// must still remove them. If c is nil or holds a nil value, With returns nil, which a node rejects.
+// must still remove them. So is its CheckRoute, unless o has one. If c is nil or holds a nil value,
+// With returns nil, which a node rejects.
 func With(c Callback, o Options) Callback {
 	if v := reflect.ValueOf(c); !v.IsValid() || (v.Kind() == reflect.Pointer || v.Kind() == reflect.Func) && v.IsNil() {
 		return nil
 	}
 	o.Addresses = slices.Concat(c.Options().Addresses, o.Addresses)
+	if o.CheckRoute == nil {
+		o.CheckRoute = c.Options().CheckRoute
+	}
 	return withOptions{c, o}
 }
 

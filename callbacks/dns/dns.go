@@ -195,8 +195,8 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 }
 
 // Options implements callbacks.Callback.
-func (*updater) Options() callbacks.Options {
-	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff}
+func (n *updater) Options() callbacks.Options {
+	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff, CheckRoute: n.checkRoute}
 }
 
 // pointAtSelf points the name at this member through one server, and verifies the result.

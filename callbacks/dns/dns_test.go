@@ -104,10 +104,12 @@ func TestFollowsTheLeader(t *testing.T) {
 		o.Targets, o.Port, o.TCP = c.targets, c.port, epoch%2 == 1
 		made, err := New(o)
 		require.NoError(t, err)
+		require.ErrorContains(t, made.Options().CheckRoute(t.Context(), callbacks.Primary{}), "instead of")
 		r := callbackrunner.New([]callbacks.Callback{made}, nil)
 		r.Notify(primaryEvent("pg1", uint64(epoch+1)))
 		took := b.AwaitRecords("db.example.com", c.kind, c.want, 5*time.Second)
 		t.Logf("%s: correct after %v", c.want, took)
+		require.NoError(t, made.Options().CheckRoute(t.Context(), callbacks.Primary{}))
 		r.Close(5 * time.Second)
 		require.Empty(t, r.Problems())
 	}
@@ -120,6 +122,7 @@ func TestServerComesBack(t *testing.T) {
 	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 1)))
 	b.Kill()
 	n, tries := callback(t, options(b, "10.0.0.2")), make(chan error, 100)
+	require.ErrorContains(t, n.checkRoute(t.Context(), callbacks.Primary{}), "no DNS server is listening")
 	r := callbackrunner.New([]callbacks.Callback{callbacks.With(callbacks.Func(
 		func(ctx context.Context, e callbacks.Event) error {
 			err := n.Apply(ctx, e)

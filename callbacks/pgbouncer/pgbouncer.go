@@ -98,8 +98,11 @@ const (
 func (p *Poolers) Callbacks() (all []callbacks.Callback) {
 	for _, b := range p.poolers {
 		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.serverAddress) }
+		check := func(ctx context.Context, primary callbacks.Primary) error {
+			return b.checkRoute(ctx, primary, p.serverAddress)
+		}
 		all = append(all, callbacks.With(callbacks.Func(apply), callbacks.Options{Name: "pgbouncer " + b.address(),
-			Timeout: applyTimeout, ReapplyOnRenewal: true}))
+			Timeout: applyTimeout, ReapplyOnRenewal: true, CheckRoute: check}))
 	}
 	return all
 }

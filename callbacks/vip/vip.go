@@ -50,6 +50,7 @@ func (a *address) Options() callbacks.Options {
 		Timeout:          callTimeout,
 		ReapplyOnRenewal: true,
 		Addresses:        []netip.Addr{a.prefix.Addr()},
+		CheckRoute:       a.checkRoute,
 	}
 }
 

@@ -322,3 +322,19 @@ func TestLifetime(t *testing.T) {
 	_, err := addressLifetime(callbacks.Event{Until: now.Add(900 * time.Millisecond)}, now)
 	require.ErrorContains(t, err, "the lease expires in 900ms")
 }
+
+func TestCheckRoute(t *testing.T) {
+	for _, prefix := range []string{"10.9.0.100/24", "fd09::100/64"} {
+		machines := network(t, 2)
+		c, err := New(Options{Address: prefix, Interface: "eth0"})
+		require.NoError(t, err)
+		check := func(m machine) error {
+			return m.in(func() error { return c.Options().CheckRoute(t.Context(), callbacks.Primary{Port: 5432}) })
+		}
+		machines[0].apply(t, c, callbacks.Event{Role: callbacks.RolePrimary, Until: time.Now().Add(time.Minute)})
+		require.ErrorContains(t, check(machines[0]), "connection refused")
+		machines[0].serve(t, "pg1")
+		require.NoError(t, check(machines[0]))
+		require.ErrorContains(t, check(machines[1]), "does not have the address")
+	}
+}

@@ -77,10 +77,15 @@ const (
 	catalogCloseTimeout = time.Second
 )
 
+// catalogRestoreInterval is the time between tests of whether Consul still has the entry.
+const catalogRestoreInterval = 30 * time.Second
+
 // registrar is the part of consul.Registrar that catalog uses.
 type registrar interface {
 	Update(ctx context.Context, v consul.Service) error
 	Forget()
+	Restore(ctx context.Context) error
+	CheckPrimary(ctx context.Context, scope, member string) error
 }
 
 // catalogStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background
@@ -153,12 +158,16 @@ func (c *catalogStore) queueUpdate(value []byte) {
 func (c *catalogStore) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
+	restore := time.NewTicker(catalogRestoreInterval)
+	defer restore.Stop()
 	for timeout := catalogTimeout; timeout != catalogCloseTimeout; {
 		select {
 		case <-ctx.Done():
 			timeout = catalogCloseTimeout
 		case <-c.wake:
 		case <-retry:
+		case <-restore.C:
+			c.restoreEntry(ctx)
 		}
 		if v := c.pendingEntry.Load(); v != nil && c.writeEntry(context.WithoutCancel(ctx), *v, timeout) == nil {
 			c.pendingEntry.CompareAndSwap(v, nil)
@@ -180,6 +189,14 @@ func (c *catalogStore) writeEntry(ctx context.Context, v consul.Service, timeout
 			"error", err)
 	}
 	return err
+}
+
+func (c *catalogStore) restoreEntry(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
+	defer cancel()
+	if err := c.registrar.Restore(ctx); err != nil { // The HA loop reports an unreachable Consul.
+		c.log.Debug("failed to verify the service in Consul", "error", err)
+	}
 }
 
 // Reconfigure reconfigures the underlying store.

@@ -49,6 +49,10 @@ type recorder struct {
 
 func (r *recorder) Forget() { r.forgets++ }
 
+func (*recorder) Restore(context.Context) error { return nil }
+
+func (*recorder) CheckPrimary(context.Context, string, string) error { return nil }
+
 func (r *recorder) Update(_ context.Context, v consul.Service) error {
 	r.calls <- v
 	if r.fails > 0 {

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -270,7 +271,7 @@ func (d *daemon) buildCallbacks() ([]callbacks.Callback, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(all, custom...), nil
+	return slices.Concat(all, custom, d.consulRoutes()), nil
 }
 
 func proxyURL(c *config.Config) string {

@@ -50,7 +50,7 @@ type Service struct {
 
 // Registrar maintains one member's entry in the catalog of the Store's agent. The daemon calls Update after every HA
 // cycle; it sends no request unless something changed. If the agent loses the entry, because it left the cluster or
-// lost its data, the entry is restored at the next change or after Forget.
+// lost its data, the entry is restored at the next change, after Forget or by Restore.
 //
 // Do not call a Registrar from the HA loop: the local agent may hang, and safety does not depend on the catalog. It is
 // safe for concurrent use.
@@ -88,13 +88,17 @@ func (r *Registrar) Update(ctx context.Context, v Service) error {
 		return fmt.Errorf("consul: register_service: %w", err)
 	}
 	r.registered = nil
-	if err := r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
-		return agent.ServiceRegisterOpts(entry, api.ServiceRegisterOpts{}.WithContext(ctx))
-	}); err != nil {
+	if err := r.register(ctx, entry); err != nil {
 		return fmt.Errorf("consul: register_service: %w", err)
 	}
 	r.registered = &v
 	return nil
+}
+
+func (r *Registrar) register(ctx context.Context, entry *api.AgentServiceRegistration) error {
+	return r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
+		return agent.ServiceRegisterOpts(entry, api.ServiceRegisterOpts{}.WithContext(ctx))
+	})
 }
 
 // Remove deletes the entry, for example when the member shuts down. A missing entry is not an error.

@@ -48,6 +48,7 @@ type worker struct {
 	lastError      string          // error of the last attempt; empty after a success
 	lastPanicEvent callbacks.Event // the last event that caused a panic; accessed only by the calling goroutine
 	retryTimer     *time.Timer
+	routeCheck     *routeCheck // the running call of CheckRoute, or nil
 }
 
 // Timeouts and backoff of a call.

@@ -1,0 +1,83 @@
+package callbackrunner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+const (
+	routeTimeout = 2 * time.Second
+	// routeGrace is how long a call may take after its timeout to return the route's own error.
+	routeGrace = 250 * time.Millisecond
+)
+
+// routeCheck is one call of Options.CheckRoute.
+type routeCheck struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
+
+// CheckRoutes calls the CheckRoute functions of the callbacks concurrently, and returns their results in the order of the
+// callbacks. It returns shortly after routeTimeout even if one hangs.
+func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []api.Route {
+	ctx, cancel := context.WithTimeout(ctx, routeTimeout+routeGrace)
+	defer cancel()
+	workers := slices.DeleteFunc(slices.Clone(r.workers), func(w *worker) bool { return w.CheckRoute == nil || w.handlesReloads })
+	routes := make([]api.Route, len(workers))
+	var wg sync.WaitGroup
+	for i, w := range workers {
+		wg.Go(func() {
+			check := r.startRouteCheck(w, p)
+			select {
+			case <-check.done:
+				routes[i] = newRoute(w.Name, check.err)
+			case <-ctx.Done():
+				routes[i] = newRoute(w.Name, fmt.Errorf("the test did not finish: %w", ctx.Err()))
+			}
+		})
+	}
+	wg.Wait()
+	return routes
+}
+
+// startRouteCheck returns the call that is running, or starts one. Requests share a call, so that a function that hangs
+// does not accumulate goroutines.
+func (r *Runner) startRouteCheck(w *worker, p callbacks.Primary) *routeCheck {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w.routeCheck != nil {
+		return w.routeCheck
+	}
+	check := &routeCheck{done: make(chan struct{})}
+	w.routeCheck = check
+	go func() {
+		defer close(check.done)
+		ctx, cancel := context.WithTimeout(context.Background(), routeTimeout)
+		defer cancel()
+		check.err = sched.RecoverPanic(func() error { return w.CheckRoute(ctx, p) })
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		w.routeCheck = nil
+	}()
+	return check
+}
+
+func newRoute(name string, err error) api.Route {
+	route := api.Route{Name: name, Unverified: errors.Is(err, callbacks.ErrRouteUnverified)}
+	if err != nil {
+		route.Error = cluster.RedactURLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
+	}
+	if detailed, _ := errors.AsType[*callbacks.RouteError](err); detailed != nil {
+		route.Remedy = detailed.Remedy
+	}
+	return route
+}
