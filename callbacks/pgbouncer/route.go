@@ -17,7 +17,7 @@ import (
 
 const (
 	// firstLoginTimeout is short because PgBouncer lets a client wait while its connection to the server fails, and
-	// reports the cause only to the clients that come later.
+	// reports the cause only to the clients that come later. If the user has never logged in, it only logs the cause.
 	firstLoginTimeout = 500 * time.Millisecond
 	// loginRetryBackoff separates the following attempts. The cause that PgBouncer reports is cached, so it may be gone.
 	loginRetryBackoff = 300 * time.Millisecond
@@ -66,7 +66,8 @@ func (b *pooler) checkRoute(ctx context.Context, p callbacks.Primary, server str
 				"console's password; it needs no privileges", b.consoleConfig.User)}
 	}
 	return &callbacks.RouteError{Err: errors.Join(errs...),
-		Remedy: "correct the pooler's [databases] or server_tls settings and reload it; its log has the details"}
+		Remedy: "read the pooler's log; make sure that its [databases] section leads to the primary and that its " +
+			"server_tls_ca_file accepts the certificate of every member, then reload it"}
 }
 
 // chooseDatabases returns a database that the pooler forwards to server or, if there is none, one for each address.
@@ -104,7 +105,7 @@ func (b *pooler) checkDatabase(ctx context.Context, database string, p callbacks
 		}
 	}
 	if isTimeout(err) {
-		err = errors.New("timed out waiting for a server connection")
+		err = errors.New("timed out: the pooler cannot log in to the server, or has no free server connection")
 	}
 	if err != nil {
 		return fmt.Errorf("database %s: %w", database, err)
