@@ -14,6 +14,9 @@ type Inspection struct {
 	Archiver *ArchiverStatus `json:"archiver,omitempty"`
 	// Dependents is nil if they are unknown.
 	Dependents *Dependents `json:"dependents,omitempty"`
+	// BlockingSlots lists the slots in synchronized_standby_slots that are missing, inactive or invalidated, if a logical
+	// consumer is waiting for them.
+	BlockingSlots []string `json:"blocking_slots,omitempty"`
 }
 
 // ArchiverStatus is the state of WAL archiving, from pg_stat_archiver and pg_wal/archive_status.

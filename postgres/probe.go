@@ -35,7 +35,7 @@ const (
 	ProbePassed  ProbeOutcome = "passed"
 	ProbeFailed  ProbeOutcome = "failed"
 	ProbeUnknown ProbeOutcome = "unknown" // The probe could not determine what a client would see.
-	ProbeSkipped ProbeOutcome = "skipped" // The target is being changed, for example by DROP DATABASE.
+	ProbeSkipped ProbeOutcome = "skipped" // The target cannot be tested, for example during DROP DATABASE.
 )
 
 // ProbeResult is the result of one test.

@@ -16,13 +16,14 @@ func (n *Node) Probe(ctx context.Context) api.Probes {
 	r := n.Report()
 	others := slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
 	var state postgres.ProbeResult
-	var links []postgres.ProbeResult
+	var links, routes []postgres.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = n.probeStateDir(ctx) })
 	wg.Go(func() { links = n.probeAPIs(ctx, others) })
+	wg.Go(func() { routes = n.probeRoutes(ctx) })
 	results := n.probePostgres(ctx, r, others)
 	wg.Wait()
-	return api.Probes{Member: r.Name, Results: append(append(results, state), links...)}
+	return api.Probes{Member: r.Name, Results: slices.Concat(append(results, state), links, routes)}
 }
 
 func (n *Node) probePostgres(ctx context.Context, r *api.Report, others []cluster.Member) []postgres.ProbeResult {

@@ -121,6 +121,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.Superseded = n.lineage.Superseded
 	r.ReceiveRate = n.server.ReceiveRate()
 	r.Warmth = n.pageLoader.Warmth()
+	r.ConsumerDelays = n.slots.ObserveConsumers()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom

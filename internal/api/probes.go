@@ -9,6 +9,7 @@ const ProbesPath = "/probes"
 const (
 	ProbeState postgres.ProbeKind = "state" // a durable write to the state directory
 	ProbeAPI   postgres.ProbeKind = "api"   // a request to the REST API of the target member
+	ProbeRoute postgres.ProbeKind = "route" // the CheckRoute function of the target callback
 )
 
 // Probes holds the results of the tests that a member runs on request.

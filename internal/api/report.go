@@ -74,6 +74,8 @@ type Report struct {
 	Counters map[string]float64
 	// Histograms holds durations in seconds for /metrics, keyed like Counters.
 	Histograms map[string]Histogram
+	// ConsumerDelays maps each logical slot of a primary that has unconfirmed WAL to how long it has not advanced.
+	ConsumerDelays map[string]time.Duration
 	// Store holds the DCS client's statistics, or nil if they are unavailable.
 	Store *dcs.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.

@@ -1,6 +1,7 @@
 package callbackrunner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -28,20 +30,20 @@ type routeCheck struct {
 
 // CheckRoutes calls the CheckRoute functions of the callbacks concurrently, and returns their results in the order of the
 // callbacks. It returns shortly after routeTimeout even if one hangs.
-func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []api.Route {
+func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout+routeGrace)
 	defer cancel()
 	workers := slices.DeleteFunc(slices.Clone(r.workers), func(w *worker) bool { return w.CheckRoute == nil || w.handlesReloads })
-	routes := make([]api.Route, len(workers))
+	routes := make([]postgres.ProbeResult, len(workers))
 	var wg sync.WaitGroup
 	for i, w := range workers {
 		wg.Go(func() {
 			check := r.startRouteCheck(w, p)
 			select {
 			case <-check.done:
-				routes[i] = newRoute(w.Name, check.err)
+				routes[i] = routeResult(w.Name, check.err)
 			case <-ctx.Done():
-				routes[i] = newRoute(w.Name, fmt.Errorf("the test did not finish: %w", ctx.Err()))
+				routes[i] = routeResult(w.Name, fmt.Errorf("the test did not finish: %w", ctx.Err()))
 			}
 		})
 	}
@@ -71,13 +73,19 @@ func (r *Runner) startRouteCheck(w *worker, p callbacks.Primary) *routeCheck {
 	return check
 }
 
-func newRoute(name string, err error) api.Route {
-	route := api.Route{Name: name, Unverified: errors.Is(err, callbacks.ErrRouteUnverified)}
-	if err != nil {
-		route.Error = cluster.RedactURLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
+func routeResult(name string, err error) postgres.ProbeResult {
+	route := postgres.ProbeResult{Kind: api.ProbeRoute, Target: name, Outcome: postgres.ProbePassed}
+	if err == nil {
+		return route
 	}
+	route.Outcome = postgres.ProbeFailed
+	if errors.Is(err, callbacks.ErrRouteUnverified) {
+		route.Outcome = postgres.ProbeSkipped
+	}
+	route.Error = cluster.RedactURLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
+	route.Remedy = "follow the advice in the cause, or read the log of that system"
 	if detailed, _ := errors.AsType[*callbacks.RouteError](err); detailed != nil {
-		route.Remedy = detailed.Remedy
+		route.Remedy = cmp.Or(detailed.Remedy, route.Remedy)
 	}
 	return route
 }

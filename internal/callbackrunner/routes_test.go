@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/callbackrunner"
 )
 
@@ -35,13 +34,19 @@ func TestCheckRoutes(t *testing.T) {
 			}),
 		}, nil)
 		for range 2 {
-			require.Equal(t, []api.Route{
-				{Name: "hangs", Error: "the test did not finish: context deadline exceeded"},
-				{Name: "works"},
-				{Name: "panics", Error: "panic: bug"},
-				{Name: "unknown", Error: "not verified", Unverified: true},
-				{Name: "slow", Error: "no backend", Remedy: "add one"},
-			}, r.CheckRoutes(t.Context(), callbacks.Primary{}))
+			results := r.CheckRoutes(t.Context(), callbacks.Primary{})
+			var got [][3]string
+			for _, result := range results {
+				got = append(got, [3]string{result.Target, string(result.Outcome), result.Error})
+			}
+			require.Equal(t, [][3]string{
+				{"hangs", "failed", "the test did not finish: context deadline exceeded"},
+				{"works", "passed", ""},
+				{"panics", "failed", "panic: bug"},
+				{"unknown", "skipped", "not verified"},
+				{"slow", "failed", "no backend"},
+			}, got)
+			require.Equal(t, "add one", results[4].Remedy)
 		}
 		require.EqualValues(t, 1, hung.Load())
 	})

@@ -35,6 +35,7 @@ const (
 
 	codeMemberUnreachable      problem.Code = "member_unreachable"
 	codeMemberMissing          problem.Code = "member_missing"
+	codeMemberForeign          problem.Code = "member_foreign"
 	codeMemberAccessDenied     problem.Code = "member_access_denied"
 	codeDiagnosticsUnavailable problem.Code = "diagnostics_unavailable"
 	codePostgresUnavailable    problem.Code = "postgres_unavailable"
@@ -49,6 +50,9 @@ const (
 	codeCertificateExpiring problem.Code = "certificate_expiring"
 	codeAPIUnauthenticated  problem.Code = "api_unauthenticated"
 	codeAPIUnencrypted      problem.Code = "api_unencrypted"
+
+	codeRouteBroken     problem.Code = "route_broken"
+	codeConsumerStalled problem.Code = "consumer_stalled"
 
 	codePostgresVersionDiffers problem.Code = "postgres_version_differs"
 	codeAgentVersionDiffers    problem.Code = "agent_version_differs"

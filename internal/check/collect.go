@@ -21,6 +21,8 @@ type Facts struct {
 	Snapshot   dcs.Snapshot
 	DCSErr     error
 	DCSLatency time.Duration // of one read over an established connection
+	// EmbeddedDCS reports whether the configuration file selects the embedded DCS. The caller of Collect sets it.
+	EmbeddedDCS bool
 	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
 	Copy    *rest.DCSSnapshot
 	Members []Member

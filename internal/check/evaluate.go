@@ -24,6 +24,7 @@ type Options struct {
 	MinFreePercent, MinFreeBytes uint64
 	MinCertificateValidity       time.Duration
 	MaxArchiveDelay              time.Duration // how long a WAL file may wait to be archived
+	MaxConsumerDelay             time.Duration // how long a logical slot may have unconfirmed WAL without advancing
 	// IgnoredCodes lists the codes of findings to leave out.
 	IgnoredCodes []string
 
@@ -39,6 +40,7 @@ func DefaultOptions() Options {
 		MinFreeBytes:           20 << 30,
 		MinCertificateValidity: 14 * 24 * time.Hour,
 		MaxArchiveDelay:        5 * time.Minute,
+		MaxConsumerDelay:       90 * time.Second, // Some consumers confirm only once a minute.
 	}
 }
 
@@ -121,7 +123,7 @@ func (e *evaluation) isDCSOutage() bool {
 }
 
 func (e *evaluation) checkDCS() {
-	const remedy = "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
+	remedy := e.dcsRemedy()
 	switch {
 	case e.isDCSOutage():
 		e.addFinding(Critical, problem.DCSUnreachable, "",

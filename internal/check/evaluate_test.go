@@ -1,6 +1,7 @@
 package check
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -142,6 +143,27 @@ var evaluateTests = []struct {
 		f.configure(`,"standby_cluster":{"host":"remote"}`)
 		f.pg1.Status = f.pg2.Status
 	}, OK, ""},
+
+	{"routes", func(f *fixture) {
+		f.pg1.Probes.Results = []postgres.ProbeResult{
+			{Kind: api.ProbeRoute, Target: "dns", Outcome: postgres.ProbeFailed, Error: "refused", Remedy: "start it"},
+			{Kind: api.ProbeRoute, Target: "pooler", Outcome: postgres.ProbeSkipped, Error: "no role", Remedy: "create it"},
+		}
+	}, Critical, "route_broken:pg1 not_tested:pg1"},
+	{"a consumer confirms once a minute", func(f *fixture) {
+		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", Active: true, DelaySeconds: 60}}
+	}, OK, ""},
+	{"a consumer hangs", func(f *fixture) {
+		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", Active: true, DelaySeconds: 100}}
+	}, Warning, "consumer_stalled:pg1"},
+	{"a standby's slot blocks a consumer", func(f *fixture) {
+		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", Active: true, DelaySeconds: 10}}
+		f.pg1.Diagnostics.Inspection.BlockingSlots = []string{"pg2"}
+	}, Warning, "consumer_stalled:pg1"},
+	{"a member has another CA", func(f *fixture) {
+		f.pg1.APIURL = "https://127.0.0.1:8008/patroni"
+		fail(f.pg3, errors.Join(rest.ErrNoStatus, x509.UnknownAuthorityError{}))
+	}, Critical, "member_foreign:pg3"},
 
 	{"embedded DCS", func(f *fixture) { f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}` }, OK, ""},
 	{"embedded DCS on two machines", func(f *fixture) {

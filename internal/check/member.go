@@ -52,6 +52,9 @@ func (e *evaluation) checkMember(m Member) {
 }
 
 func (e *evaluation) reportNoStatus(m Member) {
+	if e.checkForeignMember(m) {
+		return
+	}
 	if errors.Is(m.Err, rest.ErrNoStatus) {
 		e.addFinding(Unknown, codeMemberAccessDenied, m.Name,
 			fmt.Sprintf("its REST API does not return a status: %v", m.Err),

@@ -69,7 +69,7 @@ func (m Member) isSymptom(f Finding) bool {
 		return f.Severity == Warning && m.interrupts(f.Member)
 	case codePostgresUnavailable:
 		return f.Member == m.Name && m.interrupts(m.Name)
-	case problem.NotStreaming, codeReplicaLagging, problem.CommitsBlocked:
+	case problem.NotStreaming, codeReplicaLagging, problem.CommitsBlocked, codeRouteBroken:
 		return f.Member == m.Name || m.agentStatus().Planned.OfLeader
 	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problem.NoSyncStandby,
 		codeSiteLossLosesCommits, codeSiteLossStopsWrites:

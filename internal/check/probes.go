@@ -114,6 +114,9 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		severity = Warning
 		code = codeLinkBroken
 		attempt = "a request to the REST API of " + targets
+	case api.ProbeRoute:
+		code = codeRouteBroken
+		attempt = "the route to the primary through " + targets
 	default: // The member runs a later version.
 		severity = Unknown
 		code = codeNotTested

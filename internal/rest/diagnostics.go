@@ -38,6 +38,8 @@ type SlotUsage struct {
 	Active        bool   `json:"active"`
 	RetainedBytes uint64 `json:"retained_bytes"`
 	WALStatus     string `json:"wal_status"` // as in pg_replication_slots
+	// DelaySeconds is how long a logical slot of a primary has had unconfirmed WAL without advancing.
+	DelaySeconds float64 `json:"delay_seconds,omitempty"`
 }
 
 // StandbyLag describes how far a streaming standby is behind the member that it streams from. Both positions come from
@@ -112,6 +114,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	for _, slot := range server.Slots {
 		d.Slots = append(d.Slots, SlotUsage{
 			Name: slot.Name, Active: slot.Active, RetainedBytes: behind(slot.RestartLSN), WALStatus: slot.WALStatus,
+			DelaySeconds: r.ConsumerDelays[slot.Name].Seconds(),
 		})
 	}
 	for _, sender := range server.Walsenders {

@@ -21,6 +21,11 @@ const installedVersionsSQL = `
 // inspectSQL returns a postgres.Inspection as JSON.
 const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'dependents', ` + dependentsSQL + `,
+	'blocking_slots', (SELECT json_agg(m[1])
+		FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') m
+		WHERE EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'WaitForStandbyConfirmation')
+		AND NOT EXISTS (SELECT FROM pg_replication_slots s
+			WHERE slot_name = m[1] AND active AND to_jsonb(s)->>'invalidation_reason' IS NULL)),
 	'archiver', CASE WHEN current_setting('archive_mode') = 'always'
 			OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() THEN
 		(SELECT json_build_object('pending', count(*), 'pending_since', min(modification),

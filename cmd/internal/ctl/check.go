@@ -63,6 +63,8 @@ func (a *app) checkCommand() *cobra.Command {
 	f.Uint32Var(&k.maxLagMB, "max-lag", uint32(k.options.MaxLag>>20), "warn if a replica lags by more `MB` of WAL")
 	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.options.MaxRetainedWAL>>20),
 		"warn if a replication slot retains more `MB` of WAL")
+	f.DurationVar(&k.options.MaxConsumerDelay, "max-consumer-delay", k.options.MaxConsumerDelay,
+		"warn if a logical slot with unconfirmed WAL does not advance for this `time`")
 	f.Uint64Var(&k.options.MinFreePercent, "min-free-disk", k.options.MinFreePercent,
 		"warn if free disk space is below this `percentage` and below 20 GB")
 	f.Uint16Var(&k.certificateDays, "min-certificate-days", uint16(k.options.MinCertificateValidity.Hours()/24),
@@ -138,5 +140,7 @@ func (a *app) collectFacts(ctx context.Context, args []string, timeout time.Dura
 		source.LocalName = s.config.Name
 		source.LocalURL = s.config.RestAPI.URL()
 	}
-	return s, check.Collect(ctx, source, timeout), nil
+	facts := check.Collect(ctx, source, timeout)
+	facts.EmbeddedDCS = s.config.Embedded != nil
+	return s, facts, nil
 }

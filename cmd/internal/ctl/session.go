@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/check"
 )
 
 // newClusterCommand returns a command of the form "NAME [CLUSTER]".
@@ -91,7 +92,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		defer stop()
 		err := s.open(call)
 		if err != nil && call.Err() != nil {
-			err = fmt.Errorf("the DCS is unreachable: %w\n%s", err, unreachableHint)
+			err = fmt.Errorf("the DCS is unreachable: %w\n%s", err, s.unreachableHint())
 		}
 		return err
 	}
@@ -125,6 +126,9 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		if cached.Error != "" {
 			fmt.Fprintf(s.app.Err, "warning: the last read by %s failed: %s\n", cached.By, cached.Error)
 		}
+		if cached.Stale && s.config.Embedded != nil {
+			fmt.Fprintln(s.app.Err, "hint:", check.LostMajorityRemedy(s.snap, cached.By))
+		}
 		return nil
 	}
 	defer stop()
@@ -133,10 +137,17 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("the DCS is unreachable: %w\n%s is also unreachable: %w\n%s",
-		err, cmp.Or(s.config.Name, "the configured member"), memberErr, unreachableHint)
+		err, cmp.Or(s.config.Name, "the configured member"), memberErr, s.unreachableHint())
 }
 
-const unreachableHint = "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
+// unreachableHint returns the advice for an unreachable DCS of which no member has provided a copy.
+func (s *session) unreachableHint() string {
+	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
+	if s.config.Embedded != nil {
+		hint += "\nIf the majority is lost, " + check.LostMajorityRemedy(s.snap, "") + "."
+	}
+	return hint
+}
 
 // refresh reads the cluster again for a read-only command that repeats. After a failure it keeps the previous state.
 func (s *session) refresh(ctx context.Context) error {

@@ -52,6 +52,8 @@ type Slots struct {
 	reportedLSNs   map[string]wal.LSN    // positions that members reported during a DCS outage
 	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
 
+	consumers consumerProgress
+
 	slotCopies
 }
 
@@ -243,7 +245,9 @@ func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
 	seen := s.server.Slots
 	needsChecks := func(slot postgres.Slot) bool {
 		target, wanted := w.Wanted[slot.Name]
-		return !wanted || slot.Type != "physical" || !slot.Active && slot.RestartLSN < target.At
+		usablePhysical := slot.Type == "physical" && slot.WALStatus != "lost"
+		behind := !slot.Active && slot.RestartLSN < target.At
+		return !wanted || !usablePhysical || behind
 	}
 	unchanged := func(now, before postgres.Slot) bool {
 		if now.Active {

@@ -1,0 +1,25 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// probeRoutes tests whether the callbacks' routes lead to this member. It returns nil unless the member is the primary
+// throughout the test, because the routes are expected to move otherwise. It runs outside the HA loop.
+func (n *Node) probeRoutes(ctx context.Context) []postgres.ProbeResult {
+	r := n.Report()
+	if !r.Writable || !r.Server.Responding {
+		return nil
+	}
+	primary := callbacks.Primary{StartedAt: r.Server.PostmasterStart}
+	self, _ := r.Cluster.Member(r.Name)
+	_, primary.Port = self.HostPort()
+	routes := n.publisher.callbacks.CheckRoutes(ctx, primary)
+	if now := n.Report(); !now.Writable || !now.Server.PostmasterStart.Equal(primary.StartedAt) {
+		return nil
+	}
+	return routes
+}
