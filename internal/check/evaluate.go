@@ -295,7 +295,8 @@ func (e *evaluation) forecast(failed string) forecast.Forecast {
 func (e *evaluation) statuses() []rest.PollResult {
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
-		statuses = append(statuses, rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err})
+		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
+		statuses = append(statuses, status.WithUnreachable(m.unreachableMembers()))
 	}
 	return statuses
 }

@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestForecastWithBrokenLink(t *testing.T) {
@@ -54,4 +57,16 @@ func TestForecastGivesWorstCandidate(t *testing.T) {
 		m.Status.Replayed = 4000
 	}
 	require.Equal(t, []string{"pg3"}, f.evaluate().Failover.OtherCandidates, "either may finish its replay first")
+}
+
+func TestProbesReplaceLastPollInForecast(t *testing.T) {
+	for outcome, lastPoll := range map[postgres.ProbeOutcome][]string{postgres.ProbeFailed: nil, postgres.ProbePassed: {"pg2", "pg3"}} {
+		f := healthy()
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
+		for m, target := range map[*Member]string{f.pg2: "pg3", f.pg3: "pg2"} {
+			m.Status.Pgregent.Unreachable = lastPoll
+			m.Probes = api.Probes{Member: m.Name, Results: []postgres.ProbeResult{{Kind: api.ProbeAPI, Target: target, Outcome: outcome}}}
+		}
+		require.Equal(t, outcome == postgres.ProbePassed, f.evaluate().Failover.Possible)
+	}
 }

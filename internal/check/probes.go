@@ -174,3 +174,16 @@ func (e *evaluation) checkArchived() {
 			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
 	}
 }
+
+// unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.
+func (m Member) unreachableMembers() (names []string) {
+	if m.Probes.Member == "" {
+		return m.agentStatus().Unreachable
+	}
+	for _, r := range m.Probes.Results {
+		if r.Kind == api.ProbeAPI && r.Outcome == postgres.ProbeFailed {
+			names = append(names, r.Target)
+		}
+	}
+	return names
+}
