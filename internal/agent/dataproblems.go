@@ -87,8 +87,11 @@ func (n *Node) reportRefusedRejoin() {
 	if cause := certificateRejectionReason(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
-	n.problems.Set(problem.ReplicationRefused, refused,
-		"check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication")
+	remedy := "check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
+	if n.problems.Has(problem.PasswordRejected) {
+		remedy = "resolve the problem password_rejected first"
+	}
+	n.problems.Set(problem.ReplicationRefused, refused, remedy)
 	n.problems.Set(problem.LeaderCertificateInvalid, unverified,
 		"check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication")
 }
