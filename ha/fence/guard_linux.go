@@ -331,14 +331,21 @@ func (g *guard) pushEvent(e Event) {
 	}
 }
 
-// sendReply disconnects an agent that does not read, so that it never blocks the guard for long.
+// sendReply never blocks the guard: it disconnects an agent that has let the socket buffer fill up. A write deadline would
+// also expire while the guard itself waits for a CPU, and so disconnect a sound agent.
 func (c *agentConn) sendReply(r reply) {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return
 	}
-	_ = c.conn.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
-	if _, err := c.conn.Write(append(b, '\n')); err != nil {
+	b = append(b, '\n')
+	written := 0
+	if raw, err := c.conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			written, _ = unix.SendmsgN(int(fd), b, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		})
+	}
+	if written != len(b) {
 		_ = c.conn.Close()
 	}
 }

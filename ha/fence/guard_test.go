@@ -10,10 +10,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
@@ -274,6 +277,31 @@ func TestGuardKilled(t *testing.T) {
 		got, err := syscall.Wait4(pid, &status, syscall.WNOHANG, nil) // this test is the subreaper
 		return got == pid || err != nil
 	}, 5*time.Second, 5*time.Millisecond)
+}
+
+// A guard that loses the CPU at any point of a reply keeps its agent. The sleeps are the injected fault.
+func TestStalledGuardKeepsConnection(t *testing.T) {
+	g := connectOrSpawnGuard(t, t.TempDir())
+	pid := state(t, g).PID
+	var done atomic.Bool
+	var callers sync.WaitGroup
+	for range 8 {
+		callers.Go(func() {
+			var err error
+			for err == nil && !done.Load() {
+				_, err = g.State(t.Context())
+			}
+			assert.NoError(t, err)
+		})
+	}
+	for range 100 {
+		assert.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
+		time.Sleep(25 * time.Millisecond)
+		assert.NoError(t, syscall.Kill(pid, syscall.SIGCONT))
+		time.Sleep(time.Millisecond)
+	}
+	done.Store(true)
+	callers.Wait()
 }
 
 // Protocol violations do not affect the connected agent.
