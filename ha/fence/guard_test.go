@@ -279,7 +279,7 @@ func TestGuardKilled(t *testing.T) {
 	}, 5*time.Second, 5*time.Millisecond)
 }
 
-// A guard that loses the CPU at any point of a reply keeps its agent. The sleeps are the injected fault.
+// A guard that loses the CPU at any point of a reply keeps its agent.
 func TestStalledGuardKeepsConnection(t *testing.T) {
 	g := connectOrSpawnGuard(t, t.TempDir())
 	pid := state(t, g).PID
@@ -296,9 +296,9 @@ func TestStalledGuardKeepsConnection(t *testing.T) {
 	}
 	for range 100 {
 		assert.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
-		time.Sleep(25 * time.Millisecond)
+		time.Sleep(25 * time.Millisecond) //nolint:forbidigo // The length of the injected stall.
 		assert.NoError(t, syscall.Kill(pid, syscall.SIGCONT))
-		time.Sleep(time.Millisecond)
+		time.Sleep(time.Millisecond) //nolint:forbidigo // The time between stalls.
 	}
 	done.Store(true)
 	callers.Wait()
