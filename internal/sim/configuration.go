@@ -53,6 +53,10 @@ func Configurations() []Configuration {
 		o.Unfenced, o.Init = true, mode == ""
 		return o
 	}
+	degraded := func(o Options) Options {
+		o.Degrade = true
+		return o
+	}
 	mixed := leaderFaults(off)
 	mixed.Patroni = true
 	return []Configuration{
@@ -63,6 +67,9 @@ func Configurations() []Configuration {
 		{"unfenced", 30, unfenced("")},
 		{"unfenced-quorum", 10, unfenced(quorum)},
 		{"unfenced-on", 10, unfenced(on)},
+
+		{"degraded", 10, degraded(only(quorum+early, "slow-wal", "kill-new", "cut", "cut-pair", "kill-agent"))},
+		{"degraded-unfenced", 5, degraded(unfenced(""))},
 
 		{"patroni", 20, Options{Patroni: true}},
 		{"patroni-synchronous", 10, Options{Patroni: true, Synchronous: on}},

@@ -23,6 +23,7 @@ type profile struct {
 	hasFailsafe      bool
 	isUnfenced       bool
 	hasWitness       bool
+	degrades         bool
 }
 
 // faultKind is a kind of fault and its relative frequency in seeds that include it.
@@ -89,6 +90,7 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 	} else {
 		p.drawCluster(r, o)
 	}
+	p.degrades = o.Degrade
 	p.drawFaultKinds(r, o)
 	p.modelCommand = drawModelCommand(r, seed, p.ttl, o)
 	if p.isUnfenced = o.Unfenced; o.Unfenced {

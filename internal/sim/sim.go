@@ -26,6 +26,8 @@ type Options struct {
 	// Unfenced disables the guard's deadline, lets clocks run from a thousand times too slow to twenty times too fast, and
 	// checks only that no acknowledged commit is lost.
 	Unfenced bool
+	// Degrade makes members become degraded and sound again between the faults.
+	Degrade bool
 	// Prewarm gives the servers hot pages, which take from milliseconds to an hour to load.
 	Prewarm bool
 	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
@@ -101,6 +103,9 @@ func (g *generator) runSchedule() {
 		interval := g.profile.maxFaultInterval
 		if g.rng.IntN(6) == 0 {
 			interval = 300 * time.Millisecond // The next fault meets the reaction to the last one.
+		}
+		if g.profile.degrades {
+			g.runCommand("%s %s", pickRandom(g.rng, "degrade", "repair"), pickRandom(g.rng, g.profile.nodeNames...))
 		}
 		g.runCommand("run %v", randomDuration(g.rng, 0, interval))
 		g.injectRandomFault()
