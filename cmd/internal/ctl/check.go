@@ -64,7 +64,7 @@ func (a *app) checkCommand() *cobra.Command {
 	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.options.MaxRetainedWAL>>20),
 		"warn if a replication slot retains more `MB` of WAL")
 	f.DurationVar(&k.options.MaxConsumerDelay, "max-consumer-delay", k.options.MaxConsumerDelay,
-		"warn if a logical slot with unconfirmed WAL does not advance for this `time`")
+		"warn if a logical slot with a backlog does not advance for this `time`")
 	f.Uint64Var(&k.options.MinFreePercent, "min-free-disk", k.options.MinFreePercent,
 		"warn if free disk space is below this `percentage` and below 20 GB")
 	f.Uint16Var(&k.certificateDays, "min-certificate-days", uint16(k.options.MinCertificateValidity.Hours()/24),

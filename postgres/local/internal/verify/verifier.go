@@ -48,7 +48,7 @@ func New(cfg Config, dir *datadir.Dir, client *pgclient.Client, inspector *remot
 	var saved verdict
 	if text, found := dir.ReadMarker(verdictFile); found {
 		if err := json.Unmarshal([]byte(text), &saved); err != nil {
-			log.Warn("failed to read the result of the last data verification; run `pgregent check --deep`", "error", err)
+			log.Warn("failed to read the result of the last data verification", "error", err)
 		}
 	}
 	v.last.Store(&saved)
