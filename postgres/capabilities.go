@@ -177,6 +177,7 @@ type Archiver interface {
 	// Archive archives WAL that earlier primaries may have failed to archive: the segments between from and the start
 	// of the current timeline of history, and the history files in between. missing lists the files that are neither
 	// local nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL.
+	// No file counts as missing once a base backup is known to have been taken on the current timeline.
 	// Archive is safe for concurrent use.
 	Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error)
 }

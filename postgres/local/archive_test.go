@@ -113,5 +113,17 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing)
+
+	// A new base backup makes the gap harmless, but a new replica does not.
+	b.must(os.Remove(filepath.Join(archive, waits)))
+	b.must(newRig(t, "15", nil).Clone(t.Context(), b.source(), nil))
+	missing, err = b.Archive(t.Context(), signaledAt, history)
+	require.NoError(t, err)
+	require.Equal(t, []string{waits}, missing)
+	b.sql("DO $$BEGIN PERFORM pg_backup_start('nightly', true); PERFORM pg_backup_stop(); END$$")
+	b.must(b.Checkpoint(t.Context()))
+	missing, err = b.Archive(t.Context(), signaledAt, history)
+	require.NoError(t, err)
+	require.Empty(t, missing)
 	b.proc.Stop(syscall.SIGINT)
 }

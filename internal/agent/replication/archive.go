@@ -183,7 +183,7 @@ func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
-	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup")
+	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
 }
 
 // setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.

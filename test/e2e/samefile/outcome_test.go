@@ -94,6 +94,9 @@ func sortNamedArgs(argv []string) []string {
 func configuredOptions(argv []string) []string {
 	return slices.Sorted(func(yield func(string) bool) {
 		for _, word := range argv {
+			if word == "--label=pgregent clone" { // A configured label overrides this default.
+				continue
+			}
 			name, _, _ := strings.Cut(word, "=")
 			if strings.HasPrefix(name, "--") && !slices.Contains([]string{"--pgdata", "--dbname", "--progress",
 				"--no-password"}, name) && !yield(word) {

@@ -191,6 +191,11 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	for _, file := range refused {
 		done(file)
 	}
+	if len(missing) > 0 && a.hasBackupOn(history.Tip) {
+		a.log.WarnContext(ctx, "the WAL archive has a gap, but a later base backup does not need it",
+			"first", missing[0], "last", missing[len(missing)-1])
+		return nil, err
+	}
 	return missing, err
 }
 

@@ -234,7 +234,8 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	// commits for a standby that does not exist yet and may never exist.
 	info := cl.client.ConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port, "").
 		With("application_name", "pg_basebackup")
-	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String()}
+	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
+		"--label=" + datadir.CloneLabel}
 	if programs.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
