@@ -225,6 +225,25 @@ var evaluateTests = []struct {
 		f.plan(f.pg1, true)
 		failProbe(f.pg1, "commit", "")
 	}, Critical, "commit_failed:pg1"},
+	{"a restart of the only candidate", func(f *fixture) {
+		noFailover(f.pg3)
+		f.pg2.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.plan(f.pg2, false)
+	}, OK, "planned_operation:pg2"},
+	{"a restart does not excuse tags", func(f *fixture) {
+		noFailover(f.pg2, f.pg3)
+		f.plan(f.pg2, false)
+	}, Critical, "failover_impossible planned_operation:pg2"},
+	{"a restart does not excuse a lost vote", func(f *fixture) {
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","w"],"unreachable":["w"]}`
+		f.plan(f.pg1, true)
+	}, Critical, "failover_impossible dcs_voter_unreachable:w"},
+	{"a restart does not excuse a broken link", func(f *fixture) {
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
+		f.pg2.Status.Pgregent.Unreachable = []string{"pg3"}
+		f.pg3.Status.Pgregent.Unreachable = []string{"pg2"}
+		f.plan(f.pg2, true)
+	}, Critical, "failover_impossible"},
 	{"cutover within its time", func(f *fixture) {
 		f.cutover()
 		f.plan(f.pg1, false)

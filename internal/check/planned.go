@@ -45,19 +45,48 @@ func (m Member) interrupts(member string) bool {
 // excusePlannedOperations replaces the symptoms of planned operations with a note. A member stops reporting an operation
 // that is overdue, and its symptoms then count.
 func (e *evaluation) excusePlannedOperations() {
+	hasOtherObstacle := e.hasUnplannedObstacle()
 	for _, m := range e.Members {
 		op := m.agentStatus().Planned
 		if op.Kind == "" {
 			continue
 		}
 		before := len(e.findings)
-		e.findings = slices.DeleteFunc(e.findings, m.isSymptom)
+		e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool {
+			isUnrelated := f.Code == codeFailoverImpossible && hasOtherObstacle
+			return m.isSymptom(f) && !isUnrelated
+		})
 		if !op.Settling || len(e.findings) < before {
 			e.addFinding(OK, codePlannedOperation, m.Name,
 				"a planned "+op.Kind+" is in progress and within its time, so what it interrupts was not checked",
 				"run `pgregent check` again when it has finished")
 		}
 	}
+}
+
+// hasUnplannedObstacle reports whether something that a failover needs is missing for a reason other than a planned
+// operation. An operation stops only PostgreSQL, so it accounts for no lost agent, vote or link, and for no tag.
+func (e *evaluation) hasUnplannedObstacle() bool {
+	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
+		problem.NotStreaming, codeReplicaLagging, problem.DiskFull, problem.DiskFailed}
+	for _, f := range e.findings {
+		explains := func(m Member) bool { return m.agentStatus().Planned.Kind != "" && m.isSymptom(f) }
+		if slices.Contains(losses, f.Code) && !slices.ContainsFunc(e.Members, explains) {
+			return true
+		}
+	}
+	hasBrokenLink := slices.ContainsFunc(e.Members, func(m Member) bool { return len(m.unreachableMembers()) > 0 })
+	return hasBrokenLink || !slices.ContainsFunc(e.Members, e.canBecomeCandidate)
+}
+
+// canBecomeCandidate reports whether the member is a standby that may be promoted once the planned operations have ended.
+func (e *evaluation) canBecomeCandidate(m Member) bool {
+	isNeverSynchronous := e.clusterState.Config.SynchronousMode != "" && m.Status.Tags.NoSync()
+	isExcluded := m.Status.Tags.NoFailover() || isNeverSynchronous
+	if m.Name == e.clusterState.Leader.Name || isExcluded {
+		return false
+	}
+	return m.agentStatus().Ineligible == "" || e.isInterrupted(m.Name)
 }
 
 // isSymptom reports whether the member's planned operation is expected to cause the finding.
