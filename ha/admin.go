@@ -31,7 +31,8 @@ type SwitchoverOptions struct {
 //
 // Switchover waits while the leader prepares the switchover, which takes at most five minutes, and while it shuts down.
 // It then waits for at most 20 seconds or twice loop_wait, whichever is longer. After that, or when ctx is done, it
-// returns [ErrOutcomeUnknown] and the switchover continues.
+// returns [ErrOutcomeUnknown] and the switchover continues. A request that no member has begun by then, nor ten seconds
+// after a ttl, is withdrawn unless ctx is done.
 func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader string, err error) {
 	if o.Leader == "" {
 		c, err := n.agent.ReadCluster(ctx)
@@ -90,7 +91,7 @@ type RestartOptions struct {
 }
 
 // Restart restarts this node's PostgreSQL server and returns when it is running again. A primary keeps its lease and its
-// timeline. If ctx is done first, Restart returns [ErrOutcomeUnknown] and the restart continues.
+// timeline. If ctx is done first, Restart returns [ErrOutcomeUnknown], and a restart that the node has accepted continues.
 func (n *Node) Restart(ctx context.Context, o RestartOptions) error {
 	switch o.IfRole {
 	case "", RolePrimary, RoleReplica, RoleStandbyLeader:

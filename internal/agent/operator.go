@@ -56,7 +56,7 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 }
 
 // Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a
-// *api.Refusal with Patroni's message. Canceling ctx does not cancel the restart. A primary keeps its epoch, lease and
+// *api.Refusal with Patroni's message. Canceling ctx does not cancel an accepted restart. A primary keeps its epoch, lease and
 // timeline; see policy.Restart.
 func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 	n.host.Do(func() { err = n.requests.awaitRestart(ctx, r) })
@@ -66,7 +66,7 @@ func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 // ScheduleRestart schedules a restart for r.At and publishes it in the member key as scheduled_restart. Only one
 // restart can be scheduled. As in Patroni, it is lost when the agent exits.
 func (n *Node) ScheduleRestart(r api.RestartRequest) error {
-	return n.inbox.RunInLoopExternal(func() error {
+	return n.inbox.SubmitRequest(func() error {
 		if n.requests.ScheduledRestart != nil {
 			return &api.Refusal{Text: msgRestartAlreadyScheduled, Conflict: true}
 		}
@@ -118,7 +118,7 @@ func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 	if err != nil {
 		return &api.Refusal{Text: "can not reinitialize (nothing was changed): " + err.Error()}
 	}
-	return n.inbox.RunInLoopExternal(func() error {
+	return n.inbox.SubmitRequest(func() error {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}

@@ -87,6 +87,9 @@ func (w *requests) addToView(v *policy.View) {
 func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error {
 	own := &pendingRestart{RestartRequest: r}
 	err := w.inbox.RunInLoop(ctx, func() error {
+		if ctx.Err() != nil { // The loop was blocked for so long that the caller has given up.
+			return ctx.Err()
+		}
 		if w.pendingRestart != nil {
 			return &api.Refusal{Text: string(policy.TaskRestart) + msgAlreadyInProgress}
 		}

@@ -92,10 +92,17 @@ func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) 
 	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
 		return "", &Refusal{Text: "leader name does not match"}
 	}
-	if err := writeFailover(ctx, n, f, nil); err != nil || scheduled {
-		return "", err
+	err = writeFailover(ctx, n, f, nil)
+	if err == nil && !scheduled {
+		leader, err = awaitFailover(ctx, n, f, c.Leader.Name, action)
 	}
-	return awaitFailover(ctx, n, c.Leader.Name, action)
+	// A caller that merely stops waiting does not cancel its request.
+	hasGivenUp := errors.Is(err, ErrOutcomeUnknown) && ctx.Err() == nil
+	if hasGivenUp && withdrawFailover(ctx, n, c, f) {
+		// The outcome stays unknown, because a member may have read the request just before.
+		return "", &Refusal{Text: err.Error() + ": " + WithdrawnText, Err: err}
+	}
+	return leader, err
 }
 
 func readCluster(ctx context.Context, n Node) (cluster.Cluster, error) {
@@ -254,7 +261,7 @@ const (
 // awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
 // request is discarded. It returns the new leader. Its timeout does not run while the old leader reports that it is
 // preparing or shutting down, both of which are limited.
-func awaitFailover(ctx context.Context, n Node, old, action string) (leader string, err error) {
+func awaitFailover(ctx context.Context, n Node, f cluster.Failover, old, action string) (leader string, err error) {
 	r := n.Report()
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
@@ -284,7 +291,9 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 			return "", &Refusal{Text: text, Err: ErrFailed}
 		default:
 			m, _ := c.Member(old)
-			if m.IsPreparingOrStopping() {
+			// A request is not withdrawn while its candidate may still be waiting for the lease to expire.
+			awaitsLease := CanWithdraw(c, f, old) && time.Since(began)+limit < r.TTL+10*time.Second
+			if m.IsPreparingOrStopping() || awaitsLease {
 				timeout.Reset(limit)
 			}
 			if m.Preparing != "" {

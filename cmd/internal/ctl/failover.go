@@ -109,21 +109,17 @@ func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange, wait ti
 
 // withdrawLeaderChange removes the request that m has made of the leader previous, so that it is not carried out after the
 // operator has given up. It returns the error with which the command ends.
-//
-// Safety: no rule relies on a request staying in the key. A member that has just read it completes an ordinary handover.
 func (s *session) withdrawLeaderChange(ctx context.Context, m leaderChange, previous string) error {
 	c := s.clusterState
 	request := c.Failover
 	if !request.Requested() {
 		return fmt.Errorf("%s result unknown: no new leader accepts writes yet; see `pgregent explain`", m.action)
 	}
-	isOwn := request.Leader == m.leader && request.Candidate == m.candidate && request.ScheduledAt.IsZero()
-	mayHaveBegun := c.Leader.Name != previous || c.HasPatroniMember() // Patroni does not publish its progress.
-	if !isOwn || mayHaveBegun {
+	if !rest.CanWithdraw(c, m.request(time.Time{}), previous) {
 		return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
 	}
-	if err := s.writeFailover(ctx, cluster.Failover{Refused: "its sender withdrew it"}, request.Version); err != nil {
+	if err := s.writeFailover(ctx, cluster.Failover{Refused: rest.WithdrawnText}, request.Version); err != nil {
 		return fmt.Errorf("%s result unknown: the request could not be withdrawn; see `pgregent explain`: %w", m.action, err)
 	}
-	return fmt.Errorf("%s failed: no member began it in time, so the request was withdrawn; see `pgregent explain`", m.action)
+	return fmt.Errorf("%s failed: %s; see `pgregent explain`", m.action, rest.WithdrawnText)
 }

@@ -78,6 +78,18 @@ func (in *Inbox) RunInLoop(ctx context.Context, f func() error) (err error) {
 // which take less time.
 const requestTimeout = 15 * time.Second
 
+// SubmitRequest is like RunInLoopExternal, but never runs f after the wait has timed out. An operator who has received an
+// error does not expect the request to be carried out. f must not yield.
+func (in *Inbox) SubmitRequest(f func() error) error {
+	deadline := in.host.Now() + requestTimeout
+	return in.RunInLoopExternal(func() error {
+		if in.host.Now() >= deadline {
+			return context.DeadlineExceeded
+		}
+		return f()
+	})
+}
+
 // RunInLoopExternal is like RunInLoop for callers that do not run under the host. It fails immediately before Open.
 func (in *Inbox) RunInLoopExternal(f func() error) error {
 	ctx, cancel := in.host.Within(context.Background(), requestTimeout)

@@ -1,0 +1,36 @@
+package rest
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// WithdrawnText is the refusal that replaces a request whose sender has given up.
+const WithdrawnText = "no member began it in time, so the request was withdrawn"
+
+// CanWithdraw reports whether c holds the request f, and shows no sign that a member has begun it. leader was the leader
+// when the request was made.
+//
+// Safety: no rule relies on a request staying in the key. A member that has just read it completes an ordinary handover.
+func CanWithdraw(c cluster.Cluster, f cluster.Failover, leader string) bool {
+	stored := c.Failover
+	hasSameMembers := stored.Leader == f.Leader && stored.Target() == f.Target()
+	isOwn := hasSameMembers && stored.ScheduledAt.Sub(f.ScheduledAt).Abs() < time.Second // The DCS has a rounded time.
+	m, _ := c.Member(leader)
+	hasBegun := c.Leader.Name != leader || m.IsPreparingOrStopping()
+	mayHaveBegun := hasBegun || c.HasPatroniMember() // Patroni does not publish its progress.
+	return isOwn && !mayHaveBegun
+}
+
+// withdrawFailover removes the request f, so that it is not carried out long after its sender has received an error. It
+// reports whether it did. before is the state of the cluster before the request was written.
+func withdrawFailover(ctx context.Context, n Node, before cluster.Cluster, f cluster.Failover) bool {
+	c, err := readCluster(ctx, n)
+	wasWritten := err == nil && c.Failover.Version != before.Failover.Version
+	if !wasWritten || !CanWithdraw(c, f, before.Leader.Name) {
+		return false
+	}
+	return writeFailover(ctx, n, cluster.Failover{Refused: WithdrawnText}, &c.Failover.Version) == nil
+}
