@@ -4,8 +4,8 @@ import "context"
 
 // Prober tests a running server by doing what clients and standbys do.
 type Prober interface {
-	// Probe runs the tests and returns by the deadline of ctx. A node calls it only on request. Calls do not overlap each
-	// other, but may overlap any other method.
+	// Probe runs the tests and returns by the deadline of ctx. A node calls it on request, before a switchover, and
+	// after a failed test until that passes. Calls may overlap any method, but those with Commit or Login not each other.
 	Probe(ctx context.Context, options ProbeOptions) []ProbeResult
 }
 
@@ -14,6 +14,8 @@ type ProbeOptions struct {
 	Commit bool     // commit a transaction that changes no data
 	Login  bool     // open a session in every database
 	Peers  []Source // open a replication connection to each
+	// Repeated marks a run that nobody has requested. It omits the commit, but not the other tests that Commit selects.
+	Repeated bool
 }
 
 // ProbeKind says what a probe tests.

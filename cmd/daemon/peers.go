@@ -69,6 +69,11 @@ func (p *peerCaller) Comparison(ctx context.Context, apiURL string) (api.Compari
 	return p.credentials.Load().client.Comparison(ctx, apiURL)
 }
 
+// ReplicationProbes is the method of rest.Client.
+func (p *peerCaller) ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error) {
+	return p.credentials.Load().client.ReplicationProbes(ctx, apiURL)
+}
+
 // OpenUpgradeStream is the method of rest.Client.
 func (p *peerCaller) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
 	return p.credentials.Load().client.OpenUpgradeStream(ctx, apiURL, id)

@@ -92,6 +92,7 @@ type Node struct {
 	requests      *requests
 	scripts       *scripts
 	monitor       *verdictMonitor
+	probeMonitor  *probeMonitor
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
@@ -167,6 +168,7 @@ func NewOn(c Config, deps Deps) *Node {
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
+	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
 	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)
 
@@ -371,6 +373,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.stateDir.Probe(n.config.LoopWait * 9 / 10)
 	n.dataDisk.probe(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
+	n.probeMonitor.reconcile(ctx, n.runProbes)
 	n.monitor.reconcile(ctx)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again

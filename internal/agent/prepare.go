@@ -62,6 +62,10 @@ func (n *Node) prepareCandidate(ctx context.Context, p *preparation, candidate c
 	if err := n.server.AwaitCandidateCatchUp(ctx, candidate.Name, p.setStep); err != nil {
 		return err
 	}
+	p.setStep("testing replication connections to the candidate")
+	if err := n.checkFollowers(ctx, candidate.Name); err != nil {
+		return err
+	}
 	p.setStep("prewarming the candidate")
 	n.prewarmCandidate(ctx, p, candidate)
 	return ctx.Err()

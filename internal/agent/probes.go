@@ -13,23 +13,42 @@ import (
 // Probe tests what this member must be able to do, and returns by the deadline of ctx. It runs outside the HA loop, and no
 // decision depends on its results. Calls must not overlap.
 func (n *Node) Probe(ctx context.Context) api.Probes {
+	probes := api.Probes{Member: n.cfg.Name}
+	n.host.Do(func() { probes.Results = n.probeMonitor.runRequested(ctx, n.runProbes) })
+	return probes
+}
+
+// runProbes is the node's probeFunc.
+func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeResult {
 	r := n.Report()
-	others := slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
+	var others []cluster.Member
+	if !repeated {
+		others = otherMembers(r)
+	}
+	isLeader := r.Cluster.Leader.Name == r.Name
+	isPrimary := isLeader && r.Server.RunsAsPrimary()
+	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
+		Peers: replicationSources(r, others), Repeated: repeated}
 	var state postgres.ProbeResult
 	var links, routes []postgres.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = n.probeStateDir(ctx) })
 	wg.Go(func() { links = n.probeAPIs(ctx, others) })
 	wg.Go(func() { routes = n.probeRoutes(ctx) })
-	results := n.probePostgres(ctx, r, others)
+	results := n.probePostgres(ctx, r, options)
 	wg.Wait()
-	return api.Probes{Member: r.Name, Results: slices.Concat(append(results, state), links, routes)}
+	return slices.Concat(append(results, state), links, routes)
 }
 
-func (n *Node) probePostgres(ctx context.Context, r *api.Report, others []cluster.Member) []postgres.ProbeResult {
-	untested := func(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
-		return []postgres.ProbeResult{{Kind: postgres.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
-	}
+func otherMembers(r *api.Report) []cluster.Member {
+	return slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
+}
+
+func untested(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
+	return []postgres.ProbeResult{{Kind: postgres.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
+}
+
+func (n *Node) probePostgres(ctx context.Context, r *api.Report, options postgres.ProbeOptions) []postgres.ProbeResult {
 	prober := n.deps.Postgres.Capabilities().Probe
 	isRunning := r.Server.Responding || r.Writable
 	switch {
@@ -38,15 +57,16 @@ func (n *Node) probePostgres(ctx context.Context, r *api.Report, others []cluste
 	case !isRunning || r.Cluster.InCutover(): // pg_upgrade must find no new WAL and no other session.
 		return untested(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}
-	isLeader := r.Cluster.Leader.Name == r.Name
-	isPrimary := isLeader && r.Server.RunsAsPrimary()
-	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover()}
+	return prober.Probe(ctx, options)
+}
+
+func replicationSources(r *api.Report, others []cluster.Member) (sources []postgres.Source) {
 	for _, m := range others {
 		if host, port := m.HostPort(); host != "" && !r.Tags.NoStream() {
-			options.Peers = append(options.Peers, postgres.Source{Name: m.Name, Host: host, Port: port})
+			sources = append(sources, postgres.Source{Name: m.Name, Host: host, Port: port})
 		}
 	}
-	return prober.Probe(ctx, options)
+	return sources
 }
 
 // probeStateDir replaces a file in the same way as the state is saved. The periodic probe only overwrites one, which works

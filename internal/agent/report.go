@@ -115,6 +115,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)
+	n.probeMonitor.fillReport(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.IsRolledBack(v)
 	r.DiskStalled = n.stateDir.Stalled()

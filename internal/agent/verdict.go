@@ -82,7 +82,7 @@ func (m *verdictMonitor) scaled(d time.Duration) time.Duration {
 // change all the time. A change that it misses is noticed after verdictInterval.
 func (m *verdictMonitor) digest() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(m.report.Load().Problems))
+	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(m.report.Load().Problems), len(m.report.Load().FailedProbes))
 	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters} {
 		item, _ := m.store.Snapshot.Item(key)
 		b.Write(item.Value)

@@ -76,6 +76,8 @@ type Report struct {
 	Histograms map[string]Histogram
 	// ConsumerDelays maps each logical slot of a primary that has unconfirmed WAL to how long it has not advanced.
 	ConsumerDelays map[string]time.Duration
+	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.
+	FailedProbes []postgres.ProbeResult
 	// Store holds the DCS client's statistics, or nil if they are unavailable.
 	Store *dcs.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.

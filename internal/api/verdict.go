@@ -33,7 +33,7 @@ type Finding struct {
 	Remedy   string       `json:"remedy"`
 }
 
-// Verdict is what the rules of `pgregent check` make of an Observation. It lacks the findings that need a probe.
+// Verdict is what the rules of `pgregent check` make of an Observation. It includes earlier failures of probes.
 type Verdict struct {
 	Severity Severity `json:"severity"`
 	// Findings is sorted by descending severity, and omits those that do not affect the verdict.

@@ -39,7 +39,7 @@ type Member struct {
 	// Diagnostics is zero if Err or DiagnosticsErr is set.
 	Diagnostics    rest.Diagnostics
 	DiagnosticsErr error
-	// Probes is zero if they were not requested, or if Err or ProbesErr is set.
+	// Probes is zero if Err or ProbesErr is set. If they were not requested, it has no Member, and holds earlier failures.
 	Probes    api.Probes
 	ProbesErr error
 	// Comparison is nil if it was not requested, or if the member does not provide one.

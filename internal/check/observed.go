@@ -64,6 +64,9 @@ func collectObserved(ctx context.Context, client DiagnosticsClient, o api.Observ
 		}
 	}
 	wg.Wait()
+	for i, m := range facts.Members {
+		facts.Members[i].Probes.Results = m.Diagnostics.FailedProbes
+	}
 	slices.SortFunc(facts.Members, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
 
 	if o.DCSErr != nil && o.Observer != nil {

@@ -27,6 +27,8 @@ type Diagnostics struct {
 	DataChecksums *bool        `json:"data_checksums,omitempty"`
 	Slots         []SlotUsage  `json:"slots,omitempty"`
 	Standbys      []StandbyLag `json:"standbys,omitempty"`
+	// FailedProbes is Report.FailedProbes.
+	FailedProbes []postgres.ProbeResult `json:"failed_probes,omitempty"`
 	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
 	Inspection      *postgres.Inspection `json:"inspection,omitempty"`
 	InspectionError string               `json:"inspection_error,omitempty"`
@@ -98,7 +100,7 @@ func (a *API) getDiagnostics(x *exchange) *textResponse {
 // NewDiagnostics returns the diagnostics that the HA loop has already observed.
 func NewDiagnostics(r *Report) Diagnostics {
 	server := r.Server
-	d := Diagnostics{Member: r.Name, Disks: server.Disks, CertificateExpiry: map[string]time.Time{}}
+	d := Diagnostics{Member: r.Name, Disks: server.Disks, FailedProbes: r.FailedProbes, CertificateExpiry: map[string]time.Time{}}
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
 	if server.Data == postgres.DataReady {

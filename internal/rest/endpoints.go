@@ -101,7 +101,8 @@ func readEndpoints() []Endpoint {
 	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",
 		"200 503", (*API).getHeartbeat)
 	heartbeat.Extension = true
-	probes := e(api.ProbesPath, "Tests a commit, logins, the state directory and the connections to other members.",
+	probes := e(api.ProbesPath, "Tests a commit, logins, the state directory and the connections to other members. "+
+		"With `?replication`, only the replication connections.",
 		"200", (*API).getProbes)
 	probes.Query = "timeout"
 	probes.Extension = true

@@ -48,6 +48,7 @@ type API struct {
 	startedAt        time.Time
 	inspectionCache  inspectionCache
 	probes           probeRunner
+	linkProbes       probeRunner   // only the replication connections
 	eventsSem        chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
 	bulkSem          chan struct{} // limits the memory of large requests to one and the one that replaces it
 	jsonContentType  []string      // the Content-Type header

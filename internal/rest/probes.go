@@ -24,6 +24,7 @@ const (
 // prober is a Node that runs probes.
 type prober interface {
 	Probe(ctx context.Context) api.Probes
+	ProbeReplication(ctx context.Context) api.Probes
 }
 
 // probeRunner runs one set of probes at a time. A request that arrives during a run gets that run's results.
@@ -33,7 +34,7 @@ type probeRunner struct {
 	last       api.Probes
 }
 
-func (p *probeRunner) run(ctx context.Context, n prober, timeout time.Duration) api.Probes {
+func (p *probeRunner) run(ctx context.Context, probe func(context.Context) api.Probes, timeout time.Duration) api.Probes {
 	requestedAt := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -41,7 +42,7 @@ func (p *probeRunner) run(ctx context.Context, n prober, timeout time.Duration) 
 		time.Sleep(minProbeInterval - time.Since(p.finishedAt))
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
-		p.last = n.Probe(ctx)
+		p.last = probe(ctx)
 		p.finishedAt = time.Now()
 	}
 	return p.last
@@ -54,8 +55,12 @@ func (a *API) getProbes(x *exchange) *textResponse {
 		timeout = defaultProbeTimeout
 	}
 	var result api.Probes
-	if n, ok := a.node.(prober); ok {
-		result = a.probes.run(x.req.Context(), n, min(max(timeout, minProbeTimeout), maxProbeTimeout))
+	switch n, ok := a.node.(prober); {
+	case !ok:
+	case x.query().Has("replication"):
+		result = a.linkProbes.run(x.req.Context(), n.ProbeReplication, api.ReplicationProbeTimeout)
+	default:
+		result = a.probes.run(x.req.Context(), n.Probe, min(max(timeout, minProbeTimeout), maxProbeTimeout))
 	}
 	return x.writeJSON(result)
 }
@@ -63,12 +68,21 @@ func (a *API) getProbes(x *exchange) *textResponse {
 // Probes makes a member run its probes within about timeout. The error is errors.ErrUnsupported if the member has none,
 // for example because it runs Patroni.
 func (c *Client) Probes(ctx context.Context, apiURL string, timeout time.Duration) (api.Probes, error) {
+	return c.fetchProbes(ctx, apiURL, fmt.Sprintf("?timeout=%dms", timeout.Milliseconds()))
+}
+
+// ReplicationProbes is like Probes, but tests only the member's replication connections, within api.ReplicationProbeTimeout.
+func (c *Client) ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error) {
+	return c.fetchProbes(ctx, apiURL, "?replication")
+}
+
+func (c *Client) fetchProbes(ctx context.Context, apiURL, query string) (api.Probes, error) {
 	var result api.Probes
 	u, err := api.EndpointURL(apiURL, api.ProbesPath)
 	if err != nil {
 		return result, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, fmt.Sprintf("%s?timeout=%dms", u, timeout.Milliseconds()), nil, maxLargeResponseSize)
+	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
 	if err != nil {
 		return result, err
 	}

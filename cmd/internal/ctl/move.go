@@ -328,6 +328,10 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, w
 	case leaderName == "":
 		a.printDryRun("promote %s as soon as it can acquire the lease", to)
 	default:
+		if err := s.checkFollowers(ctx, m, to); err != nil {
+			a.printDryRun("refuse the switchover: %v", err)
+			return
+		}
 		a.printDryRun("shut down %s, promote %s, and restart %s as a replica", leaderName, to, leaderName)
 	}
 }

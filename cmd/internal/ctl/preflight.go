@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -42,4 +43,17 @@ func (s *session) isReplayStuck(ctx context.Context, candidate string) bool {
 		}
 	}
 	return true
+}
+
+// checkFollowers returns the error of api.CheckFollowers if the leader would run that check for m.
+func (s *session) checkFollowers(ctx context.Context, m leaderChange, candidate string) error {
+	c := s.clusterState
+	leaderPrepares := !c.Config.StandbyCluster && !c.HasPatroniLeader()
+	needsFollowers := m.action == "switchover" && !m.allowDegraded
+	if !leaderPrepares || !needsFollowers {
+		return nil
+	}
+	return api.CheckFollowers(ctx, c, candidate, func(ctx context.Context, follower cluster.Member) (api.Probes, error) {
+		return s.client.ReplicationProbes(ctx, follower.APIURL)
+	})
 }

@@ -61,7 +61,7 @@ func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOpt
 	for i, peer := range options.Peers {
 		wg.Go(func() { peers[i] = p.replicate(ctx, peer) })
 	}
-	if options.Commit {
+	if options.Commit && !options.Repeated {
 		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
 	}
 	if options.Login {

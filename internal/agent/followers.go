@@ -1,0 +1,43 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// replicationProbeClient is a peers.Client that can make a member test its replication connections.
+type replicationProbeClient interface {
+	ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error)
+}
+
+// ProbeReplication is like Probe, but tests only the replication connections to other members. Calls may overlap.
+func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
+	r := n.Report()
+	options := postgres.ProbeOptions{Peers: replicationSources(r, otherMembers(r))}
+	return api.Probes{Member: r.Name, Results: n.probePostgres(ctx, r, options)}
+}
+
+// checkFollowers refuses a switchover to a candidate that other members could not follow; see api.CheckFollowers.
+func (n *Node) checkFollowers(ctx context.Context, candidate string) error {
+	client, hasClient := n.cfg.Peers.(replicationProbeClient)
+	canProbe := hasClient && n.deps.Postgres.Capabilities().Probe != nil
+	if !canProbe || n.store.Failover.AllowDegraded {
+		return nil
+	}
+	state := n.store.Cluster
+	probe := func(ctx context.Context, m cluster.Member) (api.Probes, error) {
+		return sched.Do(n.host, func() (api.Probes, error) {
+			return sched.CallUserCode(ctx, n.host, peerRequestGrace, func() (api.Probes, error) {
+				if m.Name == n.cfg.Name { // A member behind a proxy may be unable to reach its own API.
+					return n.ProbeReplication(ctx), nil
+				}
+				return client.ReplicationProbes(ctx, m.APIURL)
+			})
+		})
+	}
+	return sched.CallErr(n.host, func() error { return api.CheckFollowers(ctx, state, candidate, probe) })
+}

@@ -1,0 +1,146 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+const (
+	probeRepeatTimeout = 10 * time.Second
+	probeMinBackoff    = time.Second
+	probeMaxBackoff    = 30 * time.Second
+)
+
+// criticalProbes lists the probes whose failure can be a critical finding. Other failures are not remembered: an operator
+// may accept a warning for good, and the probes would then be repeated forever.
+var criticalProbes = []postgres.ProbeKind{postgres.ProbeCommit, postgres.ProbeLogin, postgres.ProbeWritable, api.ProbeState, api.ProbeRoute}
+
+// probeFunc runs a member's probes outside the host. A repeated run omits the commit and the connections to other members.
+type probeFunc func(ctx context.Context, repeated bool) []postgres.ProbeResult
+
+// probeMonitor publishes the probes that have failed, so that the continuous verdict includes them, and repeats the probes
+// until they pass. It does nothing while none has failed. No decision depends on it.
+//
+// A commit is attempted only on request, and no observation proves that one would succeed. Its failure therefore stands
+// until the next request, or until PostgreSQL restarts or changes its role.
+type probeMonitor struct {
+	host   sched.Host
+	report *report
+
+	failed       []postgres.ProbeResult
+	server       probedServer // the one on which they failed
+	backoff      time.Duration
+	dueAt        time.Duration
+	requested    bool               // a request is being served
+	cancelRepeat context.CancelFunc // nil unless a repetition is running
+}
+
+// probedServer identifies one run of PostgreSQL in one role.
+type probedServer struct {
+	startedAt int64
+	isLeader  bool
+}
+
+func probedServerOf(r *api.Report) probedServer {
+	return probedServer{startedAt: r.Server.PostmasterStart.UnixMicro(), isLeader: r.Cluster.Leader.Name == r.Name}
+}
+
+// runRequested runs all probes. It cancels a repetition, which would use up the time of the request.
+func (m *probeMonitor) runRequested(ctx context.Context, probe probeFunc) []postgres.ProbeResult {
+	m.requested = true
+	defer func() { m.requested = false }()
+	if m.cancelRepeat != nil {
+		m.cancelRepeat()
+	}
+	if !m.host.Await(ctx, sched.NoTimeout, func() bool { return m.cancelRepeat == nil }) {
+		return untested(postgres.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
+	}
+	m.backoff = probeMinBackoff
+	return m.run(ctx, probe, false)
+}
+
+// reconcile starts a repetition in the background if one is due.
+func (m *probeMonitor) reconcile(ctx context.Context, probe probeFunc) {
+	canPass := slices.ContainsFunc(m.failed, func(r postgres.ProbeResult) bool { return r.Kind != postgres.ProbeCommit })
+	isDue := canPass && m.host.Now() >= m.dueAt
+	isProbing := m.requested || m.cancelRepeat != nil
+	isBusy := isProbing || m.report.Load().Task != "" // A new session could delay a shutdown.
+	if !isDue || isBusy {
+		return
+	}
+	ctx, m.cancelRepeat = m.host.Within(ctx, probeRepeatTimeout)
+	m.backoff = min(2*m.backoff, probeMaxBackoff)
+	m.host.Go(func() {
+		m.run(ctx, probe, true)
+		m.cancelRepeat()
+		m.cancelRepeat = nil
+	})
+}
+
+func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) (results []postgres.ProbeResult) {
+	server := probedServerOf(m.report.Load())
+	err := sched.CallErr(m.host, func() error {
+		return sched.RecoverPanic(func() error { results = probe(ctx, repeated); return nil })
+	})
+	if err != nil {
+		results = untested(postgres.ProbeUnknown, err.Error(), "report this defect of the controller")
+	}
+	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
+		m.record(results, server)
+	}
+	return results
+}
+
+// record replaces the failures with those of a run. It keeps the earlier ones that the run could not test.
+func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServer) {
+	var failed []postgres.ProbeResult
+	for _, r := range results {
+		if r.Outcome != postgres.ProbeFailed || !slices.Contains(criticalProbes, r.Kind) {
+			continue
+		}
+		if r.Kind == postgres.ProbeCommit {
+			r.Error += "; this was at " + m.host.Date().UTC().Format(time.RFC3339) + ", and only `pgregent check` tries again"
+		}
+		failed = append(failed, r)
+	}
+	for _, old := range m.failed {
+		isObsolete := old.Kind == postgres.ProbeCommit && server != m.server
+		if !isObsolete && !isRetested(old, results) {
+			failed = append(failed, old)
+		}
+	}
+	m.failed = failed
+	m.server = server
+	m.dueAt = m.host.Now() + m.backoff
+	m.report.update(m.fillReport)
+}
+
+// isRetested reports whether results supersede an earlier failure. A probe is also absent from them if its target no longer
+// exists, so absence counts unless the sessions that it needs were not tested.
+func isRetested(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
+	isComplete := old.Kind != postgres.ProbeCommit
+	for _, r := range results {
+		if r.Kind == old.Kind && r.Target == old.Target {
+			return r.Outcome != postgres.ProbeUnknown
+		}
+		coversTarget := r.Target == "" || r.Target == old.Target
+		isUntestedLogin := r.Kind == postgres.ProbeLogin && r.Outcome == postgres.ProbeUnknown
+		if coversTarget && isUntestedLogin {
+			isComplete = false
+		}
+	}
+	return isComplete
+}
+
+// fillReport adds the failures to r. After a restart or a change of role, a repetition must confirm them first.
+func (m *probeMonitor) fillReport(r *api.Report) {
+	r.FailedProbes = nil
+	if probedServerOf(r) == m.server {
+		r.FailedProbes = m.failed
+	}
+}

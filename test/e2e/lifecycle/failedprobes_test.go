@@ -1,0 +1,69 @@
+package lifecycle
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
+
+// TestFailedProbesOutsideCheck covers the effects of a failed probe on the continuous verdict and on a switchover.
+func TestFailedProbesOutsideCheck(t *testing.T) {
+	c := initrig.New(t)
+	c.Init("pg1")
+	standbys := []*initrig.Member{c.Join("pg2"), c.Join("pg3")}
+	leader := c.AwaitHealthy()
+	get := prometheusClient(t, leader.PKIFile(""))
+	requireFailure := func(evidence string, command ...string) {
+		t.Helper()
+		out, err := leader.Command(command...)
+		require.Error(t, err, out)
+		require.Contains(t, out, evidence)
+	}
+	awaitFinding := func(code string, want bool) {
+		t.Helper()
+		sample := `code="` + code + `",severity="critical",member="pg1"} 1`
+		require.True(t, initrig.Await(func() bool { return strings.Contains(get(leader, "/metrics"), sample) == want }))
+		require.True(t, initrig.Await(func() bool { return strings.Contains(get(standbys[0], "/overview"), code) == want }))
+		require.Equal(t, want, strings.Contains(standbys[1].Run("list"), code))
+	}
+
+	t.Log("a finding clears without another check")
+	c.Exec("CREATE DATABASE shop")
+	c.Exec("ALTER DATABASE shop SET default_transaction_read_only = on")
+	requireFailure("database_read_only", "check")
+	awaitFinding("database_read_only", true)
+	c.Exec("ALTER DATABASE shop RESET default_transaction_read_only")
+	awaitFinding("database_read_only", false)
+
+	t.Log("a failed commit clears with the next check")
+	conn, err := leader.Connect(t.Context())
+	require.NoError(t, err)
+	defer conn.Close(t.Context())
+	_, err = conn.Exec(t.Context(), "BEGIN; SELECT FROM pg_am FOR UPDATE")
+	require.NoError(t, err)
+	requireFailure("commit_failed", "check")
+	require.NoError(t, conn.Close(t.Context()))
+	awaitFinding("commit_failed", true)
+	_, _ = leader.Command("check")
+	awaitFinding("commit_failed", false)
+
+	t.Log("nobody could follow the candidate")
+	c.Exec("ALTER ROLE replicator NOLOGIN")
+	const canLogIn = "SELECT rolcanlogin::text FROM pg_roles WHERE rolname = 'replicator'"
+	standbys[0].AwaitValue(canLogIn, "false")
+	const refusal = "cannot open a replication connection to pg2"
+	require.Contains(t, leader.Run("switchover", "--candidate", "pg2", "--dry-run"), refusal)
+	require.Contains(t, leader.Run("switchover", "--candidate", "pg2", "--dry-run", "--allow-degraded"), "promote pg2")
+	requireFailure(refusal, "switchover", "--candidate", "pg2", "--force")
+	c.Exec("ALTER ROLE replicator LOGIN")
+	standbys[0].AwaitValue(canLogIn, "true")
+	leader.Run("switchover", "--candidate", "pg2", "--force")
+	require.Equal(t, "pg2", c.AwaitHealthy().Name)
+
+	c.Exec("ALTER ROLE replicator NOLOGIN")
+	leader.AwaitValue(canLogIn, "false")
+	leader.Run("switchover", "--candidate", "pg1", "--force", "--allow-degraded")
+}
