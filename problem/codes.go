@@ -35,6 +35,7 @@ const (
 	RecoveryFailed       Code = "recovery_failed"
 	DiskFull             Code = "disk_full"
 	DiskFailed           Code = "disk_failed"
+	DirectoryUnwritable  Code = "directory_unwritable"
 	DiskSlow             Code = "disk_slow"
 	InitdbFailed         Code = "initdb_failed"
 	BootstrapFailed      Code = "bootstrap_failed"

@@ -58,13 +58,14 @@ func (s *Server) observeDataDir() dataDirState {
 	s.cloner.CleanUpOnce()
 	var seen dataDirState
 	seen.data, seen.dataProblem, seen.control = s.dir.State()
+	seen.problems = rewind.Problems(s.dir)
 	if seen.data == postgres.DataReady {
+		seen.problems = append(seen.problems, s.dir.UnwritableDirectories(seen.control)...)
 		seen.missingParts = datadir.DescribeMissingParts(s.cfg.DataDir, seen.control)
 	}
 	if seen.data == postgres.DataReady && seen.missingParts == "" {
 		s.recordExternalLinks()
 	}
-	seen.problems = rewind.Problems(s.dir)
 	seen.pidFile, _ = pgproc.ReadPIDFile(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pidFile.PID
 	seen.disks = s.dir.Disks(seen.control.SegmentSize)

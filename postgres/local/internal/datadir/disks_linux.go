@@ -8,6 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
+// checkWritable returns an error if this process may not create a file in dir.
+func checkWritable(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
+
 // diskOf inspects the file system that contains path.
 func diskOf(name, path string) (postgres.Disk, bool) {
 	var st unix.Statfs_t
