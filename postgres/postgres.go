@@ -260,6 +260,7 @@ type ConfigureResult struct {
 type RejectedSetting struct {
 	Setting string
 	Reason  string // usually PostgreSQL's own message
+	Remedy  string // how to withdraw the setting; empty if it comes from Settings
 	// Unknown reports whether this version of PostgreSQL has no such parameter. Templates that serve several versions
 	// often contain some.
 	Unknown bool

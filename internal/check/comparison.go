@@ -4,10 +4,17 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/problem"
+)
+
+// Members apply a change of the configuration at slightly different times, so a difference is confirmed after a delay.
+const (
+	confirmationDelay   = 750 * time.Millisecond
+	confirmationTimeout = 2 * time.Second
 )
 
 // fetchComparison returns nil for a member that does not compare itself with the leader.
@@ -19,6 +26,18 @@ func fetchComparison(ctx context.Context, client *rest.Client, apiURL string) *a
 	if err != nil {
 		comparison.Error = err.Error()
 	}
+	if len(comparison.Differences) == 0 {
+		return &comparison
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
+	defer cancel()
+	select {
+	case <-ctx.Done():
+	case <-time.After(confirmationDelay):
+		if second, err := client.Comparison(ctx, apiURL); err == nil && second.Error == "" {
+			return &second
+		}
+	}
 	return &comparison
 }
 
@@ -29,7 +48,13 @@ func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 		return problems
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool { return p.Code == problem.WorseThanLeader })
-	return append(problems, m.Comparison.Differences...)
+	for _, p := range m.Comparison.Differences {
+		// A failed comparison repeats old differences. Those that degrade the member still affect an election.
+		if m.Comparison.Error == "" || p.Code.Degrades() {
+			problems = append(problems, p)
+		}
+	}
+	return problems
 }
 
 // checkCompared notes a comparison that failed. It is no alarm, because every restart and leader change causes one.

@@ -160,8 +160,12 @@ func (e *evaluation) checkMissingMembers() {
 func (e *evaluation) checkVoters() {
 	voters := forecast.Voters(e.Snapshot)
 	for _, name := range voters.Unreachable {
-		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing",
-			"start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`")
+		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`"
+		if _, responds := e.respondingMember(name); responds {
+			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
+				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"
+		}
+		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
 	}
 	if e.hasTooFewVoters() {
 		e.addFinding(Warning, codeDCSTooFewVoters, "",

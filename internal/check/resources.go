@@ -83,7 +83,7 @@ func (e *evaluation) inactiveSlotRemedy(slot string) string {
 	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {
 		return "start or repair the member that the slot belongs to"
 	}
-	return fmt.Sprintf("start its consumer, or run SELECT pg_drop_replication_slot('%s')", slot)
+	return fmt.Sprintf("start its consumer, or run `SELECT pg_drop_replication_slot('%s')`", slot)
 }
 
 func (e *evaluation) checkArchiver(m Member) {

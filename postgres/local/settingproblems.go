@@ -31,6 +31,20 @@ func (e syncExemption) String() string {
 	return strings.Join(parts, " in ")
 }
 
+// resetSQL returns the statement that removes the exemption.
+func (e syncExemption) resetSQL() string {
+	object := "ROLE ALL"
+	switch {
+	case e.Role != "" && e.Database != "":
+		object = "ROLE " + pgsql.QuoteIdent(e.Role) + " IN DATABASE " + pgsql.QuoteIdent(e.Database)
+	case e.Role != "":
+		object = "ROLE " + pgsql.QuoteIdent(e.Role)
+	case e.Database != "":
+		object = "DATABASE " + pgsql.QuoteIdent(e.Database)
+	}
+	return "ALTER " + object + " RESET synchronous_commit"
+}
+
 // maxListedExemptions is the maximum number of exemptions that a message lists.
 const maxListedExemptions = 5
 
@@ -52,9 +66,10 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 		})
 	}
 	if all := r.Exempt; len(all) > 0 {
-		var names []string
+		var names, resets []string
 		for _, e := range all[:min(len(all), maxListedExemptions)] {
 			names = append(names, e.String())
+			resets = append(resets, e.resetSQL())
 		}
 		if more := len(all) - maxListedExemptions; more > 0 {
 			names = append(names, fmt.Sprintf("%d more", more))
@@ -63,7 +78,7 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 			Code: problem.SynchronousCommitOverridden,
 			Cause: "synchronous_commit is off or local for " + strings.Join(names, ", ") +
 				": these commits do not wait for a standby, so a failover can lose them",
-			Remedy: "if that is not intended, run ALTER ROLE or ALTER DATABASE ... RESET synchronous_commit",
+			Remedy: "if that is not intended, run `" + strings.Join(resets, "; ") + "` on the primary",
 		})
 	}
 	return found

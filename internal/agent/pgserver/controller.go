@@ -1,6 +1,7 @@
 package pgserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,8 +76,7 @@ func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, rol
 	refused := p.warnUnknownParameters(done.Rejected)
 	p.hasRejectedSettings = len(refused) > 0
 	p.problems.Clear(problem.SettingsNotApplied)
-	p.problems.Set(problem.SettingsRejected, describeRejectedSettings(refused),
-		"correct or revert them with `pgregent edit-config` or in the local configuration file")
+	p.problems.Set(problem.SettingsRejected, describeRejectedSettings(refused), describeRemedies(refused))
 	return done, nil
 }
 
@@ -185,6 +185,18 @@ func describeRejectedSettings(refused []postgres.RejectedSetting) string {
 		all = append(all, fmt.Sprintf("%s (%s)", r.Setting, r.Reason))
 	}
 	return "invalid PostgreSQL settings were not applied: " + strings.Join(all, "; ")
+}
+
+// describeRemedies says how to correct each rejected setting where it was made.
+func describeRemedies(refused []postgres.RejectedSetting) string {
+	var all []string
+	for _, r := range refused {
+		remedy := cmp.Or(r.Remedy, "correct or revert them with `pgregent edit-config` or in the local configuration file")
+		if !slices.Contains(all, remedy) {
+			all = append(all, remedy)
+		}
+	}
+	return strings.Join(all, "; ")
 }
 
 // TryRunInBackground runs f in the background if the Controller is idle, and reports whether it did.

@@ -68,7 +68,7 @@ func (r *Replay) ReportPausedReplay() {
 	if paused && now-r.pausedSince >= replayStalledAfter {
 		cause = "WAL replay is paused, so queries return stale data and a switchover to this member is refused"
 	}
-	r.problems.Set(problem.ReplayPaused, cause, "run SELECT pg_wal_replay_resume() on this member")
+	r.problems.Set(problem.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
 }
 
 // UnblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for

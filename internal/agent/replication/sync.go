@@ -264,7 +264,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		p.Code = problem.SynchronousCommitOff
 		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
 			"so a failover can lose commits"
-		p.Remedy = "run ALTER SYSTEM RESET synchronous_commit and reload"
+		p.Remedy = "run `ALTER SYSTEM RESET synchronous_commit` and `SELECT pg_reload_conf()` on this member"
 	case standbysAbsent && w.Strict:
 		p.Code = problem.CommitsBlocked
 		detail, remedy := c.explainAbsentStandbys()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -145,10 +146,22 @@ func (m *Manager) toRejectedSettings(c *configChange, refused []rejectedItem) []
 			_, own := m.accessFile(r.Item)
 			r.Reason += "; your edited file is saved as " + own + datadir.RefusedSuffix
 		}
-		out = append(out, postgres.RejectedSetting{Setting: m.displayName(r.Item), Reason: r.Reason,
+		out = append(out, postgres.RejectedSetting{Setting: m.displayName(r.Item), Reason: r.Reason, Remedy: m.remedyFor(c, r.Item),
 			Unknown: pgconf.IsUnknownParameterError(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
 	}
 	return out
+}
+
+// remedyFor returns postgres.RejectedSetting.Remedy for an item.
+func (m *Manager) remedyFor(c *configChange, item string) string {
+	reload := fmt.Sprintf("`pgregent reload %s %s --force`", m.cfg.Scope, m.cfg.Name)
+	if name, ok := strings.CutPrefix(item, itemAlterSystem); ok {
+		return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and %s", m.cfg.Name, name, reload)
+	}
+	if item == itemBase || m.isManuallyEdited(c, item) {
+		return fmt.Sprintf("correct %s on %s, then run %s", m.displayName(item), m.cfg.Name, reload)
+	}
+	return ""
 }
 
 // displayName returns the user-facing name of an item.
