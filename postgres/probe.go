@@ -24,9 +24,12 @@ type ProbeKind string
 // The kinds of probes.
 const (
 	ProbeCommit      ProbeKind = "commit"
-	ProbeLogin       ProbeKind = "login"       // The target is a database, or empty for all of them.
-	ProbeWritable    ProbeKind = "writable"    // The target is a database.
-	ProbeReplication ProbeKind = "replication" // The target is a member.
+	ProbeLogin       ProbeKind = "login"        // The target is a database, or empty for all of them.
+	ProbeWritable    ProbeKind = "writable"     // The target is a database.
+	ProbeReplication ProbeKind = "replication"  // The target is a member.
+	ProbeLocks       ProbeKind = "locks"        // No transaction blocks others for long. The target is a database.
+	ProbeLogged      ProbeKind = "logged"       // Every table is replicated. The target is a database.
+	ProbeConfigFiles ProbeKind = "config_files" // The server can parse its configuration files.
 )
 
 // ProbeOutcome says how a probe ended.

@@ -150,6 +150,11 @@ var evaluateTests = []struct {
 			{Kind: api.ProbeRoute, Target: "pooler", Outcome: postgres.ProbeSkipped, Error: "no role", Remedy: "create it"},
 		}
 	}, Critical, "route_broken:pg1 not_tested:pg1"},
+	{"faults with which a commit still succeeds", func(f *fixture) {
+		failProbe(f.pg1, postgres.ProbeLocks, "shop")
+		failProbe(f.pg1, postgres.ProbeLogged, "shop")
+		failProbe(f.pg2, postgres.ProbeConfigFiles, "")
+	}, Warning, "lock_held:pg1 unlogged_tables:pg1 config_file_invalid:pg2"},
 	{"a consumer confirms once a minute", func(f *fixture) {
 		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", Active: true, DelaySeconds: 60}}
 	}, OK, ""},

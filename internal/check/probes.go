@@ -86,6 +86,7 @@ func (e *evaluation) reportProbes(g probeGroup) {
 	severity := Critical
 	var code problem.Code
 	var attempt string
+	verb := " failed: "
 	switch g.Kind {
 	case postgres.ProbeCommit:
 		code = codeCommitFailed
@@ -102,6 +103,24 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
 			severity = Warning
 		}
+	case postgres.ProbeLocks:
+		severity = Warning
+		code = codeLockHeld
+		attempt = "access to the tables in database " + targets
+		verb = " is blocked: "
+	case postgres.ProbeLogged:
+		severity = Warning
+		code = codeUnloggedTables
+		attempt = "the replication of database " + targets
+		verb = " is incomplete: "
+		if g.Outcome == postgres.ProbeFailed {
+			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
+		}
+	case postgres.ProbeConfigFiles:
+		severity = Warning
+		code = codeConfigFileInvalid
+		attempt = "a reload or restart of PostgreSQL"
+		verb = " would fail: "
 	case api.ProbeState:
 		code = codeStateNotWritable
 		attempt = "a write to the state directory"
@@ -122,7 +141,7 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeNotTested
 		attempt = fmt.Sprintf("the probe %q", g.Kind)
 	}
-	cause := attempt + " failed: " + g.Error
+	cause := attempt + verb + g.Error
 	if g.Outcome != postgres.ProbeFailed {
 		severity = Unknown
 		code = codeNotTested

@@ -111,7 +111,7 @@ func TestCheckSoak(t *testing.T) {
 	})
 	for name, options := range map[string][]string{"check": nil, "check --deep": {"--deep"}} {
 		repeat(name, time.Second, func() bool {
-			out, err := pg1.Command(append([]string{"check", "--ignore=disk_low"}, options...)...)
+			out, err := pg1.Command(append([]string{"check", "--ignore=disk_low,unlogged_tables"}, options...)...)
 			if err != nil {
 				t.Errorf("%s: %s: %v\n%s", time.Now().Format(time.TimeOnly), name, err, out)
 			}

@@ -19,10 +19,10 @@ import (
 
 var unthrottled = []string{"--deep", "--deep-rate=0"}
 
-// checkResult runs pgregent check. The free space of the test machine is not its subject.
+// checkResult runs pgregent check. It accepts the test machine's free space and the tests' unlogged tables.
 func checkResult(m *initrig.Member, options ...string) (result check.Result) {
 	m.Cluster.T.Helper()
-	out, err := m.Command(append([]string{"check", "--format=json", "--ignore=disk_low"}, options...)...)
+	out, err := m.Command(append([]string{"check", "--format=json", "--ignore=disk_low,unlogged_tables"}, options...)...)
 	require.NoError(m.Cluster.T, json.Unmarshal([]byte(out), &result), "%s %v", out, err)
 	return result
 }

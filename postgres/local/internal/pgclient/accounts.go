@@ -58,7 +58,7 @@ type accountSet struct {
 	list     [accountCount]accountState
 	upstream postgres.Upstream // from the last Configure; zero: none
 
-	expiredAt map[string]string // by user name; see ReadExpiredRoles
+	validUntil map[string]int64 // Unix time by user name; see ReadPasswordExpiry
 
 	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
@@ -250,7 +250,7 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 			failed[t.Account] = err
 		}
 		if err == nil && t.Account == Superuser {
-			cl.ReadExpiredRoles(ctx, conn)
+			cl.ReadPasswordExpiry(ctx, conn)
 		}
 		pgsql.Close(conn)
 	}
@@ -355,6 +355,7 @@ func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn, 
 		cl.log.DebugContext(ctx, "failed to check for password changes", "error", err)
 		return
 	}
+	cl.ReadPasswordExpiry(ctx, conn)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.digestLSN = at

@@ -4,24 +4,27 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// ReadExpiredRoles records whose passwords have expired. PostgreSQL tells a client only that authentication failed.
-func (cl *Client) ReadExpiredRoles(ctx context.Context, conn *pgconn.PgConn) {
-	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname, rolvaliduntil), '{}') FROM pg_authid
-		WHERE rolvaliduntil < now() AND rolname IN ($1, $2, $3)`,
+// ReadPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication failed,
+// and once the superuser's has expired, no new session can ask.
+func (cl *Client) ReadPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
+	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname,
+			extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint), '{}')
+		FROM pg_authid WHERE rolvaliduntil < 'infinity' AND rolname IN ($1, $2, $3)`,
 		cl.Credentials(Superuser).Username, cl.Credentials(Replication).Username, cl.Credentials(Rewind).Username)
-	var expired map[string]string
-	if err != nil || json.Unmarshal([]byte(text), &expired) != nil {
+	var validUntil map[string]int64
+	if err != nil || json.Unmarshal([]byte(text), &validUntil) != nil {
 		return
 	}
 	cl.accounts.mu.Lock()
 	defer cl.accounts.mu.Unlock()
-	cl.accounts.expiredAt = expired
+	cl.accounts.validUntil = validUntil
 }
 
 // DescribeExpiry returns empty strings unless the account's password is known to have expired.
@@ -34,10 +37,11 @@ func (cl *Client) DescribeExpiry(w Account) (cause, remedy string) {
 // describeExpiry requires a.mu.
 func (a *accountSet) describeExpiry(w Account) (cause, remedy string) {
 	user := a.list[w].current.Username
-	at, expired := a.expiredAt[user]
-	if !expired {
+	seconds, expires := a.validUntil[user]
+	at := time.Unix(seconds, 0).UTC()
+	if !expires || at.After(time.Now()) {
 		return "", ""
 	}
-	return fmt.Sprintf("the password of user %q expired at %s", user, at),
+	return fmt.Sprintf("the password of user %q expired at %s", user, at.Format(time.RFC3339)),
 		"run `ALTER ROLE " + pgsql.QuoteIdent(user) + " VALID UNTIL 'infinity'` on the primary"
 }

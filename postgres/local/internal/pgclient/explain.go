@@ -29,7 +29,8 @@ func ExplainLoginError(err error) (cause, remedy string, rejected bool) {
 		cause = server.Severity + ": " + server.Message
 		switch server.Code {
 		case "28P01":
-			return cause, "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE", true
+			return cause, "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE " +
+				"to set that password or extend its validity", true
 		case "28000":
 			return cause, "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true

@@ -17,15 +17,17 @@ type catalog struct {
 	Limit      int  // the number of sessions at which ordinary users are refused
 	Committing bool // An earlier commit probe has not returned.
 	Databases  []database
+	FileError  string // the first line of the configuration files that the server cannot parse
 }
 
 type database struct {
-	OID, Name string
-	Allowed   bool // datallowconn
-	Sessions  int
-	Limit     int  // datconnlimit
-	Busy      bool // A running statement, or its replay, is dropping, copying or moving the database.
-	Blocker   int  // the process for which a login has been waiting for a second, or 0
+	OID, Name         string
+	Allowed           bool // datallowconn
+	Sessions          int
+	Limit             int  // datconnlimit
+	Busy              bool // A running statement, or its replay, is dropping, copying or moving the database.
+	Blocker           int  // the process for which a login has been waiting for a second, or 0
+	HasOldTransaction bool // Only then can blockerSQL find anything.
 }
 
 // catalogSQL returns a catalog. It does not count the sessions that the check itself has just opened. A process has no
@@ -42,9 +44,13 @@ const catalogSQL = `WITH sessions AS (
 			- coalesce(current_setting('reserved_connections', true)::int, 0),
 		'committing', EXISTS (SELECT FROM pg_stat_activity
 			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
+		'fileError', (SELECT format('%s in %s, line %s', error, sourcefile, sourceline) FROM pg_file_settings
+			WHERE sourcefile IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%') ORDER BY seqno LIMIT 1),
 		'databases', (SELECT json_agg(json_build_object('oid', d.oid::text, 'name', datname, 'allowed', datallowconn,
 			'sessions', (SELECT count(*) FROM sessions WHERE datid = d.oid),
 			'limit', datconnlimit,
+			'hasOldTransaction', datname IN (SELECT datname FROM pg_stat_activity WHERE xact_start < ` + idleCutoffSQL + `
+				UNION SELECT database FROM pg_prepared_xacts),
 			'busy', EXISTS (SELECT FROM locks WHERE db = d.oid AND granted AND mode IN ('ShareLock', 'AccessExclusiveLock')
 				AND coalesce(state, 'active') = 'active'),
 			'blocker', (SELECT (pg_blocking_pids(pid))[1] FROM locks WHERE db = d.oid AND datid IS NULL
@@ -52,9 +58,15 @@ const catalogSQL = `WITH sessions AS (
 			FROM pg_database d WHERE (datallowconn OR NOT datistemplate) AND datconnlimit <> -2))`
 
 func readCatalog(ctx context.Context, conn *pgconn.PgConn) (c catalog, _ error) {
-	text, err := pgsql.QueryText(ctx, conn, catalogSQL, pgclient.ProbeApplicationName)
-	if err == nil {
-		err = json.Unmarshal([]byte(text), &c)
-	}
+	err := queryJSON(ctx, conn, &c, catalogSQL, pgclient.ProbeApplicationName)
 	return c, err
+}
+
+// queryJSON decodes the value of a query into result, unless it is null.
+func queryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
+	text, err := pgsql.QueryText(ctx, conn, sql, args...)
+	if err != nil || text == "" {
+		return err
+	}
+	return json.Unmarshal([]byte(text), result)
 }

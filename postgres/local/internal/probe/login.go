@@ -31,16 +31,17 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 	logins, cancel := context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/10))
 	defer cancel()
 	results := make([]postgres.ProbeResult, len(before.Databases))
+	contents := make([][]postgres.ProbeResult, len(before.Databases))
 	running := make(chan struct{}, min(1+free/8, maxConcurrentLogins)) // The last connections are left to applications.
 	var wg sync.WaitGroup
 	for i, db := range before.Databases {
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
-			results[i] = p.login(logins, db, writable)
+			results[i], contents[i] = p.login(logins, db, writable)
 			mayBeTransient := results[i].SQLState != "" && results[i].Kind == postgres.ProbeLogin
 			if mayBeTransient { // A recovery conflict, for example, terminates sessions.
-				results[i] = p.login(logins, db, writable)
+				results[i], contents[i] = p.login(logins, db, writable)
 			}
 		})
 	}
@@ -48,17 +49,21 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 
 	after, err := readCatalog(ctx, conn)
 	for i, db := range before.Databases {
-		if err != nil || results[i].Outcome == postgres.ProbePassed {
+		isUnknown := func(r postgres.ProbeResult) bool { return r.Outcome == postgres.ProbeUnknown }
+		isComplete := results[i].Outcome == postgres.ProbePassed && !slices.ContainsFunc(contents[i], isUnknown)
+		if err != nil || isComplete {
 			continue
 		}
 		j := slices.IndexFunc(after.Databases, func(d database) bool { return d.OID == db.OID && d.Name == db.Name })
 		if j < 0 {
 			results[i] = skipped(db)
+			contents[i] = nil
 		} else if r, found := findObstacle(after.Databases[j]); found {
 			results[i] = r
+			contents[i] = nil
 		}
 	}
-	return results
+	return append(results, slices.Concat(contents...)...)
 }
 
 func skipped(db database) postgres.ProbeResult {
@@ -82,17 +87,24 @@ func findObstacle(db database) (_ postgres.ProbeResult, found bool) {
 	return postgres.ProbeResult{}, false
 }
 
-func (p prober) login(ctx context.Context, db database, writable bool) postgres.ProbeResult {
+// login tests one database. On a primary, it uses the session to examine the database's tables and locks as well.
+func (p prober) login(ctx context.Context, db database, writable bool) (_ postgres.ProbeResult, contents []postgres.ProbeResult) {
 	if r, found := findObstacle(db); found {
-		return r
+		return r, nil
 	}
 	t := p.client.ProbeTarget(db.Name)
 	maps.Copy(t.Params, pgsql.StatementTimeoutFor(ctx))
 	conn, err := p.connect(ctx, t)
 	defer pgsql.Close(conn)
+	if err == nil && writable {
+		contents = append(contents, findUnlogged(ctx, conn, db))
+		if db.HasOldTransaction {
+			contents = append(contents, findBlocker(ctx, conn, db))
+		}
+	}
 	isReadOnly := err == nil && conn.ParameterStatus("default_transaction_read_only") == "on"
 	if writable && isReadOnly {
-		return p.explainReadOnly(ctx, conn, db)
+		return p.explainReadOnly(ctx, conn, db), contents
 	}
 	r := newResult(postgres.ProbeLogin, db.Name, err,
 		"install on this member what the error names, or correct the setting that refers to it; PostgreSQL's log has details")
@@ -112,7 +124,7 @@ func (p prober) login(ctx context.Context, db database, writable bool) postgres.
 	case r.SQLState == "" || r.SQLState == tooManyConnections:
 		_, r.Remedy, _ = pgclient.ExplainLoginError(err)
 	}
-	return r
+	return r, contents
 }
 
 // explainReadOnly attempts a write in a session that is read-only by default, and finds where that default is set.

@@ -47,12 +47,12 @@ func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOpt
 	defer pgsql.Close(conn)
 	var before catalog
 	if err == nil {
-		client.ReadExpiredRoles(ctx, conn)
+		client.ReadPasswordExpiry(ctx, conn)
 		before, err = readCatalog(ctx, conn)
 	}
 	if err != nil {
 		_, remedy, _ := pgclient.ExplainLoginError(err)
-		return []postgres.ProbeResult{newResult(postgres.ProbeLogin, "", err, remedy)}
+		return []postgres.ProbeResult{p.withExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
 	}
 
 	var wg sync.WaitGroup
@@ -68,7 +68,7 @@ func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOpt
 		logins = p.loginToAll(ctx, conn, before, options.Commit)
 	}
 	wg.Wait()
-	return slices.Concat(commits, logins, peers)
+	return append(slices.Concat(commits, logins, peers), checkConfigFiles(before))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
@@ -111,6 +111,30 @@ func newResult(kind postgres.ProbeKind, target string, err error, remedy string)
 		r.Error, _, _ = pgclient.ExplainLoginError(err)
 	}
 	return r
+}
+
+func failure(kind postgres.ProbeKind, target, cause, remedy string) postgres.ProbeResult {
+	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: cause, Remedy: remedy}
+}
+
+// unknown returns the result of a probe whose catalog query failed.
+func unknown(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
+	r := newResult(kind, db.Name, err, "run `pgregent check --timeout 30s`")
+	r.Outcome = postgres.ProbeUnknown
+	return r
+}
+
+// withExpiry corrects the result of a login that failed because the account's password has expired.
+func (p prober) withExpiry(r postgres.ProbeResult, account pgclient.Account) postgres.ProbeResult {
+	if cause, remedy := p.client.DescribeExpiry(account); cause != "" && r.SQLState == invalidPassword {
+		r.Error += "; " + cause
+		r.Remedy = remedy
+	}
+	return r
+}
+
+func runInDatabase(db database, sql string) string {
+	return runOnPrimary(sql) + " in database " + pgsql.QuoteIdent(db.Name)
 }
 
 func runOnPrimary(sql string) string { return "run `" + sql + "` on the primary" }

@@ -19,10 +19,6 @@ func (p prober) replicate(ctx context.Context, peer postgres.Source) postgres.Pr
 	switch r.SQLState {
 	case invalidPassword:
 		r.Remedy = "correct postgresql.authentication.replication and reload, or set that password with ALTER ROLE"
-		if cause, remedy := p.client.DescribeExpiry(pgclient.Replication); cause != "" {
-			r.Error += "; " + cause
-			r.Remedy = remedy
-		}
 	case invalidAuthorization:
 		r.Remedy = "allow the connection in postgresql.pg_hba; if the error is about the role, " + grant
 	case insufficientRights:
@@ -30,5 +26,5 @@ func (p prober) replicate(ctx context.Context, peer postgres.Source) postgres.Pr
 	case tooManyConnections:
 		r.Remedy = "stop other replication clients, or raise max_wal_senders"
 	}
-	return r
+	return p.withExpiry(r, pgclient.Replication)
 }

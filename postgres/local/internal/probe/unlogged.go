@@ -1,0 +1,40 @@
+package probe
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+const maxListedTables = 10
+
+// unloggedSQL lists the unlogged tables, except those that an extension has chosen to create so. A table must become logged
+// before those that reference it, and is usually older than they are.
+const unloggedSQL = `SELECT json_agg(oid::regclass ORDER BY oid) FROM pg_class c WHERE relpersistence = 'u' AND relkind = 'r'
+	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')`
+
+// findUnlogged reports the tables whose rows no standby has.
+func findUnlogged(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+	var tables []string
+	if err := queryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
+		return unknown(postgres.ProbeLogged, db, err)
+	}
+	if len(tables) == 0 {
+		return newResult(postgres.ProbeLogged, db.Name, nil, "")
+	}
+	listed := tables[:min(len(tables), maxListedTables)]
+	cause := "a failover, switchover or crash empties the unlogged tables " + strings.Join(listed, ", ")
+	if more := len(tables) - len(listed); more > 0 {
+		cause += fmt.Sprintf(" and %d more", more)
+	}
+	var statements []string
+	for _, table := range listed {
+		statements = append(statements, "ALTER TABLE "+table+" SET LOGGED")
+	}
+	return failure(postgres.ProbeLogged, db.Name, cause,
+		runInDatabase(db, strings.Join(statements, "; "))+", which locks each table while rewriting it")
+}
