@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
+	"os"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/join"
@@ -14,6 +16,19 @@ import (
 // formerPeerTimeout is how long init listens for the members of an existing cluster. etcd dials a missing peer ten times
 // per second, and an attempt that began while the machine was down is retransmitted after a second.
 const formerPeerTimeout = 1500 * time.Millisecond
+
+// staleConnectionTimeout is how long after this machine has started its peers may fail to dial it. If it was replaced within
+// seconds, they still wait on their old connections, and only etcd's health probe dials, every few seconds.
+const staleConnectionTimeout = 7 * time.Second
+
+// listeningTime returns how long init must listen on a machine with the given /proc and advertised address.
+func listeningTime(proc fs.FS, advertise string) time.Duration {
+	age, known := uptime(proc)
+	if !known || net.ParseIP(advertise).IsLoopback() {
+		return formerPeerTimeout
+	}
+	return max(formerPeerTimeout, staleConnectionTimeout-age)
+}
 
 // checkNoFormerPeers returns an error if the embedded DCS of an existing cluster expects a member at this address. That is
 // the only trace of the cluster after a machine was reinstalled. A second cluster here would lock out the clients of the
@@ -25,7 +40,7 @@ func checkNoFormerPeers(ctx context.Context, self join.Candidate) error {
 		return err
 	}
 	defer func() { _ = l.Close() }()
-	listening, cancel := context.WithTimeout(ctx, formerPeerTimeout)
+	listening, cancel := context.WithTimeout(ctx, listeningTime(os.DirFS("/proc"), self.Advertise))
 	defer cancel()
 	context.AfterFunc(listening, func() { _ = l.Close() })
 	for {
