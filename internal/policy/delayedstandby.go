@@ -14,9 +14,9 @@ import (
 // stops the primary. The standby must replay all of that first, so the lag adds to the outage.
 const MaxReplayLag = time.Second
 
-// mayStayDisconnected reports whether a rolling restart continues while the named member does not stream: it delays its
+// MayStayDisconnected reports whether a rolling restart continues while the named member does not stream: it delays its
 // replay, and neither commits nor a failover rely on it.
-func mayStayDisconnected(c cluster.Cluster, name string) bool {
+func MayStayDisconnected(c cluster.Cluster, name string) bool {
 	m, _ := c.Member(name)
 	mayAcknowledge := c.Config.SynchronousMode != "" && maySynchronize(c, m)
 	return m.ApplyDelay > 0 && m.Tags.NoFailover() && !mayAcknowledge
@@ -25,7 +25,7 @@ func mayStayDisconnected(c cluster.Cluster, name string) bool {
 // whyDelayExceedsTimeout returns which standby r would wait for in vain, with a remedy, or "".
 func whyDelayExceedsTimeout(c cluster.Cluster, r cluster.RollingRestart) string {
 	for _, m := range c.Members {
-		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !mayStayDisconnected(c, m.Name)
+		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !MayStayDisconnected(c, m.Name)
 		if awaited && m.ApplyDelay > 0 && m.ApplyDelay >= r.Timeout() {
 			return fmt.Sprintf("%s has a recovery_min_apply_delay of %v, so it cannot catch up within the timeout of %v; "+
 				"give it the tags nofailover and nosync, or raise --timeout", m.Name, m.ApplyDelay, r.Timeout())

@@ -143,7 +143,7 @@ func whyNotUp(c cluster.Cluster, name string) string {
 		return "the agent of " + name + " is not running"
 	case m.State != cluster.StateRunning:
 		return fmt.Sprintf("the state of %s is %q", name, m.State)
-	case mayStayDisconnected(c, name):
+	case MayStayDisconnected(c, name):
 	case name != c.Leader.Name && !m.Tags.NoStream() && m.ReplicationState != cluster.ReplicationStreaming:
 		return name + " is not streaming"
 	}

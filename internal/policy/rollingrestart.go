@@ -72,7 +72,7 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 	}
 	leads := slices.Contains([]Reason{ReasonLeader, ReasonStandbyLeader, ReasonScheduled, ReasonPausedLeader}, d.Reason)
 	idle := len(d.Actions) == 0 && (leads || d.Reason == ReasonFollower)
-	awaitsDelay := d.Reason == ReasonNotStreaming && mayStayDisconnected(v.Cluster, v.Self.Name)
+	awaitsDelay := d.Reason == ReasonNotStreaming && MayStayDisconnected(v.Cluster, v.Self.Name)
 	if !idle && !awaitsDelay {
 		return d
 	}
@@ -109,7 +109,7 @@ func rollingRestartDue(v View, c Config) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
-	shouldStream := !v.Self.Tags.NoStream() && !mayStayDisconnected(v.Cluster, v.Self.Name)
+	shouldStream := !v.Self.Tags.NoStream() && !MayStayDisconnected(v.Cluster, v.Self.Name)
 	lostUpstream := r.Step.Method == cluster.RestartStandby && shouldStream && !v.Server.Streaming
 	mayBePromoted := lostUpstream || v.Cluster.Failover.Requested() && failoverRequestDue(v)
 	return isOwnStep && isCurrent && !mayBePromoted && !c.Dynamic.Pause
@@ -250,7 +250,7 @@ func whyMemberUnavailable(v View, except string) string {
 		case name == v.Self.Name:
 		case !p.Reachable || p.Age > maxPeerAge:
 			return name + " has not responded"
-		case p.Running && mayStayDisconnected(v.Cluster, name):
+		case p.Running && MayStayDisconnected(v.Cluster, name):
 		case !p.Running || isDirect && !p.Connected:
 			return name + " is not streaming"
 		}
@@ -263,7 +263,7 @@ func whyMemberUnavailable(v View, except string) string {
 func whyNotInSync(v View, c Config) string {
 	target := min(v.Cluster.RollingRestart.CatchUpLSN, v.Server.Branch.End.LSN) // A failover may have lost WAL.
 	for _, p := range v.Peers {
-		if mayStayDisconnected(v.Cluster, p.Name) {
+		if MayStayDisconnected(v.Cluster, p.Name) {
 			continue
 		}
 		reached := p.Replayed

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -72,7 +73,7 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	if err != nil {
 		return err
 	}
-	a.printRollingPlan(status, o.isDryRun)
+	a.printRollingPlan(s.clusterState, status, o.isDryRun)
 	plan := map[string]interruption{}
 	for _, step := range status.Remaining {
 		plan[step.Member] = restarted
@@ -139,12 +140,12 @@ func (s *session) postRollingRestart(ctx context.Context, body map[string]any) (
 	return status, nil
 }
 
-func (a *app) printRollingPlan(status api.RollingRestartStatus, isDryRun bool) {
+func (a *app) printRollingPlan(c cluster.Cluster, status api.RollingRestartStatus, isDryRun bool) {
 	for i, step := range status.Remaining {
 		if isDryRun {
-			a.printDryRun("%s", describeRestartStep(step))
+			a.printDryRun("%s", describeRestartStep(c, step))
 		} else {
-			a.printLine("%d. %s", i+1, describeRestartStep(step))
+			a.printLine("%d. %s", i+1, describeRestartStep(c, step))
 		}
 	}
 	if len(status.Remaining) == 0 {
@@ -158,12 +159,15 @@ func (a *app) printRollingPlan(status api.RollingRestartStatus, isDryRun bool) {
 	}
 }
 
-func describeRestartStep(step api.RestartStep) string {
+func describeRestartStep(c cluster.Cluster, step api.RestartStep) string {
 	switch step.Method {
 	case cluster.RestartBySwitchover:
 		return "switch over from " + step.Member + " and restart it as a standby: writes pause for the switchover"
 	case cluster.RestartInPlace:
 		return "restart " + step.Member + " in place: it remains the leader, and accepts no writes meanwhile"
+	}
+	if policy.MayStayDisconnected(c, step.Member) {
+		return "restart the delayed standby " + step.Member + " and wait until it is running"
 	}
 	return "restart the standby " + step.Member + " and wait until it has caught up"
 }
