@@ -74,6 +74,9 @@ func (n *Node) reportAbandonedBootstrap() {
 	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
 }
 
+// invalidPassword is the SQLSTATE for a wrong or expired password.
+const invalidPassword = "28P01"
+
 // reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
 // that is needed to compare timelines.
 func (n *Node) reportRefusedRejoin() {
@@ -88,7 +91,7 @@ func (n *Node) reportRefusedRejoin() {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
 	remedy := "check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
-	if n.problems.Has(problem.PasswordRejected) {
+	if strings.Contains(refused, invalidPassword) {
 		remedy = "resolve the problem password_rejected first"
 	}
 	n.problems.Set(problem.ReplicationRefused, refused, remedy)
@@ -118,7 +121,7 @@ func connectionRefusalReason(err error) string {
 		return ""
 	}
 	switch refusal.SQLState() {
-	case "53300", "28000", "28P01": // too_many_connections, invalid_authorization_specification, invalid_password
+	case "53300", "28000", invalidPassword: // too_many_connections, invalid_authorization_specification
 		return component.OneLine(refusal.Error())
 	}
 	return ""

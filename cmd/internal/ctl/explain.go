@@ -11,7 +11,6 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // explainOptions are the options of the explain command.
@@ -164,16 +163,7 @@ func (a *app) printMember(m rest.MemberOverview) {
 
 // printDistinctProblems prints each problem once, with the members that report it.
 func (a *app) printDistinctProblems(members []rest.MemberOverview) {
-	var all []problem.Problem
-	reporters := map[problem.Problem][]string{}
-	for _, m := range members {
-		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {
-			if reporters[p] == nil {
-				all = append(all, p)
-			}
-			reporters[p] = append(reporters[p], m.Name)
-		}
-	}
+	all, reporters := groupProblems(members)
 	for _, p := range all {
 		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
 		a.printFact("Cause", causeAndCode(p))

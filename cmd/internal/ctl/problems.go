@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/problem"
@@ -20,12 +21,27 @@ func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
 			members = append(members, rest.MemberOverview{Name: m.Name, Problems: m.Problems})
 		}
 	}
-	for _, m := range members {
-		s.printProblems(m.Name, problem.Merge(m.ProblemDetails, m.Problems))
+	all, reporters := groupProblems(members)
+	for _, p := range all {
+		s.printProblems(strings.Join(reporters[p], ", "), []problem.Problem{p})
 	}
 	if !includes(s.config.Name) {
 		s.printUnlistedProblems(ctx)
 	}
+}
+
+// groupProblems returns the distinct problems of the members, and which members report each.
+func groupProblems(members []rest.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
+	reporters = map[problem.Problem][]string{}
+	for _, m := range members {
+		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {
+			if reporters[p] == nil {
+				all = append(all, p)
+			}
+			reporters[p] = append(reporters[p], m.Name)
+		}
+	}
+	return all, reporters
 }
 
 // printUnlistedProblems prints the problems of the member that the configuration file describes. It is for a member

@@ -49,6 +49,7 @@ type accountState struct {
 type passwordRejection struct {
 	address       string // the server's address; empty: not rejected
 	previousWorks bool   // the server accepts the previous password
+	at            time.Duration
 }
 
 // accountSet holds the credentials and schedules their verification. A password that was changed only on the server goes
@@ -240,12 +241,8 @@ func (cl *Client) loginTargets() [accountCount]Target {
 func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	failed := map[Account]error{}
 	for _, t := range cl.loginTargets() {
-		cl.accounts.mu.Lock()
-		if is := &cl.accounts.list[t.Account]; is.rejection.address != fmt.Sprintf("%s port %d", t.Host, t.Port) {
-			is.rejection = passwordRejection{} // that server is no longer relevant
-		}
-		cl.accounts.mu.Unlock()
 		conn, err := cl.Connect(ctx, t)
+		cl.accounts.forgetOtherRejection(t, err == nil, cl.cfg.Now())
 		if err != nil {
 			failed[t.Account] = err
 		}
@@ -258,6 +255,18 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 		cl.log.WarnContext(ctx, "failed to update the password file of the WAL receiver", "error", err)
 	}
 	return failed
+}
+
+// forgetOtherRejection forgets a rejection by a server other than t, once t has accepted a login or the rejection is old.
+// A member that a new leader rejects still has its former upstream, which may be down and then proves nothing.
+func (a *accountSet) forgetOtherRejection(t Target, accepted bool, now time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r := &a.list[t.Account].rejection
+	isObsolete := accepted || now-r.at > maxLoginBackoff
+	if isObsolete && r.address != fmt.Sprintf("%s port %d", t.Host, t.Port) {
+		*r = passwordRejection{}
+	}
 }
 
 // WriteReceiverPassFile writes the WAL receiver's password file, and its service file if it has one. The receiver reads

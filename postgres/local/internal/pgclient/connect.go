@@ -105,11 +105,11 @@ func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error)
 	}
 	if a.previous != (Credentials{}) {
 		if conn, err := cl.connectAs(ctx, t, a.previous); err == nil {
-			cl.accounts.recordLogin(t, a.current, passwordRejection{previousWorks: true})
+			cl.accounts.recordLogin(t, a.current, passwordRejection{previousWorks: true, at: cl.cfg.Now()})
 			return conn, nil
 		}
 	}
-	cl.accounts.recordLogin(t, a.current, passwordRejection{address: "?"})
+	cl.accounts.recordLogin(t, a.current, passwordRejection{address: "?", at: cl.cfg.Now()})
 	return nil, err
 }
 

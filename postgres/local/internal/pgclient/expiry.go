@@ -43,5 +43,7 @@ func (a *accountSet) describeExpiry(w Account) (cause, remedy string) {
 		return "", ""
 	}
 	return fmt.Sprintf("the password of user %q expired at %s", user, at.Format(time.RFC3339)),
-		"run `ALTER ROLE " + pgsql.QuoteIdent(user) + " VALID UNTIL 'infinity'` on the primary"
+		// A synchronous commit could wait for the very standbys that cannot log in until it completes.
+		"run `BEGIN; SET LOCAL synchronous_commit = local; ALTER ROLE " + pgsql.QuoteIdent(user) +
+			" VALID UNTIL 'infinity'; COMMIT` on the primary"
 }
