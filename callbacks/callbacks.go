@@ -103,9 +103,9 @@ type Options struct {
 	// which removes them if the host no longer runs a primary and the agent cannot do so.
 	Addresses []netip.Addr
 	// CheckRoute, if not nil, tests whether the external system leads clients to this member now. It is called only on
-	// the primary: for "pgregent check", which shows its error, and then while any probe fails; see [RouteError] and
-	// [ErrRouteUnverified]. It must change nothing, and must return when ctx is done, after two seconds. Its calls do
-	// not overlap each other, but may overlap Apply.
+	// the primary, for each "pgregent check", and is repeated while a failed probe of that member is being retried. The
+	// check shows its error; see [RouteError] and [ErrRouteUnverified]. It must change nothing, and must return when ctx
+	// is done, after two seconds. Its calls do not overlap each other, but may overlap Apply.
 	CheckRoute func(ctx context.Context, p Primary) error
 }
 

@@ -64,7 +64,7 @@ func (m *probeMonitor) runRequested(ctx context.Context, probe probeFunc) []post
 	return m.run(ctx, probe, false)
 }
 
-// reconcile starts a repetition in the background if one is due.
+// reconcile runs the probes again in the background if one has failed and the backoff has elapsed.
 func (m *probeMonitor) reconcile(ctx context.Context, probe probeFunc) {
 	canPass := slices.ContainsFunc(m.failed, func(r postgres.ProbeResult) bool { return r.Kind != postgres.ProbeCommit })
 	isDue := canPass && m.host.Now() >= m.dueAt

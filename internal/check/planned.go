@@ -65,7 +65,8 @@ func (e *evaluation) excusePlannedOperations() {
 }
 
 // hasUnplannedObstacle reports whether something that a failover needs is missing for a reason other than a planned
-// operation. An operation stops only PostgreSQL, so it accounts for no lost agent, vote or link, and for no tag.
+// operation. An operation stops only PostgreSQL, so it does not explain a missing agent or DCS vote, a broken link, or
+// a tag that prevents promotion.
 func (e *evaluation) hasUnplannedObstacle() bool {
 	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
 		problem.NotStreaming, codeReplicaLagging, problem.DiskFull, problem.DiskFailed}
