@@ -80,13 +80,9 @@ func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 // canceled, the process group is killed and the error wraps the context's cause. If the program fails, the error
 // includes its exit status. Its output goes to the standard error of the calling process.
 func Run(ctx context.Context, line string, args ...string) error {
-	words, err := Split(line)
-	if err == nil && len(words) == 0 {
-		err = errors.New("no program specified")
-	}
+	words, err := parse(line)
 	if err != nil {
-		// Omit the command line: it may contain a password, and errors are visible without authentication.
-		return fmt.Errorf("invalid command line: %w", err)
+		return err
 	}
 	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
 	cmd.Env = scriptEnv(os.Environ())
@@ -108,6 +104,29 @@ func Run(ctx context.Context, line string, args ...string) error {
 		return fmt.Errorf("%s: %w", words[0], err)
 	}
 	return nil
+}
+
+// Check returns an error if Run could not start the command line, because the line is invalid, or because the program or
+// its interpreter is missing or not executable. It runs nothing.
+func Check(line string) error {
+	words, err := parse(line)
+	if err != nil {
+		return err
+	}
+	return osproc.CheckProgram(words[0])
+}
+
+// parse is like Split, but requires a program.
+func parse(line string) ([]string, error) {
+	words, err := Split(line)
+	if err == nil && len(words) == 0 {
+		err = errors.New("no program specified")
+	}
+	if err != nil {
+		// Omit the command line: it may contain a password, and errors are visible without authentication.
+		return nil, fmt.Errorf("invalid command line: %w", err)
+	}
+	return words, nil
 }
 
 func scriptEnv(environ []string) []string {

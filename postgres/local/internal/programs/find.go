@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
@@ -59,6 +61,16 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 	}
 	r.installed.Store(&installation{paths: paths, major: major, versionText: out.Stdout})
 	return nil
+}
+
+// FindMissing describes the first located program that can no longer be executed, or returns "".
+func (r *Runner) FindMissing() string {
+	for _, path := range slices.Sorted(maps.Values(r.Paths())) {
+		if err := osproc.CheckProgram(path); err != nil {
+			return "the program " + err.Error()
+		}
+	}
+	return ""
 }
 
 // ParseMajor reads "postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)", also "18beta1".
