@@ -257,14 +257,34 @@ func TestFailedStart(t *testing.T) {
 	}
 	r.refused(r.configure(r.settings()))
 
+	original := r.sql("SELECT setting || '/auto_explain.so' FROM pg_config WHERE name = 'PKGLIBDIR'")
+	library := filepath.Join(t.TempDir(), "audit.so")
+	r.must(os.Symlink(original, library))
+	preloading := with(r.settings(), "shared_preload_libraries", library)
+	r.refused(r.configure(preloading))
+	r.proc.Stop(syscall.SIGINT)
+	r.start(postgres.RolePrimary, preloading, postgres.Upstream{})
+	r.must(os.Remove(library))
+	fails(preloading)
+	r.start(postgres.RolePrimary, preloading, postgres.Upstream{})
+	r.refused(r.configure(preloading), "shared_preload_libraries", "audit.so")
+	r.must(os.Symlink(original, library))
+	r.refused(r.configure(preloading))
+
+	// TLS is not given up, whether the server is running or not.
 	cert := r.makeCertificate()
 	tls := with(r.settings(), "ssl", "on")
 	r.refused(r.configure(tls))
 	r.must(os.Rename(cert, cert+".away"))
+	tls = with(tls, "ssl_min_protocol_version", "TLSv1.3")
+	r.configure(tls)
+	if got := r.sql("SHOW ssl"); got != "on" {
+		t.Errorf("ssl is %s after an unrelated change", got)
+	}
 	fails(tls)
-	r.start(postgres.RolePrimary, tls, postgres.Upstream{})
-	r.refused(r.configure(tls), "ssl", "server.crt")
+	fails(tls)
 	r.must(os.Rename(cert+".away", cert))
+	r.start(postgres.RolePrimary, tls, postgres.Upstream{})
 	r.refused(r.configure(tls))
 	if got := r.sql("SHOW ssl"); got != "on" {
 		t.Errorf("ssl is %s although the certificate was restored", got)

@@ -49,6 +49,8 @@ type Manager struct {
 	// DryRunTimeout bounds one PostgreSQL invocation of a dry run. Tests shorten it.
 	DryRunTimeout time.Duration
 
+	tryingStart sync.Mutex // held by TryStart
+
 	mu          sync.Mutex
 	lastApplied *AppliedConfig // what the last Configure wrote
 	archive     ArchiveAccess
@@ -199,7 +201,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 	}
 	var r *dryRun
 	err := m.dir.StateDisk.Do(func() (err error) {
-		r, err = m.newDryRun(c)
+		r, err = m.newDryRun(c, "rehearsal")
 		return err
 	})
 	if err != nil {
@@ -219,6 +221,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 			why = refused[0].Reason
 			continue
 		}
+		usable, refused = keepWorkingTLS(l.LastWorking, wanted, usable, refused)
 		if len(refused) == 0 {
 			l.recordPassed(key)
 			l.recordPassed(wanted.asPrimary().digest()) // spare a failover the dry run
@@ -231,6 +234,28 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 	}
 	m.log.WarnContext(ctx, "preflight check failed regardless of the settings; PostgreSQL may not start", "reason", why)
 	return wanted, nil, nil
+}
+
+// keepWorkingTLS puts back the TLS parameters that a dry run has dropped although the server has run with them. Without ssl,
+// the server would lock out its clients and standbys, or accept their passwords in clear text. Without ssl_crl_file, it would
+// accept revoked certificates. It is better that the start fails, so that another member takes over. A running server keeps
+// the certificates that it has loaded.
+func keepWorkingTLS(lastWorking, wanted, usable configItems, refused []rejectedItem) (configItems, []rejectedItem) {
+	if on, _ := postgres.ParseBool(wanted.setting("ssl")); !on {
+		return usable, refused
+	}
+	var stillRefused []rejectedItem
+	for _, r := range refused {
+		value, hasWorked := lastWorking[r.Item]
+		isKept := hasWorked && strings.HasPrefix(strings.TrimPrefix(r.Item, itemAlterSystem), "ssl")
+		if isKept {
+			usable = usable.withValuesFrom(lastWorking, r.Item)
+		}
+		if !isKept || value != wanted[r.Item] {
+			stillRefused = append(stillRefused, r)
+		}
+	}
+	return usable, stillRefused
 }
 
 // configAfterCrash returns the last working configuration for restarting a crashed primary, or nil if that does not apply.

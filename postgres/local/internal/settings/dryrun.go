@@ -36,13 +36,14 @@ type dryRun struct {
 	m       *Manager
 	role    postgres.Role
 	paths   configPaths
+	name    string // distinguishes the files of concurrent dry runs
 	dir     string
 	timeout time.Duration // for one invocation
 }
 
 // newDryRun creates the scratch directory. close removes it.
-func (m *Manager) newDryRun(c *configChange) (*dryRun, error) {
-	r := &dryRun{m: m, role: c.role, paths: c.paths, dir: filepath.Join(m.dir.StateDir, "rehearsal"),
+func (m *Manager) newDryRun(c *configChange, name string) (*dryRun, error) {
+	r := &dryRun{m: m, role: c.role, paths: c.paths, name: name, dir: filepath.Join(m.dir.StateDir, name),
 		timeout: m.DryRunTimeout}
 	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
@@ -96,7 +97,7 @@ func (r *dryRun) close() {
 
 // accessFilePath returns the path for a test copy of an access file. It is in ConfigDir, so that relative includes resolve.
 func (r *dryRun) accessFilePath(name string) string {
-	return filepath.Join(r.m.dir.ConfigDir, "."+name+".rehearsal")
+	return filepath.Join(r.m.dir.ConfigDir, "."+name+"."+r.name)
 }
 
 // run tests a configuration. It is a configCheck.
@@ -104,37 +105,60 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 	if why := checkReplicationTimeouts(p); why != "" {
 		return why, nil
 	}
-	parameters := p.parameters()
+	parameters, err := r.prepare(p)
+	if err != nil {
+		return "", err
+	}
+	sharedMemory, reason, err := r.loadLibraries(ctx, p, parameters)
+	if reason != "" || err != nil {
+		return reason, err
+	}
+	if sharedMemory > 0 {
+		if why := r.m.checkSharedMemory(sharedMemory, r.needsHugePages(ctx, p, parameters)); why != "" {
+			return why, nil
+		}
+	}
+	key := r.m.startupItems(ctx, p).digest()
+	if r.m.passedStartupDigest == key {
+		return "", nil
+	}
+	if reason, err := r.startWithoutData(ctx, parameters); reason != "" || err != nil {
+		return reason, err
+	}
+	if why := r.m.checkHBALockout(p); why != "" {
+		return why, nil
+	}
+	r.m.passedStartupDigest = key
+	return "", nil
+}
+
+// prepare writes the files of a configuration, and returns the parameters for the command line.
+func (r *dryRun) prepare(p configItems) (parameters map[string]string, _ error) {
+	parameters = p.parameters()
 	if r.role == postgres.RoleReplica {
 		c, err := datadir.ReadControl(r.m.dir.Path)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		parameters = pgconf.RaiseToPrimaryValues(parameters, c.Settings)
 	}
-	if err := r.writeFiles(p); err != nil {
-		return "", err
-	}
+	return parameters, r.writeFiles(p)
+}
+
+// loadLibraries makes PostgreSQL parse the settings and load the preloaded libraries. sharedMemory is the number of bytes that
+// the server would allocate, or 0 if that is unknown.
+func (r *dryRun) loadLibraries(ctx context.Context, p configItems, parameters map[string]string) (sharedMemory uint64,
+	reason string, err error) {
 	variable := "shared_memory_size"
 	if r.m.programs.Major() < 15 {
 		variable = "config_file"
 	}
 	out, reason, err := r.runPostgres(ctx, parameters, "-C", variable)
-	if reason != "" || err != nil {
-		return reason, err
+	if libraries := sessionLibraries(p); libraries != "" && reason == "" && err == nil {
+		_, reason, err = r.runPostgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C", variable)
 	}
-	if size, err := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40); err == nil {
-		if why := r.m.checkSharedMemory(size<<20, r.needsHugePages(ctx, p, parameters)); why != "" {
-			return why, nil
-		}
-	}
-	if libraries := sessionLibraries(p); libraries != "" {
-		if _, reason, err := r.runPostgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C",
-			variable); reason != "" || err != nil {
-			return reason, err
-		}
-	}
-	return r.checkAccessFiles(ctx, p, parameters)
+	megabytes, _ := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40)
+	return megabytes << 20, reason, err
 }
 
 // hugePagesPattern matches a line that sets huge_pages or includes a file that might.
@@ -166,13 +190,9 @@ func sessionLibraries(p configItems) string {
 	return strings.Join(all, ",")
 }
 
-// checkAccessFiles validates pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal memory, up to the point
-// where it looks for pg_wal.
-func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters map[string]string) (reason string, err error) {
-	key := r.m.startupItems(ctx, p).digest()
-	if r.m.passedStartupDigest == key {
-		return "", nil
-	}
+// startWithoutData validates the TLS files, pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal
+// memory, up to the point where it looks for pg_wal.
+func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]string) (reason string, err error) {
 	small := maps.Clone(parameters)
 	maps.Copy(small, map[string]string{"max_connections": "10", "max_wal_senders": "0",
 		"max_prepared_transactions": "0", "max_locks_per_transaction": "10",
@@ -197,10 +217,6 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 	if found := identErrorPattern.FindStringSubmatch(out.Stderr); found != nil {
 		return "pg_ident.conf: " + serverlog.CleanMessage(found[1]), nil
 	}
-	if why := r.m.checkHBALockout(p); why != "" {
-		return why, nil
-	}
-	r.m.passedStartupDigest = key
 	return "", nil
 }
 

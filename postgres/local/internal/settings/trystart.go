@@ -1,0 +1,57 @@
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// TryStart repeats the dry run of the configuration in effect. That passed when it was applied, but a library, a certificate
+// or a program may have been removed since. reason is the server's error message, or "" if it would start.
+//
+// TryStart is safe for concurrent use. It does not test the memory, of which the running server holds its
+// share.
+func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
+	conf := m.LastApplied()
+	if conf == nil {
+		return "", errors.New("the agent has not configured PostgreSQL yet")
+	}
+	type result struct {
+		reason string
+		err    error
+	}
+	// The disk may hang.
+	r, ok := op.RunCancellable(ctx, func() result {
+		if !m.tryingStart.TryLock() {
+			return result{err: errors.New("an earlier dry run has not returned")}
+		}
+		defer m.tryingStart.Unlock()
+		reason, err := m.tryStart(ctx, conf)
+		return result{reason, err}
+	})
+	if !ok {
+		return "", ctx.Err()
+	}
+	return r.reason, r.err
+}
+
+func (m *Manager) tryStart(ctx context.Context, conf *AppliedConfig) (reason string, err error) {
+	if reason := m.programs.FindMissing(); reason != "" {
+		return reason, nil
+	}
+	r, err := m.newDryRun(conf.change, "start-probe")
+	if err != nil {
+		return "", fmt.Errorf("prepare the dry run: %w", err)
+	}
+	defer r.close()
+	parameters, err := r.prepare(conf.items)
+	if err != nil {
+		return "", err
+	}
+	if _, reason, err := r.loadLibraries(ctx, conf.items, parameters); reason != "" || err != nil {
+		return reason, err
+	}
+	return r.startWithoutData(ctx, parameters)
+}
