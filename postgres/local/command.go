@@ -57,6 +57,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := datadir.CheckRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
 	}
+	if err := datadir.RestrictPermissions(s.cfg.DataDir); err != nil {
+		return postgres.Command{}, err
+	}
 	if err := s.checkPages(ctx, control, conf.Upstream()); err != nil {
 		return postgres.Command{}, err
 	}

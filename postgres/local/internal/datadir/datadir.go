@@ -172,7 +172,8 @@ func WriteStandbySignal(dir, content string) error {
 	return err
 }
 
-// RestrictPermissions fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
+// RestrictPermissions corrects the mode of a data directory that PostgreSQL would reject as too permissive. Scripts,
+// configuration management and Kubernetes (fsGroup) all change it.
 func RestrictPermissions(dir string) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode().Perm()&^0o750 != 0 {

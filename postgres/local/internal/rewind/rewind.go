@@ -386,6 +386,9 @@ func (r *Rewinder) classifyRewindError(ctx context.Context, from postgres.Source
 // recoverSingleUser runs crash recovery in single-user mode. pg_rewind would do that itself, but without syncing, and it
 // might not find the configuration file.
 func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
+	if err := datadir.RestrictPermissions(r.dir.Path); err != nil {
+		return err
+	}
 	args := []string{"--single", "-D", r.dir.Path}
 	if !fsutil.IsMountPoint(r.dir.Join("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
 		args = append(args, "-c", "recovery_init_sync_method=syncfs") // one sync instead of one for each file
