@@ -31,6 +31,9 @@
 //     has passed the local end of the WAL and has released its exclusive lock on the relation. A primary holds that lock
 //     from before it logs a truncation until the file is truncated.
 //
+// A commit is lost if a peer's pg_xact has it, the local one does not, and the transaction had finished before the last local
+// checkpoint or restartpoint began.
+//
 // LSNs are comparable only within one history, so the peer's timeline history must contain the local position. One session
 // on each server lasts for the whole verification. A demotion, rewind or clone ends that session, and a promotion is seen
 // in it. The verification is then incomplete, which is not damage.

@@ -133,6 +133,7 @@ func (r *run) verifyDatabases(ctx context.Context) error {
 			}
 		}
 	}
+	r.skip(r.verifyCommitLog(ctx))
 	for _, p := range r.peers {
 		r.skip(r.checkSameHistory(ctx, p))
 	}

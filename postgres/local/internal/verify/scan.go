@@ -114,7 +114,7 @@ func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([
 // open opens the local file of a block. Only the first segment must exist; for another, the file can be nil without an error.
 func (r *run) open(rel relation, block uint32) (f *os.File, offset int64, err error) {
 	path, offset := rel.locate(block)
-	f, err = os.Open(r.dir.Join(path))
+	f, err = os.OpenFile(r.dir.Join(path), os.O_RDWR, 0) // as PostgreSQL does, even to read
 	if errors.Is(err, fs.ErrNotExist) && block >= segmentPages {
 		return nil, 0, nil
 	}
@@ -141,7 +141,9 @@ func classifyFileError(err error) error {
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return defect("the file is missing")
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EIO), errors.Is(err, syscall.EISDIR):
+	case errors.Is(err, fs.ErrPermission):
+		return defect("PostgreSQL may not open the file for writing; correcting its owner and mode may be enough")
+	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EISDIR):
 		return defect("the file is unreadable: " + fsutil.StripPath(err).Error())
 	}
 	return err
