@@ -68,6 +68,9 @@ type Config struct {
 	// keys. A node without saved state initializes an empty DCS only after all of them have responded. If Roster is nil,
 	// such a node assumes that the cluster is new. An error counts as a failed read of the DCS.
 	Roster func(context.Context) ([]string, error)
+	// ProbeDCSPeers tests the connections from a DCS server on this machine to the other servers of the DCS, and returns the
+	// results by name, with nil for success. `pgregent check` reports the failures. It may be nil.
+	ProbeDCSPeers func(context.Context) map[string]error
 	// AllowInvalidBootstrap makes New accept an invalid Bootstrap. The node then joins an existing cluster but does not
 	// create one.
 	AllowInvalidBootstrap bool
@@ -152,6 +155,9 @@ type Scripts interface {
 	PrePromote(ctx context.Context) error
 	// BeforeStop runs before PostgreSQL is stopped gracefully. An error is only logged.
 	BeforeStop(ctx context.Context) error
+	// Check returns an error for each configured script that cannot be executed, by the name of its setting, such as
+	// "pre_promote". It must not run them. It may overlap the other methods.
+	Check() map[string]error
 }
 
 // Reloaded is the result of [Config.OnReload].
@@ -187,6 +193,7 @@ func (c Config) agentConfig() agent.Config {
 		Bootstrap:             c.Bootstrap,
 		BootstrapFromBackup:   c.BootstrapFromBackup,
 		Roster:                c.Roster,
+		ProbeDCSPeers:         c.ProbeDCSPeers,
 		NoBootstrap:           c.NoBootstrap,
 		AllowInvalidBootstrap: c.AllowInvalidBootstrap,
 		Fence:                 c.Fence,

@@ -14,6 +14,8 @@ type ProbeOptions struct {
 	Commit bool     // commit a transaction that changes no data
 	Login  bool     // open a session in every database
 	Peers  []Source // open a replication connection to each
+	// NextStart tests what the server needs only when it is restarted or promoted.
+	NextStart bool
 	// Repeated marks a run that nobody has requested. It omits the commit, but not the other tests that Commit selects.
 	Repeated bool
 }
@@ -30,6 +32,8 @@ const (
 	ProbeLocks       ProbeKind = "locks"        // No transaction blocks others for long. The target is a database.
 	ProbeLogged      ProbeKind = "logged"       // Every table is replicated. The target is a database.
 	ProbeConfigFiles ProbeKind = "config_files" // The server can parse its configuration files.
+	ProbeStart       ProbeKind = "start"        // The programs, libraries and certificates that a start needs are usable.
+	ProbePermissions ProbeKind = "permissions"  // The server may write its files and directories.
 )
 
 // ProbeOutcome says how a probe ended.

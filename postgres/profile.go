@@ -24,8 +24,21 @@ type Profile struct {
 	Libraries []string `json:"libraries"`
 	// MissingLocales names the locales in Uses that the operating system does not provide.
 	MissingLocales []string `json:"missing_locales,omitempty"`
+	// TextSearchFiles names the installed dictionaries, stop word lists and similar files.
+	TextSearchFiles []string `json:"text_search_files,omitempty"`
+	// BrokenCommands lists the configured commands that name a program or directory that is not available.
+	BrokenCommands []BrokenCommand `json:"broken_commands,omitempty"`
 	// Uses lists what the data is known to depend on. It may be incomplete.
 	Uses []Dependency `json:"uses,omitempty"`
+}
+
+// BrokenCommand describes a command that is expected to fail when it is next run.
+type BrokenCommand struct {
+	Setting string `json:"setting"` // such as archive_command or pre_promote
+	// Suspected marks a command whose program exists, but not a path among its arguments. The command may work anyway.
+	Suspected bool `json:"suspected,omitempty"`
+	// Cause quotes a word of the command, so it is not served with the profile.
+	Cause string `json:"-"`
 }
 
 // Dependency is something outside the data directory that a database needs.
@@ -39,10 +52,11 @@ type DependencyKind string
 
 // Kinds of dependencies.
 const (
-	DependsOnExtension  DependencyKind = "extension"
-	DependsOnLibrary    DependencyKind = "library"
-	DependsOnLocale     DependencyKind = "locale"
-	DependsOnCollations DependencyKind = "collations" // Name is a key of Profile.Collations
+	DependsOnExtension      DependencyKind = "extension"
+	DependsOnLibrary        DependencyKind = "library"
+	DependsOnLocale         DependencyKind = "locale"
+	DependsOnTextSearchFile DependencyKind = "text search file" // Name has no suffix
+	DependsOnCollations     DependencyKind = "collations"       // Name is a key of Profile.Collations
 )
 
 // EffectiveSetting is the server-wide value of a parameter.

@@ -202,6 +202,7 @@ func (d *daemon) run(ctx context.Context) error {
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
 		Roster:              d.roster(),
+		ProbeDCSPeers:       d.dcsPeerProbe(),
 		OnReload:            d.reload,
 		Ready:               func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),

@@ -109,6 +109,15 @@ func (d *daemon) roster() func(context.Context) ([]string, error) {
 	return func(ctx context.Context) ([]string, error) { return embedded.Roster(ctx, *c.Embedded) }
 }
 
+// dcsPeerProbe returns the value of ha.Config.ProbeDCSPeers.
+func (d *daemon) dcsPeerProbe() func(context.Context) map[string]error {
+	c := d.config.Embedded
+	if c == nil {
+		return nil
+	}
+	return func(ctx context.Context) map[string]error { return embedded.DialPeers(ctx, *c) }
+}
+
 // followEmbeddedMembers keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
 func followEmbeddedMembers(ctx context.Context, c embedded.Config, store *connectingStore, log *slog.Logger) {
 	select {

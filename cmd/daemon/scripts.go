@@ -1,8 +1,10 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"maps"
+	"strings"
 	"sync"
 
 	"github.com/pgregent/pgregent/callbacks"
@@ -45,7 +47,10 @@ func (s *scripts) Configure(dynamic map[string]any) {
 	s.applyConfig()
 }
 
-func (s *scripts) applyConfig() {
+func (s *scripts) applyConfig() { s.callbacks.Set(s.callbackCommands(), s.localConfig.CallbackTimeout) }
+
+// callbackCommands returns the command lines of the callbacks. The caller holds the lock.
+func (s *scripts) callbackCommands() map[callbacks.Action]string {
 	commands := map[callbacks.Action]string{}
 	for action, line := range s.localConfig.Callbacks {
 		commands[callbacks.Action(action)] = line
@@ -57,7 +62,34 @@ func (s *scripts) applyConfig() {
 			}
 		}
 	}
-	s.callbacks.Set(commands, s.localConfig.CallbackTimeout)
+	return commands
+}
+
+// Check implements ha.Scripts.
+func (s *scripts) Check() map[string]error {
+	s.mu.Lock()
+	lines := map[string]string{
+		"pre_promote": s.commandLine("pre_promote", s.localConfig.PrePromote),
+		"before_stop": s.commandLine("before_stop", s.localConfig.BeforeStop),
+	}
+	for action, line := range s.callbackCommands() {
+		lines["callbacks."+string(action)] = strings.TrimSpace(line)
+	}
+	s.mu.Unlock()
+	failures := map[string]error{}
+	for setting, line := range lines {
+		if err := exec.Check(line); line != "" && err != nil {
+			failures[setting] = err
+		}
+	}
+	return failures
+}
+
+// commandLine returns the script from the local configuration, or else the one under key in the dynamic configuration, or "".
+// The caller holds the lock.
+func (s *scripts) commandLine(key string, local config.Script) string {
+	dynamic, _ := s.dynamicConfig[key].(string)
+	return cmp.Or(local.Command, dynamic)
 }
 
 // PrePromote implements ha.Scripts.
@@ -70,15 +102,11 @@ func (s *scripts) BeforeStop(ctx context.Context) error {
 	return s.run(ctx, "before_stop", &s.localConfig.BeforeStop)
 }
 
-// run runs the script from the local configuration, or else the one under key in the dynamic configuration, if any. The
-// timeout always comes from the local configuration. The lock is released first, so that a reload does not wait for the
-// script.
+// run runs a script, if it is configured. The timeout always comes from the local configuration. The lock is released first,
+// so that a reload does not wait for the script.
 func (s *scripts) run(ctx context.Context, key string, local *config.Script) error {
 	s.mu.Lock()
-	line, timeout := local.Command, local.Timeout
-	if line == "" {
-		line, _ = s.dynamicConfig[key].(string)
-	}
+	line, timeout := s.commandLine(key, *local), local.Timeout
 	s.mu.Unlock()
 	if line == "" {
 		return nil

@@ -26,7 +26,9 @@ const (
 	// minComparisonInterval bounds the load that requests can put on PostgreSQL.
 	minComparisonInterval = 250 * time.Millisecond
 	// profileTimeout limits the wait for one profile, whether local or the leader's.
-	profileTimeout = 2 * time.Second
+	profileTimeout = 5 * time.Second
+	// refreshTimeout limits how long a switchover waits for new comparisons.
+	refreshTimeout = 2 * time.Second
 )
 
 // comparisonClient is a peers.Client that can request comparisons.
@@ -48,7 +50,7 @@ func (n *Node) compareRegularly(ctx context.Context) {
 	c := &n.comparison
 	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
 		interval := idleComparisonInterval
-		isUnsettled := c.result.Error != "" || n.problems.Has(problem.WorseThanLeader)
+		isUnsettled := c.result.Error != "" || problem.Degradation(c.result.Differences) != ""
 		if isUnsettled || c.replayed != n.server.Replayed {
 			interval = comparisonInterval
 		}
@@ -103,9 +105,10 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	result := api.Comparison{Member: self.Name, Profile: profile, Differences: compare.AlterSystemConflicts(self)}
 	if c.leader.Name == self.Name {
 		c.leader = self
-		return result
 	}
-	if n.config.Tags().NoFailover() { // It never replaces the leader, and may be set up for another purpose.
+	// A member with the tag nofailover never replaces the leader, and may be set up for another purpose.
+	if c.leader.Name == self.Name || n.config.Tags().NoFailover() {
+		result.Differences = append(result.Differences, compare.BrokenCommands(self, self)...)
 		return result
 	}
 	leader, isPresent := n.store.Member(c.leader.Name)
@@ -120,7 +123,8 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	default:
 		c.leader.Profile = theirs.Profile
 	}
-	result.Differences = append(result.Differences, compare.WithLeader(self, c.leader, n.config.Settings.Roles)...)
+	result.Differences = slices.Concat(result.Differences, compare.BrokenCommands(self, c.leader),
+		compare.WithLeader(self, c.leader, n.config.Settings.Roles))
 	return result
 }
 
@@ -130,7 +134,13 @@ func (n *Node) localProfile(ctx context.Context) (postgres.Profile, error) {
 	}
 	ctx, cancel := n.host.Within(ctx, profileTimeout)
 	defer cancel()
-	return n.postgres.Profile(ctx)
+	profile, err := n.postgres.Profile(ctx)
+	if err != nil {
+		return profile, err
+	}
+	scripts, err := n.scripts.findBroken(ctx)
+	profile.BrokenCommands = append(profile.BrokenCommands, scripts...)
+	return profile, err
 }
 
 func (n *Node) requestComparison(ctx context.Context, m cluster.Member) (api.Comparison, error) {
@@ -176,6 +186,6 @@ func (n *Node) RefreshComparisons(ctx context.Context, candidate string) {
 				})
 			}
 		}
-		n.host.Await(ctx, profileTimeout, func() bool { return pending == 0 })
+		n.host.Await(ctx, refreshTimeout, func() bool { return pending == 0 })
 	})
 }

@@ -104,6 +104,9 @@ type Config struct {
 	// keys. A node without saved state initializes an empty DCS only after all of them have responded. If Roster is nil,
 	// such a node assumes that the cluster is new. An error counts as a failed read of the DCS.
 	Roster func(context.Context) ([]string, error)
+	// ProbeDCSPeers tests the connections from a DCS server on this machine to the other servers of the DCS, and returns the
+	// results by name, with nil for success. `pgregent check` reports the failures. It may be nil.
+	ProbeDCSPeers func(context.Context) map[string]error
 	// Bootstrap is the dynamic configuration of a new cluster. Durations are whole seconds. ttl, loop_wait and
 	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
 	// values.

@@ -2,11 +2,13 @@ package agent
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -28,16 +30,19 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeRes
 	isLeader := r.Cluster.Leader.Name == r.Name
 	isPrimary := isLeader && r.Server.RunsAsPrimary()
 	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
-		Peers: replicationSources(r, others), Repeated: repeated}
+		Peers: replicationSources(r, others), NextStart: !repeated, Repeated: repeated}
 	var state postgres.ProbeResult
-	var links, routes []postgres.ProbeResult
+	var links, dcsLinks, routes []postgres.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = n.probeStateDir(ctx) })
 	wg.Go(func() { links = n.probeAPIs(ctx, others) })
+	if !repeated {
+		wg.Go(func() { dcsLinks = n.probeDCSPeers(ctx) })
+	}
 	wg.Go(func() { routes = n.probeRoutes(ctx) })
 	results := n.probePostgres(ctx, r, options)
 	wg.Wait()
-	return slices.Concat(append(results, state), links, routes)
+	return slices.Concat(append(results, state), links, dcsLinks, routes)
 }
 
 func otherMembers(r *api.Report) []cluster.Member {
@@ -90,6 +95,27 @@ func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results
 	}
 	for _, poll := range n.Ask(ctx, failed) {
 		results = append(results, probeResult(api.ProbeAPI, poll.Member, poll.Err, remedy))
+	}
+	return results
+}
+
+func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResult) {
+	const remedy = "repair the network between them; allow the DCS's peer port in every firewall"
+	if n.cfg.ProbeDCSPeers == nil {
+		return nil
+	}
+	var outcomes map[string]error
+	var err error
+	n.host.Do(func() {
+		outcomes, err = sched.CallUserCode(ctx, n.host, sched.UserCodeGrace,
+			func() (map[string]error, error) { return n.cfg.ProbeDCSPeers(ctx), nil })
+	})
+	if err != nil {
+		return []postgres.ProbeResult{{Kind: api.ProbeDCSPeer, Outcome: postgres.ProbeUnknown, Error: err.Error(),
+			Remedy: "run `pgregent check --timeout 30s`"}}
+	}
+	for _, name := range slices.Sorted(maps.Keys(outcomes)) {
+		results = append(results, probeResult(api.ProbeDCSPeer, name, outcomes[name], remedy))
 	}
 	return results
 }

@@ -6,11 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -26,6 +30,9 @@ type Scripts interface {
 	// BeforeStop runs before a graceful stop of PostgreSQL. An error is logged and otherwise ignored. It must return
 	// soon after ctx is done.
 	BeforeStop(ctx context.Context) error
+	// Check returns an error for each configured script that cannot be executed, by the name of its setting, such as
+	// "pre_promote". It must not run them. It may overlap the other methods.
+	Check() map[string]error
 }
 
 // prePromoteTimeout limits pre_promote if primary_start_timeout does not. The cluster has no primary in the meantime.
@@ -44,6 +51,7 @@ type scripts struct {
 
 	Scripts
 	latestConfig *scriptsConfigResult // the latest call to Configure; nil without Scripts
+	checking     sync.Mutex           // held during Check, outside the host
 }
 
 func newScripts(env component.Env, config *settings.Config, hooks Scripts,
@@ -123,6 +131,26 @@ func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 	if err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.runWhenConfigured(ctx, s.BeforeStop) }); err != nil {
 		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
+}
+
+// findBroken returns the scripts that cannot be executed.
+func (s *scripts) findBroken(ctx context.Context) (broken []postgres.BrokenCommand, _ error) {
+	if s.Scripts == nil {
+		return nil, nil
+	}
+	failures, err := sched.CallUserCode(ctx, s.host, sched.UserCodeGrace, func() (map[string]error, error) {
+		if !s.checking.TryLock() { // On a hung file system, each call would block another thread.
+			return nil, errors.New("an earlier check of the scripts has not returned")
+		}
+		defer s.checking.Unlock()
+		return s.Check(), nil
+	})
+	for _, setting := range slices.Sorted(maps.Keys(failures)) {
+		if failures[setting] != nil {
+			broken = append(broken, postgres.BrokenCommand{Setting: setting, Cause: failures[setting].Error()})
+		}
+	}
+	return broken, err
 }
 
 // beforeDemotionTimeout limits Config.BeforeDemotion.

@@ -56,6 +56,8 @@ func (s *bubbleScripts) PrePromote(ctx context.Context) error {
 	return f(ctx)
 }
 
+func (*bubbleScripts) Check() map[string]error { return nil }
+
 func (s *bubbleScripts) BeforeStop(ctx context.Context) error {
 	s.mu.Lock()
 	f := s.beforeStop

@@ -29,6 +29,8 @@ const (
 	codeLockHeld            problem.Code = "lock_held"
 	codeUnloggedTables      problem.Code = "unlogged_tables"
 	codeConfigFileInvalid   problem.Code = "config_file_invalid"
+	codeRestartWouldFail    problem.Code = "restart_would_fail"
+	codePathUnwritable      problem.Code = "path_unwritable"
 	codeStateNotWritable    problem.Code = "state_not_writable"
 	codeReplicationFailed   problem.Code = "replication_failed"
 	codeLinkBroken          problem.Code = "link_broken"

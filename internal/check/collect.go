@@ -86,6 +86,10 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(ctx, source.Client, facts.Members[i].APIURL) })
 	}
 	wg.Wait()
+	deadline, _ := ctx.Deadline()
+	comparing, cancelComparing := context.WithDeadline(ctx, deadline.Add(-timeout/10))
+	defer cancelComparing()
+	repeatFailedComparisons(comparing, source.Client, facts.Members, state.Leader.Name)
 	noteLateOperations(ctx, source.Client, facts.Members)
 	facts.At = time.Now()
 	return facts

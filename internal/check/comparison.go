@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
@@ -20,13 +21,14 @@ const (
 // fetchComparison returns nil for a member that does not compare itself with the leader.
 func fetchComparison(ctx context.Context, client *rest.Client, apiURL string) *api.Comparison {
 	comparison, err := client.Comparison(ctx, apiURL)
-	if errors.Is(err, errors.ErrUnsupported) {
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
 		return nil
-	}
-	if err != nil {
-		comparison.Error = err.Error()
-	}
-	if len(comparison.Differences) == 0 {
+	case err != nil:
+		return &api.Comparison{Error: err.Error()}
+	case comparison.Member == "": // Its controller provides no profile.
+		return nil
+	case len(comparison.Differences) == 0:
 		return &comparison
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
@@ -41,13 +43,50 @@ func fetchComparison(ctx context.Context, client *rest.Client, apiURL string) *a
 	return &comparison
 }
 
+// repeatFailedComparisons spends the remaining time of ctx on the comparisons that should have been possible. A member cannot
+// compare itself while it applies a change, and a busy one may need longer.
+func repeatFailedComparisons(ctx context.Context, client *rest.Client, members []Member, leaderName string) {
+	const maxAttempts = 3
+	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == leaderName })
+	if i < 0 {
+		return
+	}
+	leader := members[i]
+	var wg sync.WaitGroup
+	for i := range members {
+		m := &members[i]
+		wg.Go(func() {
+			for attempt := 0; attempt < maxAttempts && m.lacksComparisonWith(leader); attempt++ {
+				select {
+				case <-ctx.Done():
+					return
+				case <-time.After(time.Duration(attempt) * confirmationDelay):
+				}
+				if again := fetchComparison(ctx, client, m.APIURL); again != nil && again.Error == "" {
+					m.Comparison = again
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// lacksComparisonWith reports whether the member's comparison has failed although both servers run and provide a profile.
+func (m Member) lacksComparisonWith(leader Member) bool {
+	hasFailed := m.Comparison != nil && m.Comparison.Error != ""
+	bothRun := m.Status.HasPosition && leader.Status.HasPosition
+	return hasFailed && bothRun && leader.Comparison != nil
+}
+
 // withComparison adds the result of the requested comparison to the problems in the member's status. Those can include the
 // result of an earlier one, which it replaces.
 func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 	if m.Comparison == nil || m.Comparison.Member == "" {
 		return problems
 	}
-	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool { return p.Code == problem.WorseThanLeader })
+	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
+		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked
+	})
 	for _, p := range m.Comparison.Differences {
 		// A failed comparison repeats old differences. Those that degrade the member still affect an election.
 		if m.Comparison.Error == "" || p.Code.Degrades() {
@@ -57,10 +96,18 @@ func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 	return problems
 }
 
-// checkCompared notes a comparison that failed. It is no alarm, because every restart and leader change causes one.
+// checkCompared reports a comparison that failed. That is only a note during a planned operation, if the leader runs Patroni,
+// or if a server is down, which has a finding of its own.
 func (e *evaluation) checkCompared(m Member) {
-	if m.Comparison != nil && m.Comparison.Error != "" {
-		e.addFinding(OK, codeNotCompared, m.Name, "whether it differs from the leader is unknown: "+m.Comparison.Error,
-			"run `pgregent check` again when both members respond")
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	if m.Err != nil || m.Comparison == nil || m.Comparison.Error == "" {
+		return
 	}
+	isPlanned := slices.ContainsFunc(e.Members, func(other Member) bool { return other.agentStatus().Planned.Kind != "" })
+	severity := OK
+	if m.lacksComparisonWith(leader) && !isPlanned {
+		severity = Unknown
+	}
+	e.addFinding(severity, codeNotCompared, m.Name, "whether the members differ is unknown: "+m.Comparison.Error,
+		"correct what the error names, and run `pgregent check --timeout 30s`")
 }

@@ -25,7 +25,6 @@ func (e *evaluation) checkDifferences() {
 }
 
 func (e *evaluation) compareMembers(m, reference Member) {
-	e.checkCompared(m)
 	differs := func(code problem.Code, what, here, there, remedy string) {
 		if here != "" && there != "" && here != there {
 			e.addFinding(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there,

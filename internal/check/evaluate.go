@@ -300,6 +300,11 @@ func (e *evaluation) statuses() []rest.PollResult {
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
 		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
+		if m.Comparison != nil && m.Status.Pgregent != nil { // The comparison is newer than the status.
+			agent := *m.Status.Pgregent
+			agent.ProblemDetails = e.problemsOf(m)
+			status.Status.Pgregent = &agent
+		}
 		statuses = append(statuses, status.WithUnreachable(m.unreachableMembers()))
 	}
 	return statuses

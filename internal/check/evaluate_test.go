@@ -413,7 +413,11 @@ var evaluateTests = []struct {
 		f.pg2.Diagnostics.Inspection.Extensions = nil
 		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"
 	}, Warning, "extensions_differ:pg2 extensions_differ:pg3"},
-	{"failed comparison", func(f *fixture) { f.pg2.Comparison = &api.Comparison{Error: "timeout"} }, OK, "not_compared:pg2"},
+	{"failed comparison", func(f *fixture) {
+		f.pg1.Comparison = &api.Comparison{Member: "pg1"}
+		f.pg2.Comparison = &api.Comparison{Error: "timeout"}
+	}, Unknown, "not_compared:pg2"},
+	{"no comparison with Patroni", func(f *fixture) { f.pg2.Comparison = &api.Comparison{Error: "no profile"} }, OK, "not_compared:pg2"},
 	{"checksums", func(f *fixture) { f.pg2.Diagnostics.DataChecksums = new(false) }, Warning, "checksums_differ:pg2"},
 	{"collation", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection.Collations["libc"] = "2.17"

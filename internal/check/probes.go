@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -22,6 +23,7 @@ func (e *evaluation) checkProbes() {
 	var groups []probeGroup
 	for _, m := range e.Members {
 		e.checkProbed(m)
+		e.checkCompared(m)
 		for _, r := range m.Probes.Results {
 			if r.Outcome == postgres.ProbePassed || e.isExplained(m, r) {
 				continue
@@ -69,15 +71,30 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
 	case api.ProbeAPI:
 		return !responds
+	case api.ProbeDCSPeer:
+		isDown := target.Err != nil || slices.Contains(forecast.Voters(e.Snapshot).Unreachable, r.Target)
+		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
 	case postgres.ProbeReplication:
 		isDown := !responds || !target.Status.HasPosition
 		return isDown || e.isInterrupted(r.Target)
+	case postgres.ProbeStart:
+		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInterrupted(m.Name) ||
+			m.hasFailed(postgres.ProbeConfigFiles, api.ProbeState)
+	case postgres.ProbePermissions:
+		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInterrupted(m.Name)
 	case postgres.ProbeWritable:
 		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInterrupted(m.Name)
 	}
 	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
 	isKnownDown := hasAlarm && !m.Status.HasPosition
 	return e.isInterrupted(m.Name) || isKnownDown && !m.agentStatus().Writable
+}
+
+// hasFailed reports whether one of the member's probes of these kinds has failed.
+func (m Member) hasFailed(kinds ...postgres.ProbeKind) bool {
+	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
+		return r.Outcome == postgres.ProbeFailed && slices.Contains(kinds, r.Kind)
+	})
 }
 
 func (e *evaluation) reportProbes(g probeGroup) {
@@ -121,6 +138,15 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeConfigFileInvalid
 		attempt = "a reload or restart of PostgreSQL"
 		verb = " would fail: "
+	case postgres.ProbeStart:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a dry run of the next start of PostgreSQL"
+	case postgres.ProbePermissions:
+		severity = Warning
+		code = codePathUnwritable
+		attempt = "write access to PostgreSQL's files"
+		verb = " is missing: "
 	case api.ProbeState:
 		code = codeStateNotWritable
 		attempt = "a write to the state directory"
@@ -133,6 +159,10 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		severity = Warning
 		code = codeLinkBroken
 		attempt = "a request to the REST API of " + targets
+	case api.ProbeDCSPeer:
+		severity = Warning
+		code = codeLinkBroken
+		attempt = "a connection to the embedded DCS on " + targets
 	case api.ProbeRoute:
 		code = codeRouteBroken
 		attempt = "the route to the primary through " + targets
@@ -195,14 +225,9 @@ func (e *evaluation) checkArchived() {
 }
 
 // unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.
-func (m Member) unreachableMembers() (names []string) {
+func (m Member) unreachableMembers() []string {
 	if m.Probes.Member == "" {
 		return m.agentStatus().Unreachable
 	}
-	for _, r := range m.Probes.Results {
-		if r.Kind == api.ProbeAPI && r.Outcome == postgres.ProbeFailed {
-			names = append(names, r.Target)
-		}
-	}
-	return names
+	return m.Probes.Unreachable()
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func newMember(name string) *Member {
@@ -64,6 +65,11 @@ func TestWithLeader(t *testing.T) {
 			s.MissingLocales = []string{"de_DE"}
 			l.MissingLocales = s.MissingLocales
 		}},
+		{"used dictionary", worse, func(_, l *Member) {
+			l.TextSearchFiles = []string{"hu.dict"}
+			l.Uses = []postgres.Dependency{{Kind: postgres.DependsOnTextSearchFile, Name: "hu"}}
+		}},
+		{"unused dictionary", "", func(_, l *Member) { l.TextSearchFiles = []string{"hu.dict"} }},
 		{"unknown leader", "", func(_, l *Member) { l.Profile = postgres.Profile{} }},
 		{"pg_hba", "hba_differs", func(s, _ *Member) { s.HBA = s.HBA[:1] }},
 	} {
@@ -87,4 +93,26 @@ func TestSettingsByRoleAreNotCompared(t *testing.T) {
 	roles := map[string]postgres.RoleSettings{"primary": {Parameters: map[string]string{"archive_command": "x"}, HBA: []string{}}}
 	require.Len(t, WithLeader(*standby, *newMember("a"), nil), 2)
 	require.Empty(t, WithLeader(*standby, *newMember("a"), roles))
+}
+
+func TestBrokenCommands(t *testing.T) {
+	for _, test := range []struct {
+		command  postgres.BrokenCommand
+		onLeader bool
+		want     problem.Code
+	}{
+		{postgres.BrokenCommand{Setting: "pre_promote"}, true, problem.PromotionBlocked},
+		{postgres.BrokenCommand{Setting: "archive_command"}, false, problem.WorseThanLeader},
+		{postgres.BrokenCommand{Setting: "archive_command"}, true, problem.ProgramMissing},
+		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, false, problem.WorseThanLeader},
+		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, true, ""},
+	} {
+		standby := newMember("b")
+		leader := newMember("a")
+		standby.BrokenCommands = []postgres.BrokenCommand{test.command}
+		if test.onLeader {
+			leader.BrokenCommands = standby.BrokenCommands
+		}
+		require.Equal(t, test.want, append(BrokenCommands(*standby, *leader), problem.Problem{})[0].Code, "%+v", test)
+	}
 }

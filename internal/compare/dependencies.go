@@ -27,6 +27,13 @@ func (c *comparison) checkDependency(d postgres.Dependency) {
 		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
 			c.reportSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
 		}
+	case postgres.DependsOnTextSearchFile:
+		for _, file := range c.leader.TextSearchFiles {
+			if strings.HasPrefix(file, d.Name+".") && !slices.Contains(c.standby.TextSearchFiles, file) {
+				what = fmt.Sprintf("%s %q", d.Kind, "tsearch_data/"+file)
+				missing = true
+			}
+		}
 	case postgres.DependsOnExtension:
 		here = c.standby.Extensions[d.Name]
 		there = c.leader.Extensions[d.Name]

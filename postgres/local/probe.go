@@ -9,5 +9,5 @@ import (
 
 // Probe implements postgres.Prober.
 func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []postgres.ProbeResult {
-	return probe.Run(ctx, s.client, options)
+	return probe.Run(ctx, s.client, s.dir, s.conf.TryStart, options)
 }

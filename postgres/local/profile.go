@@ -54,6 +54,10 @@ const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'hba', ` + hbaDigestsSQL + `,
 	'libraries', (SELECT json_agg(left(file, -3) ORDER BY file) FROM pg_ls_dir(
 		(SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), true, false) file WHERE file LIKE '%.so'),
+	'text_search_files', (SELECT json_agg(file ORDER BY file)
+		FROM (SELECT setting || '/tsearch_data/' AS dir FROM pg_config WHERE name = 'SHAREDIR') d, pg_ls_dir(dir, true, false) file
+		WHERE (pg_stat_file(dir || file, true)).size IS NOT NULL),
+	'commands', ` + commandsSQL + `,
 	'uses', (SELECT json_agg(u) FROM (
 		SELECT 'locale' AS kind, unnest(ARRAY[datcollate, datctype])::text AS name FROM pg_database WHERE datallowconn
 		UNION SELECT 'library', plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL
@@ -70,6 +74,8 @@ const dependenciesSQL = `WITH used AS (SELECT * FROM pg_collation
 	SELECT coalesce(json_agg(u), '[]') FROM (
 		SELECT 'extension' AS kind, extname::text AS name FROM pg_extension
 		UNION SELECT 'library', regexp_replace(probin, '^.*/|[.]so$', '', 'g') FROM pg_proc WHERE oid >= 16384 AND probin <> ''
+		UNION SELECT 'text search file', (regexp_matches(dictinitoption, '(?:file|stopwords|synonyms|rules) = ''(\w+)''', 'g'))[1]
+			FROM pg_ts_dict WHERE oid >= 16384
 		UNION SELECT 'locale', unnest(ARRAY[collcollate, collctype])::text FROM used WHERE collprovider = 'c'
 		UNION SELECT 'collations', CASE collprovider WHEN 'i' THEN 'icu' ELSE 'libc' END FROM used
 			WHERE collprovider IN ('c', 'i') AND collversion IS NOT NULL) u`
@@ -96,6 +102,7 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 		postgres.Profile
 		Replayed  string
 		Databases []string
+		Commands  map[string]string
 	}
 	if err := json.Unmarshal([]byte(text), &row); err != nil {
 		return postgres.Profile{}, err
@@ -104,6 +111,9 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	maps.DeleteFunc(p.Settings, func(name string, _ postgres.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
 	if conf := s.conf.LastApplied(); conf == nil || conf.Settings().RejectClients {
 		p.HBA = nil
+	}
+	if p.BrokenCommands, err = s.findBrokenCommands(ctx, row.Commands); err != nil {
+		return postgres.Profile{}, err
 	}
 	p.Uses = append(p.Uses, s.databaseDependencies(ctx, row.Databases, row.Replayed)...)
 	slices.SortFunc(p.Uses, func(a, b postgres.Dependency) int {

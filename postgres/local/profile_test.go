@@ -24,6 +24,7 @@ func TestProfile(t *testing.T) {
 			a.must(a.Reload(t.Context()))
 			b := newRig(t, major, nil).follow(a)
 			a.sql("CREATE EXTENSION citext SCHEMA public")
+			a.sql("CREATE TEXT SEARCH DICTIONARY public.words (TEMPLATE = simple, STOPWORDS = danish)")
 			a.sql(`CREATE TABLE public.names (name text COLLATE "de-x-icu")`)
 			var standby postgres.Profile
 			b.eventually("the standby knows of the collation", func() bool {
@@ -35,7 +36,10 @@ func TestProfile(t *testing.T) {
 			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnExtension, Name: "citext"})
 			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnLibrary, Name: "citext"})
 			require.Contains(t, standby.Libraries, "citext")
+			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnTextSearchFile, Name: "danish"})
+			require.Contains(t, standby.TextSearchFiles, "danish.stop")
 			require.Empty(t, standby.MissingLocales)
+			require.Empty(t, standby.BrokenCommands)
 			require.NotContains(t, fmt.Sprint(standby), "swordfish")
 			require.Equal(t, "(hidden)", standby.Settings["ssl_passphrase_command"].Value)
 			require.Equal(t, postgres.EffectiveSetting{Value: "1h", Source: postgres.SettingFromAlterSystem},

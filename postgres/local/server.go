@@ -74,7 +74,8 @@ type Server struct {
 	replicaAddrs    []string          // addresses from which replicas stream
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
-	databaseScans map[string]databaseScan // used only by Profile, whose calls do not overlap
+	databaseScans     map[string]databaseScan // used only by Profile, whose calls do not overlap
+	examiningCommands sync.Mutex              // held by findBrokenCommands
 
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }

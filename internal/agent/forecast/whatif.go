@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Forecast describes a cluster after a failure of some members; see WhatIf.
@@ -82,10 +83,10 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses, next)
 		return f, w, nil
 	}
-	if w.dependsOnFullDisk(next, snap, statuses) {
-		f.Why = next.Member + " is the only candidate, and its promotion is expected to fail because its file system " +
-			"is full, out of inodes or read-only"
-		f.Remedies = []string{"free space on " + next.Member + " and make sure that its file system is writable"}
+	if w.dependsOnFailingPromotion(next, snap, statuses) {
+		obstacle := w.promotionObstacle(next)
+		f.Why = "the promotion of " + next.Member + " is expected to fail, and no other member can replace it: " + obstacle.Cause
+		f.Remedies = []string{obstacle.Remedy}
 		return f, w, nil
 	}
 	f.Leader = next.Member
@@ -174,16 +175,27 @@ func (f Forecast) DescribeReplay() string {
 // DescribeOutage returns Outage, followed by DescribeReplay.
 func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
 
-// dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
-// over if that failed.
-func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
-	if m, _ := w.beforeFailure.Member(next.Member); !m.DiskUnwritable || next.Member == w.beforeFailure.Leader.Name {
+// promotionObstacle returns the reason for which a member's promotion is expected to fail, or the zero Problem.
+func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
+	if m, _ := w.beforeFailure.Member(s.Member); m.DiskUnwritable {
+		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
+			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
+	}
+	if s.Status.Pgregent == nil {
+		return problem.Problem{}
+	}
+	return problem.Find(s.Status.Pgregent.ProblemDetails, problem.PromotionBlocked)
+}
+
+// dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.
+func (w *simulation) dependsOnFailingPromotion(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
+	if w.promotionObstacle(next).Code == "" || next.Member == w.beforeFailure.Leader.Name {
 		return false
 	}
 	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
 	retry.voteOnlyMembers = []string{next.Member} // Its agent keeps running.
 	other, _ := retry.run()
-	return other == nil || !other.isRunning() || retry.dependsOnFullDisk(other, snap, statuses)
+	return other == nil || !other.isRunning() || retry.dependsOnFailingPromotion(other, snap, statuses)
 }
 
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.

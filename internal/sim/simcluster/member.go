@@ -231,6 +231,8 @@ func (s scripts) PrePromote(context.Context) error {
 
 func (scripts) BeforeStop(context.Context) error { return nil }
 
+func (scripts) Check() map[string]error { return nil }
+
 // peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 

@@ -8,8 +8,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// checkWritable returns an error if this process may not create a file in dir.
-func checkWritable(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
+// checkWritable returns an error if this process may not read and write a file, or create a file in a directory.
+func checkWritable(path string, isDir bool) error {
+	if isDir {
+		return unix.Access(path, unix.R_OK|unix.W_OK|unix.X_OK)
+	}
+	return unix.Access(path, unix.R_OK|unix.W_OK)
+}
 
 // diskOf inspects the file system that contains path.
 func diskOf(name, path string) (postgres.Disk, bool) {

@@ -7,4 +7,4 @@ import "github.com/pgregent/pgregent/postgres"
 // diskOf only makes the package compile: local.Open fails on this system.
 func diskOf(_, _ string) (postgres.Disk, bool) { return postgres.Disk{}, false }
 
-func checkWritable(string) error { return nil }
+func checkWritable(string, bool) error { return nil }

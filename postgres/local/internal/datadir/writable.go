@@ -6,16 +6,25 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
 )
 
+// These functions ask the kernel instead of creating a file, which would make a concurrent DROP TABLESPACE fail.
+
+// Unwritable is a file that PostgreSQL may not write, or a directory in which it may not create one.
+type Unwritable struct {
+	Path string
+	Err  error
+}
+
 // UnwritableDirectories reports the main directories in which PostgreSQL may not create a file. A standby keeps running in
-// that state for as long as it writes to existing files, and then fails at its promotion.
-//
-// It asks the kernel instead of creating a file, which would make a concurrent DROP TABLESPACE fail.
+// that state for as long as it writes to existing files, and then fails at its promotion. It is cheap enough for every
+// observation.
 func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
 	names := []string{".", "base", "global", "pg_xact", "pg_wal", "pg_wal/archive_status"}
 	tablespaces, _ := os.ReadDir(d.Join("pg_tblspc"))
@@ -24,19 +33,116 @@ func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
 	}
 	for _, name := range names {
 		path := d.Join(name)
-		err := checkWritable(path)
-		p := problem.Problem{Code: problem.DirectoryUnwritable, Subject: name}
-		switch {
-		case errors.Is(err, fs.ErrPermission):
-			quoted := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-			p.Remedy = "run `chmod u+rwx " + quoted + "` on this member; if that fails, correct the directory's owner or attributes"
-		case errors.Is(err, syscall.EROFS):
-			p.Remedy = "check the kernel log, repair the file system, and mount it read-write"
-		default: // DescribeMissingParts reports a directory that is unavailable.
-			continue
+		if err := checkWritable(path, true); isDenied(err) { // DescribeMissingParts reports a directory that is unavailable.
+			found = append(found, problem.Problem{Code: problem.DirectoryUnwritable, Subject: name,
+				Cause: fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err), Remedy: d.RemedyFor(Unwritable{path, err})})
 		}
-		p.Cause = fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err)
-		found = append(found, p)
 	}
 	return found
+}
+
+func isDenied(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
+}
+
+// serverDirectories lists the directories all of whose content PostgreSQL writes. It omits those of the databases.
+var serverDirectories = []string{"global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot",
+	"pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_twophase", "pg_wal", "pg_xact"}
+
+// FindUnwritable examines everything that PostgreSQL writes, except the files in the databases' directories, of which there
+// can be millions. socketDirs and logDir may be relative to the data directory. logDir is empty if the server writes no logs.
+func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwritable) {
+	check := func(path string, isDir, mustExist bool) {
+		err := checkWritable(path, isDir)
+		if isDenied(err) || mustExist && errors.Is(err, fs.ErrNotExist) {
+			found = append(found, Unwritable{path, err})
+		}
+	}
+	for _, name := range serverDirectories {
+		isOptional := name == "pg_stat_tmp" // Only PostgreSQL 14 and some extensions use it.
+		check(d.Join(name), true, !isOptional)
+		_ = filepath.WalkDir(d.Join(name)+"/", func(path string, e fs.DirEntry, err error) error {
+			switch {
+			case err != nil, path == d.Join(name)+"/": // Files come and go while the server runs.
+			case e.Name() == "lost+found":
+				return filepath.SkipDir
+			default:
+				check(path, e.IsDir(), false)
+			}
+			return nil
+		})
+	}
+	for _, pattern := range []string{"/base/[0-9]*", "/pg_tblspc/*/PG_*/[0-9]*"} {
+		databases, _ := filepath.Glob(fsutil.GlobEscape(d.Path) + pattern)
+		for _, path := range databases {
+			check(path, true, false)
+		}
+	}
+	for _, path := range socketDirs {
+		check(d.resolve(path), true, true)
+	}
+	if logDir != "" { // The server creates only the last component.
+		check(d.resolve(logDir), true, false)
+		if !fsutil.Exists(d.resolve(logDir)) {
+			check(filepath.Dir(d.resolve(logDir)), true, true)
+		}
+	}
+	return found
+}
+
+// resolve returns the absolute form of a path in a parameter.
+func (d *Dir) resolve(path string) string {
+	if filepath.IsAbs(path) {
+		return filepath.Clean(path)
+	}
+	return d.Join(path)
+}
+
+// RemedyFor says how to make the first path writable, together with all others that have the same error.
+func (d *Dir) RemedyFor(found ...Unwritable) string {
+	first := found[0]
+	// Whatever has changed one file in the data directory has usually changed its neighbors.
+	recursive := isDenied(first.Err) && d.topDirectory(first.Path) != ""
+	options := ""
+	if recursive {
+		options = "-R "
+	}
+	var quoted []string
+	for _, u := range found {
+		path := u.Path
+		if recursive {
+			path = d.topDirectory(path)
+		}
+		word := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		if path != "" && u.Err == first.Err && !slices.Contains(quoted, word) {
+			quoted = append(quoted, word)
+		}
+	}
+	paths := strings.Join(quoted, " ")
+	info, err := os.Stat(first.Path)
+	switch {
+	case errors.Is(first.Err, syscall.EROFS):
+		return "check the kernel log, repair the file system, and mount it read-write"
+	case errors.Is(first.Err, fs.ErrNotExist):
+		return fmt.Sprintf("run `install -d -m 750 -o %d %s` on this member", os.Getuid(), paths)
+	case errors.Is(first.Err, syscall.EPERM):
+		return "run `chattr " + options + "-i " + paths + "` as root on this member"
+	case err == nil && fsutil.OwnerOf(info) != os.Getuid():
+		return fmt.Sprintf("run `chown %s%d %s` as root on this member", options, os.Getuid(), paths)
+	}
+	return "run `chmod " + options + "u+rwX " + paths + "` on this member"
+}
+
+// topDirectory returns the entry of the data directory that contains path, or "". Its final slash makes commands follow a link.
+func (d *Dir) topDirectory(path string) string {
+	name, _ := filepath.Rel(d.Path, path)
+	if !filepath.IsLocal(name) || name == "." {
+		return ""
+	}
+	depth := 1
+	parts := strings.Split(name, "/")
+	if parts[0] == "pg_tblspc" { // The links are its entries.
+		depth = min(2, len(parts))
+	}
+	return d.Join(filepath.Join(parts[:depth]...)) + "/"
 }

@@ -18,6 +18,8 @@ type catalog struct {
 	Committing bool // An earlier commit probe has not returned.
 	Databases  []database
 	FileError  string // the first line of the configuration files that the server cannot parse
+	SocketDirs string // unix_socket_directories
+	LogDir     string // log_directory, if logging_collector is on
 }
 
 type database struct {
@@ -44,6 +46,8 @@ const catalogSQL = `WITH sessions AS (
 			- coalesce(current_setting('reserved_connections', true)::int, 0),
 		'committing', EXISTS (SELECT FROM pg_stat_activity
 			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
+		'socketDirs', current_setting('unix_socket_directories'),
+		'logDir', CASE WHEN current_setting('logging_collector')::bool THEN current_setting('log_directory') END,
 		'fileError', (SELECT format('%s in %s, line %s', error, sourcefile, sourceline) FROM pg_file_settings
 			WHERE sourcefile IS NOT NULL AND (name IS NULL OR error LIKE 'unrecognized%') ORDER BY seqno LIMIT 1),
 		'databases', (SELECT json_agg(json_build_object('oid', d.oid::text, 'name', datname, 'allowed', datallowconn,

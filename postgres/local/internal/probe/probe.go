@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -36,7 +37,8 @@ type prober struct {
 }
 
 // Run implements postgres.Prober.
-func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOptions) []postgres.ProbeResult {
+func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun,
+	options postgres.ProbeOptions) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -56,7 +58,7 @@ func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOpt
 	}
 
 	var wg sync.WaitGroup
-	var commits, logins []postgres.ProbeResult
+	var commits, logins, nextStart []postgres.ProbeResult
 	peers := make([]postgres.ProbeResult, len(options.Peers))
 	for i, peer := range options.Peers {
 		wg.Go(func() { peers[i] = p.replicate(ctx, peer) })
@@ -64,11 +66,14 @@ func Run(ctx context.Context, client *pgclient.Client, options postgres.ProbeOpt
 	if options.Commit && !options.Repeated {
 		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
 	}
+	if options.NextStart {
+		wg.Go(func() { nextStart = append(nextStart, checkPermissions(ctx, dir, before), tryStart(ctx, dryRun)) })
+	}
 	if options.Login {
 		logins = p.loginToAll(ctx, conn, before, options.Commit)
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, peers), checkConfigFiles(before))
+	return append(slices.Concat(commits, logins, peers, nextStart), checkConfigFiles(before))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.

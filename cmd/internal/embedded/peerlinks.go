@@ -1,0 +1,51 @@
+package embedded
+
+import (
+	"context"
+	"crypto/tls"
+	"net/url"
+	"sync"
+	"time"
+)
+
+const peerDialTimeout = 3 * time.Second
+
+// DialPeers opens a connection to the peer port of every other voter, and returns the results by name. Followers do not
+// need each other while the raft leader lives, so nothing else reveals a firewall between them before an election.
+func DialPeers(ctx context.Context, c Config) map[string]error {
+	members, _ := KnownMembers(c) // The file is missing only before etcd has joined.
+	results := map[string]error{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, m := range members.Voters() {
+		if m.Name == c.Name || len(m.PeerURLs) == 0 {
+			continue
+		}
+		wg.Go(func() {
+			err := dialPeer(ctx, c, m.PeerURLs[0])
+			mu.Lock()
+			defer mu.Unlock()
+			results[m.Name] = err
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+func dialPeer(ctx context.Context, c Config, peerURL string) error {
+	ctx, cancel := context.WithTimeout(ctx, peerDialTimeout)
+	defer cancel()
+	address, err := url.Parse(peerURL)
+	if err != nil {
+		return err
+	}
+	var dialer tls.Dialer
+	if dialer.Config, err = c.tlsConfig(); err != nil {
+		return err
+	}
+	conn, err := dialer.DialContext(ctx, "tcp", address.Host)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}

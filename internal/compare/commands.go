@@ -1,0 +1,34 @@
+package compare
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// promotionCommands lists the settings whose command must succeed for a promotion to complete.
+var promotionCommands = []string{"pre_promote", "recovery_end_command"}
+
+// BrokenCommands reports the commands of a member that name a missing program or directory. For a member that will not
+// replace the leader, pass the member itself as leader.
+func BrokenCommands(m, leader Member) (found []problem.Problem) {
+	for _, c := range m.BrokenCommands {
+		p := problem.Problem{Code: problem.ProgramMissing, Subject: c.Setting,
+			Cause:  c.Setting + " would fail on " + m.Name + ": " + c.Cause,
+			Remedy: "install, mount or make accessible on " + m.Name + " what the message names, or correct " + c.Setting}
+		// The leader is the control. A command that works there in spite of a suspicion probably works here too.
+		worksOnLeader := leader.Settings != nil && !slices.ContainsFunc(leader.BrokenCommands,
+			func(theirs postgres.BrokenCommand) bool { return theirs.Setting == c.Setting })
+		switch {
+		case m.Name != leader.Name && slices.Contains(promotionCommands, c.Setting):
+			p.Code = problem.PromotionBlocked
+		case worksOnLeader:
+			p.Code = problem.WorseThanLeader
+		case c.Suspected:
+			continue
+		}
+		found = append(found, p)
+	}
+	return found
+}

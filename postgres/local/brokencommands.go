@@ -1,0 +1,44 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+)
+
+// commandsSQL returns the shell commands that the server runs in its current role or after a promotion.
+const commandsSQL = `(SELECT json_object_agg(name, setting) FROM pg_settings WHERE name = 'archive_command'
+	OR name IN ('restore_command', 'recovery_end_command') AND pg_is_in_recovery())`
+
+var errArchiveHangs = errors.New("timed out examining the paths in archive_command and restore_command")
+
+// findBrokenCommands examines commands without running them. It gives up when ctx ends, because an archive may hang.
+func (s *Server) findBrokenCommands(ctx context.Context, commands map[string]string) ([]postgres.BrokenCommand, error) {
+	if !s.examiningCommands.TryLock() { // Each call would block another thread.
+		return nil, errArchiveHangs
+	}
+	broken, ok := op.RunCancellable(ctx, func() (broken []postgres.BrokenCommand) {
+		defer s.examiningCommands.Unlock()
+		for _, setting := range slices.Sorted(maps.Keys(commands)) {
+			command := timelines.Unfiltered(commands[setting])
+			err := s.programs.CheckFirstProgram(ctx, s.cfg.DataDir, command)
+			suspected := err == nil && setting == "archive_command"
+			if suspected {
+				err = s.programs.CheckArguments(ctx, s.cfg.DataDir, command)
+			}
+			if err != nil {
+				broken = append(broken, postgres.BrokenCommand{Setting: setting, Cause: err.Error(), Suspected: suspected})
+			}
+		}
+		return broken
+	})
+	if !ok {
+		return nil, errArchiveHangs
+	}
+	return broken, nil
+}
