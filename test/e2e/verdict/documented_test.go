@@ -1,5 +1,7 @@
 package verdict
 
+import "github.com/pgregent/pgregent/test/internal/initrig"
+
 // documented holds conditions from the documentation and from bug reports.
 var documented = []condition{{
 	name:   "nothing",
@@ -195,6 +197,65 @@ var documented = []condition{{
 	inject: shell(standby, "chmod 500 data.pgregent"),
 	names:  `state directory|data\.pgregent`,
 	repair: shell(standby, "chmod 700 data.pgregent"),
+}, {
+	name:   "pre-promote-missing",
+	inject: configure(everyone, "postgresql.pre_promote", "/opt/uninstalled/fence.sh"),
+	names:  "pre_promote",
+	repair: restoreConfig(everyone),
+}, {
+	name: "pre-promote-interpreter-missing",
+	inject: steps(shell(standby, `printf '#!/opt/uninstalled/python\n' > fence.py; chmod +x fence.py`),
+		each(standby, func(b *testbed, m *initrig.Member) error {
+			return configure(standby, "postgresql.pre_promote", m.Dir+"/fence.py")(b)
+		})),
+	names:  "pre_promote",
+	repair: restoreConfig(standby),
+}, {
+	name:   "recovery-end-program-missing",
+	inject: configure(standbys, "postgresql.recovery_conf.recovery_end_command", "uninstalled-cleanup %r"),
+	names:  "recovery_end_command",
+	repair: restoreConfig(standbys),
+}, {
+	name:   "archive-program-missing-on-standbys",
+	inject: configure(standbys, "postgresql.parameters.archive_command", "uninstalled-archiver push %p"),
+	names:  "archive_command",
+	repair: restoreConfig(standbys),
+}, {
+	name:   "archive-not-mounted-on-standbys",
+	inject: configure(standbys, "postgresql.parameters.archive_command", `cp %p "/mnt/unmounted/wal/%f"`),
+	names:  "archive_command",
+	repair: restoreConfig(standbys),
+}, {
+	name:   "data-directory-group-writable",
+	inject: shell(everyone, "chmod 770 $PGDATA"),
+	names:  "permissions|chmod",
+	repair: shell(everyone, "chmod 700 $PGDATA"),
+}, {
+	name:   "commit-log-read-only",
+	inject: shell(standbys, "chmod 400 $PGDATA/pg_xact/* $PGDATA/pg_multixact/offsets/*"),
+}, {
+	name:   "leader-crashes-with-unusable-key",
+	inject: steps(shell(firstLeader, "chmod 644 pki/*.key"), crash(firstLeader, "checkpointer"), eventually((*testbed).commitEverywhere)),
+	names:  `\.key`,
+	repair: shell(firstLeader, "chmod 600 pki/*.key"),
+}, {
+	name: "preloaded-library-removed",
+	inject: steps(shell(leader, `cp "$(psql -Atc "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")/auto_explain.so" $ARCHIVE/audit.so
+			pgregent edit-config --force --set postgresql.parameters.shared_preload_libraries=$ARCHIVE/audit.so`),
+		awaitTrue(everyone, "bool_or(setting LIKE '%audit.so') FROM pg_file_settings"),
+		eventually(shell(leader, "pgregent restart --rolling --force")),
+		shell(leader, "mv $ARCHIVE/audit.so $ARCHIVE/removed.so")),
+	names:  `audit\.so`,
+	repair: shell(leader, "mv $ARCHIVE/removed.so $ARCHIVE/audit.so"),
+}, {
+	name: "commit-log-zeroed",
+	deep: true,
+	inject: steps(flush, stop(standby), shell(standby, "dd if=/dev/zero of=$PGDATA/pg_xact/0000 bs=8192 count=1 conv=notrunc"),
+		start(standby), awaitSessions(standby)),
+}, {
+	name:   "table-file-read-only",
+	deep:   true,
+	inject: withFile("history", "chmod 400 $FILE"),
 }, {
 	name:   "data-directory-lost",
 	inject: steps(stop(standby), shell(standby, "rm -r $PGDATA"), start(standby)),

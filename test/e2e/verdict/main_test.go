@@ -2,7 +2,7 @@
 // and join have created, and judges the verdict without knowing any finding code:
 //
 //   - If check says OK, an application's commit must complete, and after the loss of the leader every database must have
-//     every acknowledged row.
+//     every acknowledged row. The successor must archive WAL and survive a crash.
 //   - Otherwise, the remedy is carried out as printed, and check must then say OK.
 //
 // To run one condition and see what check printed:

@@ -22,11 +22,12 @@ const (
 
 // The ways in which a verdict can be wrong.
 var (
-	errNoCommit      = errors.New("check says OK, but the application cannot commit")
-	errNotSurvived   = errors.New("check said OK, but the application or its rows did not survive the loss of the leader")
-	errNotNamed      = errors.New("no finding names what to repair or prints a command")
-	errCommandFailed = errors.New("a printed command fails")
-	errNotCleared    = errors.New("check does not say OK after its remedy")
+	errNoCommit       = errors.New("check says OK, but the application cannot commit")
+	errNotSurvived    = errors.New("check said OK, but the application or its rows did not survive the loss of the leader")
+	errWorseSuccessor = errors.New("check said OK, but the next leader does not archive WAL or does not survive a crash")
+	errNotNamed       = errors.New("no finding names what to repair or prints a command")
+	errCommandFailed  = errors.New("a printed command fails")
+	errNotCleared     = errors.New("check does not say OK after its remedy")
 )
 
 // condition is a fault, a misconfiguration or a harmless event. It does not say which verdict is expected.
@@ -143,6 +144,18 @@ func (b *testbed) loseLeader() error {
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotSurvived, err)
+	}
+	return b.trySuccessor()
+}
+
+// trySuccessor tests what a standby does not need before its promotion or its next start.
+func (b *testbed) trySuccessor() error {
+	b.check() // The leader has changed.
+	b.t.Logf("testing the archiver of %s, and crashing its PostgreSQL", b.leader.Name)
+	err := steps(switchWAL, awaitTrue(leader, "NOT EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready')"),
+		crash(leader, "checkpointer"), eventually((*testbed).commitEverywhere))(b)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errWorseSuccessor, err)
 	}
 	return nil
 }
