@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -209,6 +210,41 @@ func TestPrivilegedInitOnThreeMachines(t *testing.T) {
 	launch(machines[3], "join", strings.TrimSpace(machines[2].Run("token", "create")))
 	machines[3].AwaitReady()
 	machines[3].AwaitValue("SELECT count(*) FROM orders", "2")
+}
+
+// TestPrivilegedInitBehindFirewall checks that a blocked peer port between two followers is reported while the DCS still works.
+func TestPrivilegedInitBehindFirewall(t *testing.T) {
+	c := initrig.New(t)
+	for i, namespace := range rig.NewSwitch(t, 3) {
+		m := c.NewMember(fmt.Sprint("pg", i+1))
+		m.Namespace, m.Host = namespace, namespace.Address(1)
+		if i == 0 {
+			m.Init()
+		} else {
+			m.StartJoin()
+			m.AwaitReady()
+		}
+	}
+	pg1, pg2, pg3 := c.Members[0], c.Members[1], c.Members[2]
+	firewall := func(action string) {
+		for from, to := range map[*initrig.Member]*initrig.Member{pg2: pg3, pg3: pg2} {
+			rule := fmt.Sprintf("rule %s to %s ipproto tcp dport %d prohibit", action, to.Host, to.EtcdPeerPort)
+			require.NoError(t, from.Namespace.IP(rule))
+		}
+	}
+	awaitCheck := func(pattern string) {
+		var out string
+		initrig.Await(func() bool {
+			out, _ = pg1.Command("check", "--ignore=disk_low")
+			return regexp.MustCompile(pattern).MatchString(out)
+		})
+		require.Regexp(t, pattern, out)
+	}
+	awaitCheck("^OK")
+	firewall("add")
+	awaitCheck("(?s)^CRITICAL.*failover_impossible.*link_broken.*embedded DCS on pg3")
+	firewall("delete")
+	awaitCheck("^OK")
 }
 
 // TestInitWithExternalDCS checks that a cluster on an external etcd gets the same defaults, and is not created twice.

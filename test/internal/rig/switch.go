@@ -55,6 +55,9 @@ func (p *Namespace) SetPlugged(t testing.TB, in bool) {
 	mustRunIP(t, "link set "+p.bridgePort+" "+map[bool]string{true: "up", false: "down"}[in])
 }
 
+// IP executes ip(8) commands on the machine.
+func (p *Namespace) IP(lines ...string) error { return p.Do(func() error { return runIP(lines...) }) }
+
 // Partition silently drops all packets between two machines on a switch. The test process still reaches both.
 func Partition(t testing.TB, a, b *Namespace) {
 	t.Helper()
