@@ -88,7 +88,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.Set(problem.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
 	n.problems.Set(problem.LogBlocked, describeBlockedLog(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
-	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
+	n.failsafe.ReportUnexpectedGrant()
 	slots, archived := n.slots.Positions()
 	problems := n.problems.All()
 	ineligible := v.Self.Ineligible

@@ -53,6 +53,7 @@ type Mode struct {
 	filter atomic.Pointer[requestFilter] // set before voter
 
 	software memberSoftware
+	audit    grantAudit
 
 	// stampAhead is a stamp of the voter that is above the lease record's. recordBehind is the record of the first read that
 	// was sent after stampAheadSince, or zero until then.
@@ -95,6 +96,7 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, serv
 		dataDisk:           env.DataDisk,
 		onDeadlineExtended: extended,
 		votesRequestedAt:   -time.Hour,
+		audit:              grantAudit{leaders: map[grantee]time.Duration{}},
 	}
 }
 
@@ -167,6 +169,7 @@ func (f *Mode) UpdateFromDCS() {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
 		f.forgetUnreachableStamp(r)
+		f.recordLeader()
 	}
 	v.failsafeEnabled.Store(inEffect)
 	v.patroniLeaderTTL.Store(int64(f.config.TTL))
