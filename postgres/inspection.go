@@ -17,6 +17,16 @@ type Inspection struct {
 	// BlockingSlots lists the slots in synchronized_standby_slots that are missing, inactive or invalidated, if a logical
 	// consumer is waiting for them.
 	BlockingSlots []string `json:"blocking_slots,omitempty"`
+	// ReplayBlockers lists the sessions of a standby that WAL replay may be waiting for, oldest transaction first.
+	ReplayBlockers []ReplayBlocker `json:"replay_blockers,omitempty"`
+}
+
+// ReplayBlocker is a session in a recovery conflict. Its statement is omitted, because that can hold secrets.
+type ReplayBlocker struct {
+	PID             int    `json:"pid"`
+	User            string `json:"user"`
+	Database        string `json:"database"`
+	ApplicationName string `json:"application_name"`
 }
 
 // ArchiverStatus is the state of WAL archiving, from pg_stat_archiver and pg_wal/archive_status.

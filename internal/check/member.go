@@ -135,11 +135,29 @@ func (e *evaluation) checkLag(m Member) {
 				fmt.Sprintf("the replica has not received %s of WAL from %s", formatBytes(lag.FlushBytes), upstream.Name),
 				"check the network to "+upstream.Name+" and the replica's disk throughput")
 		case lag.ReplayBytes > e.options.MaxLag && !m.Status.Tags.NoFailover(): // a delayed replica lags on purpose
-			e.addFinding(Warning, codeReplicaLagging, m.Name,
+			cause, remedy := m.blameReplayBlockers(
 				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", formatBytes(lag.ReplayBytes)),
 				"look for paused replay, queries that block replay, recovery_min_apply_delay, or an overloaded disk")
+			e.addFinding(Warning, codeReplicaLagging, m.Name, cause, remedy)
 		}
 	}
+}
+
+// blameReplayBlockers adds the sessions that block the member's replay to a cause, and returns the remedy for them. If none
+// is known, it returns its arguments.
+func (m Member) blameReplayBlockers(cause, remedy string) (string, string) {
+	inspection := m.Diagnostics.Inspection
+	if inspection == nil || len(inspection.ReplayBlockers) == 0 {
+		return cause, remedy
+	}
+	var sessions, calls []string
+	for _, b := range inspection.ReplayBlockers {
+		sessions = append(sessions, fmt.Sprintf("process %d (user %q, database %q, application %q)",
+			b.PID, b.User, b.Database, b.ApplicationName))
+		calls = append(calls, fmt.Sprintf("pg_terminate_backend(%d)", b.PID))
+	}
+	return cause + "; replay waits for " + abbreviateList(sessions),
+		fmt.Sprintf("run `SELECT %s` on %s, or let the transactions end", strings.Join(calls, ", "), m.Name)
 }
 
 func (e *evaluation) checkPendingRestart(m Member) {

@@ -14,6 +14,9 @@ func (e *evaluation) checkProblems(m Member) {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
 		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
+		if p.Code == problem.ReplayBlocked {
+			p.Cause, remedy = m.blameReplayBlockers(p.Cause, remedy)
+		}
 		e.addFinding(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
 	}
 }

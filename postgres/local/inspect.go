@@ -21,6 +21,7 @@ const installedVersionsSQL = `
 // inspectSQL returns a postgres.Inspection as JSON.
 const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'dependents', ` + dependentsSQL + `,
+	'replay_blockers', ` + describeReplayBlockersSQL + `,
 	'blocking_slots', (SELECT json_agg(m[1])
 		FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') m
 		WHERE EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'WaitForStandbyConfirmation')
