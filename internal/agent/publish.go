@@ -319,6 +319,7 @@ func (n *Node) localMember() cluster.Member {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
 		m.ReplicationState = n.walAvailability.ReplicationState()
 		m.ApplyDelay = s.ApplyDelay
+		m.ReplayPaused = n.replay.StaysPaused()
 	}
 	return m
 }

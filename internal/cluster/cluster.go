@@ -205,6 +205,8 @@ type Member struct {
 	DataMajor int
 	// ApplyDelay is the recovery_min_apply_delay of a running standby. Patroni does not set it.
 	ApplyDelay time.Duration
+	// ReplayPaused indicates that the replay of a running standby has been paused for some seconds. Patroni does not set it.
+	ReplayPaused bool
 }
 
 // PendingChange is one entry of pending_restart_reason.

@@ -318,6 +318,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.DataMajor = int(major)
 	delay, _ := asInt(o["apply_delay_ms"])
 	m.ApplyDelay = time.Duration(delay) * time.Millisecond
+	m.ReplayPaused = o["replay_paused"] == true
 	return m
 }
 

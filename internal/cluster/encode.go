@@ -125,6 +125,7 @@ type memberJSON struct {
 	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
 	DataMajor            int                      `json:"data_major,omitempty"`
 	ApplyDelayMillis     int64                    `json:"apply_delay_ms,omitempty"`
+	ReplayPaused         bool                     `json:"replay_paused,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
 	Remote               RemoteStatus             `json:"outside,omitzero"`
 	Site                 string                   `json:"site,omitempty"`
@@ -168,6 +169,7 @@ func EncodeMember(m Member) []byte {
 		ScheduledRestart: m.ScheduledRestart, Pause: m.Pause,
 		NewBinaries: m.NewBinaries, PostmasterStart: m.PostmasterStart, DataMajor: m.DataMajor,
 		ApplyDelayMillis: m.ApplyDelay.Milliseconds(),
+		ReplayPaused:     m.ReplayPaused,
 	}
 	if !m.CheckpointAfterPromo {
 		j.CheckpointAfterPromo = new(bool)

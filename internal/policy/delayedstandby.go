@@ -14,6 +14,11 @@ import (
 // stops the primary. The standby must replay all of that first, so the lag adds to the outage.
 const MaxReplayLag = time.Second
 
+// HoldsBackReplay reports whether an operator has delayed or paused a standby's replay. Such a standby keeps streaming and
+// acknowledging commits, but it cannot follow a new leader promptly. The agent never overrides that on a standby: the
+// operator may rely on it to recover data that was deleted on the primary.
+func HoldsBackReplay(m cluster.Member) bool { return m.ReplayPaused || m.ApplyDelay > MaxReplayLag }
+
 // MayStayDisconnected reports whether a rolling restart continues while the named member does not stream: it delays its
 // replay, and neither commits nor a failover rely on it.
 func MayStayDisconnected(c cluster.Cluster, name string) bool {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -63,8 +64,8 @@ func (c *Sync) awaitsStandby() bool {
 	return absentFor < c.config.LoopWait || expected && absentFor < firstStandbyTimeout
 }
 
-// isOnTheWay reports whether a member can be expected to stream from this primary without a crash recovery, a rewind or
-// a clone. Waiting for those would lengthen the outage of a failover.
+// isOnTheWay reports whether a member can be expected to stream from this primary without a crash recovery, a rewind, a
+// clone, or the end of a delay or pause of its replay. Waiting for those would lengthen the outage of a failover.
 func (c *Sync) isOnTheWay(m cluster.Member) bool {
 	if !c.mayBecomeSynchronous(m) {
 		return false
@@ -80,8 +81,13 @@ func (c *Sync) isOnTheWay(m cluster.Member) bool {
 	}
 	// A standby that did not stream from the previous leader either says why in its problems.
 	healthy := c.acks.Members.Has(m.Name) || len(m.Problems) == 0
+	return healthy && isReplaying(m)
+}
+
+// isReplaying reports whether a member is a running replica whose replay is neither delayed nor paused.
+func isReplaying(m cluster.Member) bool {
 	running := m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
-	return healthy && running
+	return running && !policy.HoldsBackReplay(m)
 }
 
 // mayBecomeSynchronous reports whether nothing in a member's key keeps it from becoming a synchronous standby of this node.
@@ -105,7 +111,7 @@ func (c *Sync) NeedsCheckpointer() bool {
 		return false
 	}
 	comingUp := func(m cluster.Member) bool {
-		up := m.State == cluster.StateStarting || m.State == cluster.StateRunning && m.Role == cluster.RoleReplica
+		up := m.State == cluster.StateStarting || isReplaying(m)
 		return up && c.mayBecomeSynchronous(m)
 	}
 	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.store.Members, comingUp)

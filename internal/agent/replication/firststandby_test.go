@@ -2,6 +2,7 @@ package replication
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,4 +23,19 @@ func TestStandbyThatCannotWriteIsNotAwaited(t *testing.T) {
 	require.True(t, c.isOnTheWay(healthy))
 	require.False(t, c.isOnTheWay(full))
 	require.False(t, c.isOnTheWay(hung))
+}
+
+// A standby cannot follow a new timeline until it has replayed its WAL. One that merely has a backlog is still awaited,
+// because commits would otherwise exist only on the new primary.
+func TestStandbyThatHoldsBackReplayIsNotAwaited(t *testing.T) {
+	c := &Sync{store: &dcsstate.Store{}, config: &settings.Config{}}
+	c.acks = syncrep.Acks{Count: 1, Members: syncrep.Names{"b"}}
+	behind := cluster.Member{Name: "b", Role: cluster.RoleReplica, State: cluster.StateRunning, ReplayLSN: 1, ReceiveLSN: 1 << 30}
+	delayed, paused := behind, behind
+	delayed.ApplyDelay = time.Hour
+	paused.ReplayPaused = true
+
+	require.True(t, c.isOnTheWay(behind))
+	require.False(t, c.isOnTheWay(delayed))
+	require.False(t, c.isOnTheWay(paused))
 }

@@ -2,12 +2,14 @@ package replication
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -21,6 +23,11 @@ const (
 	unblockReplayInterval = time.Second
 	// replayStalledAfter is how long replay must stay at one position before that is reported.
 	replayStalledAfter = 10 * time.Second
+	// maxOwnPause exceeds the time for which the agent itself pauses replay when it stops the WAL receiver.
+	maxOwnPause = 3 * time.Second
+	// onlyStandbyGrace is how long a standby that was not synchronous spares its queries once it is the only one. After a
+	// switchover, the former leader usually returns as a standby within that time.
+	onlyStandbyGrace = 2 * time.Second
 )
 
 // Replay detects a standby whose WAL replay is paused or blocked.
@@ -38,6 +45,7 @@ type Replay struct {
 	nextUnblockAt  time.Duration // earliest time of the next call of UnblockReplay
 	wasPaused      bool          // replay was paused in the previous HA cycle
 	pausedSince    time.Duration
+	dispensableAt  time.Duration // when this standby last was not blocked, or another could take its place
 }
 
 // NewReplay returns a Replay that has not observed the server yet.
@@ -59,7 +67,8 @@ func NewReplay(env component.Env, store *dcsstate.Store, config *settings.Config
 func (r *Replay) ReportPausedReplay() {
 	s := r.server
 	now := r.host.Now()
-	paused := s.Responding && s.ReplayPaused && s.Streaming && s.InsufficientParameter == "" && !s.Control.Restore.Prepared
+	pausedByPostgres := s.InsufficientParameter != "" || s.Control.Restore.Prepared
+	paused := s.Responding && s.ReplayPaused && !pausedByPostgres
 	if !r.wasPaused {
 		r.pausedSince = now
 	}
@@ -71,6 +80,12 @@ func (r *Replay) ReportPausedReplay() {
 	r.problems.Set(problem.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
 }
 
+// StaysPaused reports whether an operator has paused replay. A new leader does not wait for such a standby, so the agent's
+// own brief pause during a failover must not count.
+func (r *Replay) StaysPaused() bool {
+	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxOwnPause
+}
+
 // UnblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for
 // the standby, it terminates the blocking queries.
 //
@@ -80,7 +95,11 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	s := r.server
 	now := r.host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
-	if !disconnected || !s.HasReplayBacklog() {
+	blocked := disconnected && s.HasReplayBacklog()
+	if !blocked || slices.ContainsFunc(r.store.Members, r.canTakeItsPlace) {
+		r.dispensableAt = now
+	}
+	if !blocked {
 		r.replayLSN = 0
 		r.problems.Clear(problem.ReplayBlocked)
 		return
@@ -90,20 +109,20 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 		r.replayLSNSince = now
 	}
 	cause := ""
-	if now-r.replayLSNSince >= replayStalledAfter {
+	remedy := "terminate the queries that block replay; if there are none, check the startup process and the disk"
+	if now-r.replayLSNSince >= replayStalledAfter && !r.problems.Has(problem.ReplayPaused) {
 		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
 		if s.ApplyDelay > 0 {
 			cause += " (recovery_min_apply_delay is " + s.ApplyDelay.String() + ")"
+			remedy = "remove recovery_min_apply_delay from its configuration and reload it, or wait for that delay"
 		}
 	}
-	r.problems.Set(problem.ReplayBlocked, cause,
-		"terminate the queries that block replay, resume replay if it is paused, or wait for recovery_min_apply_delay")
+	r.problems.Set(problem.ReplayBlocked, cause, remedy)
 
 	if r.config.SynchronousMode == "" || r.config.Pause {
 		return
 	}
-	required := r.config.SynchronousModeStrict && !r.config.Tags().NoSync() || r.store.Sync.IsVoter(r.self.Name)
-	if !required || now < r.nextUnblockAt {
+	if !r.commitsMayWait() || now < r.nextUnblockAt {
 		return
 	}
 	r.nextUnblockAt = now + unblockReplayInterval
@@ -112,4 +131,29 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 		defer cancel()
 		r.postgres.UnblockReplay(call)
 	})
+}
+
+// commitsMayWait reports whether the leader's commits may be waiting for this standby. Even if the mode is not strict, a new
+// primary waits for its first standby, whether or not that was synchronous before.
+func (r *Replay) commitsMayWait() bool {
+	switch tags := r.config.Tags(); {
+	case r.store.Sync.IsVoter(r.self.Name):
+		return true
+	case tags.NoSync():
+		return false
+	case r.config.SynchronousModeStrict:
+		return true
+	case tags.NoStream() || r.config.StandbyCluster:
+		return false
+	}
+	return r.host.Now()-r.dispensableAt >= onlyStandbyGrace
+}
+
+// canTakeItsPlace reports whether another member can be the leader's synchronous standby.
+func (r *Replay) canTakeItsPlace(m cluster.Member) bool {
+	isOtherStandby := m.Name != r.self.Name && m.Name != r.store.Leader.Name
+	allowed := !m.Tags.NoSync() && !m.Tags.NoStream()
+	streams := m.ReplicationState == cluster.ReplicationStreaming
+	onTheWay := isReplaying(m) && len(m.Problems) == 0
+	return isOtherStandby && allowed && (streams || onTheWay)
 }
