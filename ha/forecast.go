@@ -34,6 +34,12 @@ type Forecast struct {
 	ReplayBacklog int64
 	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers could miss changes.
 	UnreadySlots []string
+	// Unreplicated reports whether a new leader would acknowledge commits without a synchronous standby, although
+	// synchronous_mode is on.
+	Unreplicated bool
+	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
+	// because their replay is delayed or paused.
+	HeldStandbys []string
 	// Why explains why the cluster would not accept writes. Each of Remedies would be enough to change that.
 	Why      string
 	Remedies []string

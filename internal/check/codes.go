@@ -17,6 +17,7 @@ const (
 	codeFailoverImpossible   problem.Code = "failover_impossible"
 	codeFailoverBlocksWrites problem.Code = "failover_blocks_writes"
 	codeFailoverManual       problem.Code = "failover_manual"
+	codeStandbyCannotFollow  problem.Code = "standby_cannot_follow"
 	codeSiteLossLosesCommits problem.Code = "site_loss_loses_commits"
 	codeSiteLossStopsWrites  problem.Code = "site_loss_stops_writes"
 	codeSiteNamesSimilar     problem.Code = "site_names_similar"

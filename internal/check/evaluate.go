@@ -238,7 +238,8 @@ func (e *evaluation) checkAvailability() *Failover {
 	forecast := e.forecast(leader)
 	failover := &Failover{Possible: forecast.Leader != "", Candidate: forecast.Leader, Obstacle: oneLine(forecast.Why),
 		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks,
-		UnreadySlots: forecast.UnreadySlots, OtherCandidates: forecast.OtherCandidates, ReplayBacklogBytes: forecast.ReplayBacklog}
+		UnreadySlots: forecast.UnreadySlots, OtherCandidates: forecast.OtherCandidates, ReplayBacklogBytes: forecast.ReplayBacklog,
+		Unreplicated: forecast.Unreplicated, HeldStandbys: forecast.HeldStandbys}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
@@ -279,7 +280,23 @@ func (e *evaluation) checkAvailability() *Failover {
 			fmt.Sprintf("%s would take over if %s failed, but: %s", forecast.Leader, leader, forecast.Why),
 			cmp.Or(forecast.LinkRemedy(), remedy+", or turn off synchronous_mode_strict"))
 	}
+	for _, name := range failover.HeldStandbys {
+		e.reportHeldStandby(name)
+	}
 	return failover
+}
+
+// reportHeldStandby reports a standby that looks like a spare synchronous standby, but would be none after a failover.
+func (e *evaluation) reportHeldStandby(name string) {
+	m, _ := e.clusterState.Member(name)
+	cause := "its WAL replay is paused"
+	if !m.ReplayPaused {
+		cause = fmt.Sprintf("its recovery_min_apply_delay is %v", m.ApplyDelay)
+	}
+	e.addFinding(Warning, codeStandbyCannotFollow, name,
+		cause+", and a standby follows a new leader only after it has replayed its WAL; until then, the new leader would "+
+			"lack a synchronous standby",
+		forecast.ReleaseReplayRemedy(m)+", or add a replica, or give it the tag nosync if commits are not to rely on it")
 }
 
 // forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.

@@ -80,9 +80,13 @@ func (f *fixture) synchronous(settings string) {
 // inSites puts pg1, pg2 and pg3 in the given sites.
 func (f *fixture) inSites(sites ...string) {
 	for i, site := range sites {
-		key := "members/" + f.Members[i].Name
-		f.keys[key] = fmt.Sprintf(`{"site":%q,%s`, site, f.keys[key][1:])
+		f.addToKey(f.Members[i].Name, fmt.Sprintf(`"site":%q`, site))
 	}
+}
+
+// addToKey adds a JSON field to a member's key.
+func (f *fixture) addToKey(member, field string) {
+	f.keys["members/"+member] = "{" + field + "," + f.keys["members/"+member][1:]
 }
 
 // burst puts the leader 10 MB ahead of the replicas' own observations.
@@ -143,6 +147,25 @@ var evaluateTests = []struct {
 		f.configure(`,"standby_cluster":{"host":"remote"}`)
 		f.pg1.Status = f.pg2.Status
 	}, OK, ""},
+
+	{"the only spare standby delays its replay", func(f *fixture) {
+		f.synchronous("")
+		f.addToKey("pg3", `"apply_delay_ms":3600000`)
+	}, Warning, "standby_cannot_follow:pg3"},
+	{"the only spare standby is paused in strict mode", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":true`)
+		f.addToKey("pg3", `"replay_paused":true`)
+	}, Warning, "failover_blocks_writes standby_cannot_follow:pg3"},
+	{"either a delayed standby or the other may be promoted", func(f *fixture) {
+		f.configure(`,"synchronous_mode":"quorum"`)
+		f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2,pg3","quorum":1}`
+		f.addToKey("pg2", `"apply_delay_ms":3600000`)
+	}, Warning, "standby_cannot_follow:pg2"},
+	{"only the delayed standby may be promoted", func(f *fixture) {
+		f.synchronous("")
+		f.addToKey("pg2", `"apply_delay_ms":3600000`)
+	}, OK, ""},
+	{"a delayed standby with asynchronous commits", func(f *fixture) { f.addToKey("pg3", `"apply_delay_ms":3600000`) }, OK, ""},
 
 	{"routes", func(f *fixture) {
 		f.pg1.Probes.Results = []postgres.ProbeResult{

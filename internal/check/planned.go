@@ -102,7 +102,7 @@ func (m Member) isSymptom(f Finding) bool {
 	case problem.NotStreaming, codeReplicaLagging, problem.CommitsBlocked, codeRouteBroken:
 		return f.Member == m.Name || m.agentStatus().Planned.OfLeader
 	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problem.NoSyncStandby,
-		codeSiteLossLosesCommits, codeSiteLossStopsWrites:
+		codeStandbyCannotFollow, codeSiteLossLosesCommits, codeSiteLossStopsWrites:
 		return true
 	}
 	return false

@@ -48,6 +48,10 @@ type Failover struct {
 	LagBytes       int64 `json:"lag_bytes"`
 	// UnreadySlots names the logical slots of which Candidate has no ready copy.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
+	// Unreplicated reports whether the new leader would acknowledge commits without a synchronous standby.
+	Unreplicated bool `json:"unreplicated,omitempty"`
+	// HeldStandbys names the standbys that the new leader would need, but whose replay is delayed or paused.
+	HeldStandbys []string `json:"held_standbys,omitempty"`
 	// Obstacle explains why there would be no leader, or why Candidate would not accept writes.
 	Obstacle string `json:"obstacle,omitempty"`
 }
@@ -185,9 +189,12 @@ func (r Result) describeFailover() string {
 		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", formatBytes(uint64(f.LagBytes)))
 	}
 	predicted := forecast.Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
-		UnreadySlots: f.UnreadySlots}
+		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys}
 	if slots := predicted.DescribeUnreadySlots(); slots != "" {
 		loss += "; " + slots
+	}
+	if redundancy := predicted.DescribeRedundancy(); redundancy != "" {
+		loss += "; " + redundancy
 	}
 	return fmt.Sprintf("%s would take over within %.1f s%s; %s", predicted.DescribeLeader(), f.OutageSeconds,
 		predicted.DescribeReplay(), loss)

@@ -127,6 +127,7 @@ func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 		a.printFact("Write outage", "none")
 	}
 	a.printFact("Data loss", dataLoss)
+	a.printFact("Redundancy", f.DescribeRedundancy())
 	a.printFact("Cause", f.Why)
 	label := "Remedy"
 	for _, remedy := range f.Remedies {

@@ -37,7 +37,8 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 
 // otherCandidates returns the eligible streaming standbys other than next, if WAL is being written. Their positions were
 // observed at different times and keep advancing, so any of them may win the election. So may a standby with the same
-// WAL as next while next has a replay backlog, because it can finish its replay first.
+// WAL as next while next has a replay backlog, because it can finish its replay first. A delay or pause of next's
+// replay creates such a backlog with the next commit.
 func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
 	receivesWAL := func(s *simMember) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.ReceiveRate > 0 }
 	underLoad := slices.ContainsFunc(w.survivors, receivesWAL)
@@ -47,7 +48,7 @@ func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
 		}
 		mayReceiveMore := underLoad && s.Status.ReplicationState == cluster.ReplicationStreaming
 		mayReplayFirst := s.peer.End == next.peer.End && replayBacklog(next.PollResult) > 0
-		competes := mayReceiveMore || mayReplayFirst
+		competes := mayReceiveMore || mayReplayFirst || w.holdsBackReplay(next.Member)
 		if competes && evaluateCandidate(w.observerView(s), w.policyConfig, s.Member).Eligible {
 			others = append(others, s)
 		}

@@ -179,6 +179,9 @@ func describeForecast(f Forecast, leader string) string {
 	if slots := f.DescribeUnreadySlots(); slots != "" {
 		lost += "; " + slots
 	}
+	if redundancy := f.DescribeRedundancy(); redundancy != "" {
+		lost += "; " + redundancy
+	}
 	help := describeRemedies(f)
 	switch {
 	case f.Leader == "":

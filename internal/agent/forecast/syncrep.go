@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
@@ -54,6 +55,8 @@ type commitStall struct {
 	duration      time.Duration // from the failure or promotion until the failed standbys are no longer required
 	blockedReason string        // why commits stay blocked, if they do
 	remedies      []string
+	unreplicated  bool     // see Forecast.Unreplicated
+	heldStandbys  []string // see Forecast.HeldStandbys
 }
 
 // predictCommitStall determines whether commits complete under the given leader, by running package syncrep until it
@@ -74,10 +77,16 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		state = state.AfterPromotion(leader, d.SynchronousNodeCount)
 		state.Acks = state.Acks.Without(wanted.Excluded)
 	}
+	held := w.missedStandbys(wanted)
+	isNewLeader := leader != w.beforeFailure.Leader.Name
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
-		h := commitStall{blockedReason: fmt.Sprintf(
+		h := commitStall{heldStandbys: held, blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
+		for _, name := range held {
+			m, _ := w.beforeFailure.Member(name)
+			h.remedies = append(h.remedies, ReleaseReplayRemedy(m))
+		}
 		for _, name := range w.failedMembers {
 			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() && !wanted.Excluded.Has(name) {
 				h.remedies = append(h.remedies, restoreMemberRemedy(name))
@@ -93,12 +102,57 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		return commitStall{blockedReason: "commits block because a synchronous standby is down and cannot be replaced while " +
 			"the DCS is unreachable",
 			remedies: []string{remedyRestoreDCS}}
-	case now && leader != w.beforeFailure.Leader.Name:
-		return commitStall{duration: standbyReplacementTime} // A new leader selects only standbys that stream from it.
+	case isNewLeader && len(wanted.Active) == 0: // It gives standbys one loop_wait to connect.
+		return commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
+	case now && isNewLeader: // It selects only standbys that stream from it.
+		return commitStall{duration: standbyReplacementTime, heldStandbys: held}
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
 	}
-	return commitStall{}
+	return commitStall{heldStandbys: held}
+}
+
+// holdsBackReplay reports whether a member's replay is delayed or paused.
+func (w *simulation) holdsBackReplay(name string) bool {
+	m, _ := w.beforeFailure.Member(name)
+	return policy.HoldsBackReplay(m)
+}
+
+// cannotFollow reports whether a standby would have to connect to the leader, and would not because of its replay.
+func (w *simulation) cannotFollow(s *simMember, leader string) bool {
+	staysConnected := leader == w.beforeFailure.Leader.Name && s.Status.ReplicationState == cluster.ReplicationStreaming
+	return !staysConnected && w.holdsBackReplay(s.Member)
+}
+
+// missedStandbys returns the standbys that only their replay keeps from being synchronous, if there are too few others.
+func (w *simulation) missedStandbys(wanted syncrep.Target) (names []string) {
+	if len(wanted.Active) >= wanted.Count {
+		return nil
+	}
+	for _, s := range w.possibleStandbys(wanted.Leader) {
+		if w.cannotFollow(s, wanted.Leader) && !wanted.Excluded.Has(s.Member) {
+			names = append(names, s.Member)
+		}
+	}
+	return names
+}
+
+// possibleStandbys returns the running members that may be synchronous standbys of the leader.
+func (w *simulation) possibleStandbys(leader string) (standbys []*simMember) {
+	for _, s := range w.reachableFrom(leader) {
+		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
+			standbys = append(standbys, s)
+		}
+	}
+	return standbys
+}
+
+// ReleaseReplayRemedy is the remedy for a member whose replay is delayed or paused.
+func ReleaseReplayRemedy(m cluster.Member) string {
+	if m.ReplayPaused {
+		return "run `SELECT pg_wal_replay_resume()` on " + m.Name
+	}
+	return "remove recovery_min_apply_delay from the configuration of " + m.Name + " and reload it"
 }
 
 // syncTarget is the simulated counterpart of replication.Sync.targetState.
@@ -107,8 +161,8 @@ func (w *simulation) syncTarget(leader string, mode cluster.CrossSiteMode) syncr
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
-	for _, s := range w.reachableFrom(leader) {
-		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
+	for _, s := range w.possibleStandbys(leader) {
+		if !w.cannotFollow(s, leader) {
 			standbys = append(standbys, syncrep.Standby{Name: s.Member, Site: s.peer.Site})
 		}
 	}

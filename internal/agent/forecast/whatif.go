@@ -33,6 +33,12 @@ type Forecast struct {
 	ReplayBacklog int64
 	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
 	UnreadySlots []string
+	// Unreplicated reports whether a new leader would acknowledge commits without a synchronous standby, although
+	// synchronous_mode is on.
+	Unreplicated bool
+	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
+	// because their replay is delayed or paused.
+	HeldStandbys []string
 	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
 	Why      string
 	Remedies []string
@@ -90,6 +96,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		return f, w, nil
 	}
 	f.Leader = next.Member
+	wait := w.predictCommitStall(next.Member)
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
@@ -101,11 +108,15 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 			_, lacks := w.mayLoseCommits(s)
 			f.Lacks = max(f.Lacks, lacks)
 			f.UnreadySlots = append(f.UnreadySlots, UnreadySlots(now, s.PollResult)...)
+			if other := w.predictCommitStall(s.Member); len(other.heldStandbys) > len(wait.heldStandbys) {
+				wait = other
+			}
 		}
+		f.Unreplicated = wait.unreplicated
+		f.HeldStandbys = wait.heldStandbys
 		slices.Sort(f.UnreadySlots)
 		f.UnreadySlots = slices.Compact(f.UnreadySlots)
 	}
-	wait := w.predictCommitStall(next.Member)
 	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
 	if !f.Writes {
 		f.Remedies = wait.remedies
@@ -137,6 +148,21 @@ func (f Forecast) DescribeUnreadySlots() string {
 	}
 	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s",
 		strings.Join(append([]string{f.Leader}, f.OtherCandidates...), " or "), strings.Join(f.UnreadySlots, ", "))
+}
+
+// DescribeRedundancy returns a clause about Unreplicated and HeldStandbys, or "" if there is nothing to say.
+func (f Forecast) DescribeRedundancy() string {
+	held := ", because replay is delayed or paused on " + strings.Join(f.HeldStandbys, ", ")
+	const unreplicated = "later commits would exist only on the new leader until a standby follows it"
+	switch {
+	case f.Unreplicated && len(f.HeldStandbys) > 0:
+		return unreplicated + held
+	case f.Unreplicated:
+		return unreplicated
+	case len(f.HeldStandbys) > 0:
+		return "the new leader would have too few synchronous standbys" + held
+	}
+	return ""
 }
 
 // minReplayBacklog is the smallest backlog that is reported, in bytes. Replaying less takes about 0.1 s at most.
