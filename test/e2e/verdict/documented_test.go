@@ -165,6 +165,34 @@ var documented = []condition{{
 	names:  "recovery_min_apply_delay",
 	repair: restoreConfig(standby),
 }, {
+	name:   "replay-delayed-on-other-standby",
+	inject: configure(otherStandby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h"),
+	names:  "recovery_min_apply_delay",
+	repair: restoreConfig(otherStandby),
+}, {
+	name: "replay-delayed-nofailover",
+	inject: steps(configure(standby, "tags.nofailover", true),
+		configure(standby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h")),
+	names:  "recovery_min_apply_delay",
+	repair: restoreConfig(standby),
+}, {
+	name: "replay-delayed-nosync",
+	inject: steps(configure(standby, "tags", map[string]bool{"nofailover": true, "nosync": true}),
+		configure(standby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h")),
+	repair: restoreConfig(standby),
+}, {
+	name:   "replay-paused",
+	inject: sql(otherStandby, "SELECT pg_wal_replay_pause()"),
+}, {
+	name:   "query-blocks-replay-nofailover",
+	inject: steps(configure(standby, "tags.nofailover", true), blockReplay(standby)),
+	repair: steps(restoreConfig(standby), restoreStandbyDelay),
+}, {
+	name: "query-causes-lag",
+	inject: steps(blockReplay(standby),
+		sql(leader, "SELECT pg_logical_emit_message(true, 'load', repeat('x', 1 << 20)) FROM generate_series(1, 70)")),
+	repair: restoreStandbyDelay,
+}, {
 	name:   "restart-pending",
 	inject: editConfig("postgresql.parameters.max_files_per_process=900"),
 }, {

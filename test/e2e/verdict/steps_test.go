@@ -174,6 +174,15 @@ func exhaustConnections(on target, role string) step {
 	})
 }
 
+// blockReplay leaves a transaction open on standbys, and makes their replay wait for its lock without a limit.
+func blockReplay(on target) step {
+	return steps(editConfig("postgresql.parameters.max_standby_streaming_delay=-1"),
+		awaitSetting(on, "max_standby_streaming_delay", "-1"),
+		session(on, "BEGIN", "SELECT count(*) FROM orders"), shopSQL(leader, "VACUUM FULL orders"))
+}
+
+var restoreStandbyDelay = editConfig("postgresql.parameters.max_standby_streaming_delay=null")
+
 func closeSessions(b *testbed) error {
 	for _, conn := range b.sessions {
 		_ = conn.Close(b.t.Context())

@@ -16,6 +16,8 @@ const (
 	commitTimeout = 10 * time.Second
 	// recoveryTimeout limits a failover, and the time that a remedy may take to have an effect.
 	recoveryTimeout = 40 * time.Second
+	// outageAllowance is how much longer than its forecast a failover may take on an overloaded machine.
+	outageAllowance = 15 * time.Second
 	checkInterval   = 2 * time.Second
 	retryInterval   = 300 * time.Millisecond
 )
@@ -24,6 +26,7 @@ const (
 var (
 	errNoCommit       = errors.New("check says OK, but the application cannot commit")
 	errNotSurvived    = errors.New("check said OK, but the application or its rows did not survive the loss of the leader")
+	errOutageTooLong  = errors.New("check said OK, but writes stopped for much longer than its forecast")
 	errWorseSuccessor = errors.New("check said OK, but the next leader does not archive WAL or does not survive a crash")
 	errNotNamed       = errors.New("no finding names what to repair or prints a command")
 	errCommandFailed  = errors.New("a printed command fails")
@@ -121,13 +124,14 @@ func (b *testbed) judge() error {
 		}
 		// The condition may still be present, even if a finding has cleared by itself or after a printed command.
 		if time.Since(began) > noticeTimeout {
-			return b.loseLeader()
+			return b.loseLeader(time.Duration(r.Failover.OutageSeconds * float64(time.Second)))
 		}
 	}
 }
 
-// loseLeader kills the leader at the worst moment, and verifies the application's data on its successor.
-func (b *testbed) loseLeader() error {
+// loseLeader kills the leader at the worst moment, verifies the application's data on its successor, and compares the
+// outage with its forecast.
+func (b *testbed) loseLeader(forecast time.Duration) error {
 	// The replication connections fail one after the other, and the application commits after each. This favors the
 	// standby that conditions affect, and exposes a commit that is acknowledged before it has been replicated.
 	for _, m := range append(otherStandby(b), b.firstLeader, b.standbys[0]) {
@@ -138,12 +142,18 @@ func (b *testbed) loseLeader() error {
 	}
 	b.t.Logf("killing the leader, %s", b.leader.Name)
 	b.leader.Kill()
+	killedAt := time.Now()
 	err := retry(recoveryTimeout, retryInterval, b.commitEverywhere)
+	outage := time.Since(killedAt).Round(100 * time.Millisecond)
 	if err == nil {
 		err = retry(commitTimeout, time.Second, b.verifyRows)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotSurvived, err)
+	}
+	b.t.Logf("writes stopped for %v; the forecast was %v", outage, forecast)
+	if outage > forecast+outageAllowance {
+		return fmt.Errorf("%w: %v instead of %v", errOutageTooLong, outage, forecast)
 	}
 	return b.trySuccessor()
 }
