@@ -165,10 +165,20 @@ var documented = []condition{{
 	names:  "recovery_min_apply_delay",
 	repair: restoreConfig(standby),
 }, {
-	name:   "replay-delayed-on-other-standby",
-	inject: configure(otherStandby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h"),
-	names:  "recovery_min_apply_delay",
-	repair: restoreConfig(otherStandby),
+	name:     "replay-delayed-accepted",
+	inject:   configure(otherStandby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h"),
+	repair:   restoreConfig(otherStandby),
+	accepted: "standby_cannot_follow",
+}, {
+	name:     "replay-delayed-candidate-accepted",
+	inject:   configure(standby, "postgresql.recovery_conf.recovery_min_apply_delay", "1h"),
+	repair:   restoreConfig(standby),
+	accepted: "standby_cannot_follow",
+}, {
+	name:     "replay-paused-accepted",
+	inject:   sql(otherStandby, "SELECT pg_wal_replay_pause()"),
+	repair:   sql(otherStandby, "SELECT pg_wal_replay_resume() WHERE pg_is_in_recovery()"),
+	accepted: "standby_cannot_follow,replay_paused",
 }, {
 	name: "replay-delayed-nofailover",
 	inject: steps(configure(standby, "tags.nofailover", true),

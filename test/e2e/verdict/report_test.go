@@ -39,6 +39,9 @@ func (b *testbed) check() (r report) {
 	if b.condition.deep {
 		args = append(args, "--deep")
 	}
+	if b.condition.accepted != "" {
+		args = append(args, "--ignore", b.condition.accepted)
+	}
 	out, err := b.console().Command(args...)
 	require.NoError(b.t, json.Unmarshal([]byte(out), &r), "%s%v", out, err)
 	require.Equal(b.t, r.ok(), err == nil, "the exit status contradicts the verdict: %s%v", out, err)

@@ -103,6 +103,7 @@ func (b *testbed) begin(t *testing.T, c condition) {
 func (b *testbed) reset() error {
 	b.t.Log("the verdict was right; resetting the cluster")
 	b.condition.deep = false
+	b.condition.accepted = ""
 	if err := steps(resumeProcesses, closeSessions, start(everyone))(b); err != nil {
 		return err
 	}

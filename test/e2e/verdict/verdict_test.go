@@ -44,6 +44,8 @@ type condition struct {
 	// repair undoes inject. It stands in for a remedy in prose if the finding matches names. Otherwise it runs only after
 	// the judgment, so that the cluster can be reused.
 	repair step
+	// accepted is passed to --ignore, to test the failover and its forecast in a state that an operator may choose to keep.
+	accepted string
 }
 
 func TestVerdict(t *testing.T) {
