@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -56,6 +58,35 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 			require.Equal(t, unavailable, errors.Is(err, dcs.ErrUnavailable), "%v", err)
 		})
 	}
+}
+
+func TestConsulTokenIsReloadedBeforeFirstConnection(t *testing.T) {
+	var sawNewToken atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Consul-Token") == "corrected" {
+			sawNewToken.Store(true)
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer server.Close()
+	load := func(token string) *config.Config {
+		c, _, err := config.Load("", []string{"PATRONI_CONFIGURATION=consul: {url: '" + server.URL + "', token: " + token + `}
+scope: demo
+name: pg1
+restapi: {listen: "127.0.0.1:8008"}
+postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
+		require.NoError(t, err)
+		return c
+	}
+	d := &daemon{config: load("wrong"), log: slog.New(slog.DiscardHandler)}
+	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) {
+		return Options{}.openStore(ctx, d.config, true, d.log)
+	}, d.log)
+	defer func() { _ = d.store.Close() }()
+	next, err := reloadableStoreSettings(d.config, load("corrected"))
+	require.NoError(t, err)
+	require.NoError(t, d.reloadStore(t.Context(), next))
+	require.Eventually(t, sawNewToken.Load, time.Minute, 10*time.Millisecond)
 }
 
 func TestConnectingStoreRetries(t *testing.T) {

@@ -19,11 +19,16 @@ import (
 // openConsul opens the Consul backend. If c describes a member and sets register_service, the store also maintains the
 // member's entry in Consul's service catalog.
 func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
-	section := c.Section("consul")
-	k, err := consulConfig(section)
+	k, err := consulConfig(c.Section("consul"))
 	if err != nil {
 		return nil, err
 	}
+	return openConsulWith(ctx, c, k, prefix, log)
+}
+
+// openConsulWith is like openConsul, but connects with k instead of the settings in c.
+func openConsulWith(ctx context.Context, c *config.Config, k consul.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
+	section := c.Section("consul")
 	k.Prefix, k.Logger, k.SessionName = prefix, log, c.Scope+"-"+c.Name
 	store, err := consul.Open(ctx, k)
 	if err != nil {

@@ -75,15 +75,11 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	if d.store == nil || reflect.DeepEqual(next, d.storeSettings) {
 		return nil
 	}
-	if settings, isEtcd := next.(etcd.Config); isEtcd && d.store.redirect(d.etcdOpener(settings)) {
+	if d.store.redirect(d.storeOpener(next)) {
 		d.storeSettings = next
 		return nil
 	}
-	client := d.store.currentClient()
-	if client == nil {
-		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.DCSSectionName())
-	}
-	switch s := client.Backend().(type) {
+	switch s := d.store.currentClient().Backend().(type) {
 	case *etcd.Store:
 		err = s.Reconfigure(ctx, next.(etcd.Config))
 	case interface {
@@ -99,14 +95,21 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	return nil
 }
 
-// etcdOpener returns the function that opens the cluster's prefix with reloaded settings.
-func (d *daemon) etcdOpener(settings etcd.Config) openFunc {
-	settings.Prefix = newEnv(d.config, d.log).Prefix
-	settings.Logger = d.log
+// storeOpener returns the function that opens the cluster's prefix with a result of reloadableStoreSettings.
+func (d *daemon) storeOpener(settings any) openFunc {
+	prefix := newEnv(d.config, d.log).Prefix
 	return func(ctx context.Context) (*dcs.Client, error) {
-		store, err := etcd.Open(ctx, settings)
+		var store dcs.Store
+		var err error
+		switch s := settings.(type) {
+		case etcd.Config:
+			s.Prefix, s.Logger = prefix, d.log
+			store, err = etcd.Open(ctx, s)
+		case consul.Config:
+			store, err = openConsulWith(ctx, d.config, s, prefix, d.log)
+		}
 		if err != nil {
-			return nil, fmt.Errorf("etcd3: %w", err)
+			return nil, fmt.Errorf("%s: %w", d.config.DCSSectionName(), err)
 		}
 		return dcs.NewClient(store, nil), nil
 	}
