@@ -21,6 +21,7 @@ import (
 // createComponents creates the components, each from those before it. s.programs must be set.
 func (s *Server) createComponents() {
 	cfg := s.cfg
+	s.programs.RemoteStallTimeout = cfg.CopyIdle
 	s.dir = &datadir.Dir{
 		Path:           cfg.DataDir,
 		StateDir:       cfg.StateDir,
@@ -31,6 +32,7 @@ func (s *Server) createComponents() {
 	s.certificates = certs.NewWatcher(cfg.DataDir, cfg.Now, s.log)
 	s.client = pgclient.New(pgclient.Config{
 		Name:            cfg.Name,
+		Scope:           cfg.Scope,
 		Database:        cfg.Database,
 		KerberosService: cfg.KerberosService,
 		PGPass:          cfg.PGPass,

@@ -73,7 +73,8 @@ type Config struct {
 	// Bootstrap is the method by which Initdb creates a cluster; optional, by default initdb (`bootstrap.method` and
 	// its section). pgbackrest and custom commands restore it from a backup.
 	Bootstrap postgres.Method
-	// CopyIdle is how long a clone or restore may make almost no progress before it is terminated; 0: no limit.
+	// CopyIdle is how long a clone, restore, rewind or archive command may make almost no progress before it is terminated;
+	// 0: no limit.
 	CopyIdle time.Duration
 	// PostBootstrap is a command line run by PrepareCluster with a connection string as its last argument
 	// (`bootstrap.post_bootstrap`). It is split into words like a shell does, and run without one. Optional.

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -64,6 +66,24 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	if fsutil.Exists(last) {
 		t.Errorf("%s is in the archive although it holds WAL after the fork", last)
 	}
+}
+
+// TestStalledRewind checks that neither an archive command nor pg_rewind can make a rewind wait forever.
+//
+//make:test
+func TestStalledRewind(t *testing.T) {
+	hang := filepath.Join(t.TempDir(), "hang")
+	require.NoError(t, os.WriteFile(hang, []byte("#!/bin/sh\nexec sleep 600\n"), 0o700))
+	a, b, _, _ := divergeWithUnarchivedWAL(t, func(c *Config) {
+		c.BinNames["pg_rewind"] = hang
+		c.CopyIdle = 3 * time.Second
+	})
+	settings := with(a.settings(), "archive_mode", "on", "archive_command", hang)
+	_, err := a.Configure(t.Context(), settings, postgres.RoleReplica, postgres.Upstream{})
+	a.must(err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	require.ErrorContains(t, a.Rewind(ctx, b.source(), nil), "no progress")
 }
 
 // TestSameTimelineElsewhere checks that comparing WAL detects a server that was promoted independently, at the

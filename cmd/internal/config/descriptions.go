@@ -200,7 +200,7 @@ pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings o
 pgregent.timeouts.callback | an integer | ro | 300 | The timeout for a callback, in seconds.
 pgregent.timeouts.pre_promote | an integer | ro | 60 | The timeout for pre_promote, in seconds. primary_start_timeout applies if it is shorter.
 pgregent.timeouts.before_stop | an integer | ro | 10 | The timeout for before_stop, in seconds. It is limited to 30, and on the leader to primary_stop_timeout.
-pgregent.timeouts.copy | an integer | ao | 1800 | Seconds for which a clone or restore may make no progress before it is terminated and the next method is tried.
+pgregent.timeouts.copy | an integer | ao | 1800 | Seconds for which a clone, a restore, pg_rewind or an archive command that the agent runs may make no progress before it is terminated.
 pgregent.timeouts.post_bootstrap | an integer | bo | 3600 | The timeout for post_bootstrap, in seconds.
 vip.interface | a string | ao | - | The network interface for the virtual IP addresses, such as eth0.
 vip.addresses | a list | ao | - | Virtual IP addresses in CIDR notation, such as 10.0.0.5/24. Only the primary's machine has them. Requires the capabilities CAP_NET_ADMIN and CAP_NET_RAW.

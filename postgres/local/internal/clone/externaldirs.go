@@ -137,6 +137,8 @@ func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=
 
 // sourceTablespaces returns the locations of the source's tablespaces by OID.
 func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+	defer cancel()
 	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
 		Params: map[string]string{"statement_timeout": "5000"}})
 	if err != nil {

@@ -96,6 +96,8 @@ func (cl *Cloner) checkSpaceForSource(ctx context.Context, from postgres.Source)
 // sourceSize returns the size of the source's default tablespace in bytes. It omits pg_global, which is small and whose
 // size the rewind user may not query.
 func (cl *Cloner) sourceSize(ctx context.Context, from postgres.Source) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+	defer cancel()
 	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
 		Params: map[string]string{"statement_timeout": "2000"}})
 	if err != nil {

@@ -89,6 +89,8 @@ func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.
 	if known {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+	defer cancel()
 	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err != nil {
 		return err

@@ -29,6 +29,7 @@ import (
 // Config holds the options of a Client. Unless noted, local.Config documents them.
 type Config struct {
 	Name            string
+	Scope           string
 	Database        string
 	KerberosService string
 	PGPass          string
@@ -81,6 +82,10 @@ const (
 	connectTimeout = 20 * time.Second // for the login
 	queueTimeout   = time.Second      // for the local TCP port, before the Unix socket is tried
 )
+
+// QueryTimeout limits a login and a short query on another server for a caller that has no deadline of its own. A server
+// that hangs does not enforce statement_timeout.
+const QueryTimeout = time.Minute
 
 // Target identifies a server and the account to connect with.
 type Target struct {

@@ -25,6 +25,10 @@ import (
 
 // Runner runs programs. It is safe for concurrent use.
 type Runner struct {
+	// RemoteStallTimeout is the Invocation.StallTimeout of pg_rewind and of the commands that access the WAL archive. It
+	// must be set before the Runner is used.
+	RemoteStallTimeout time.Duration
+
 	installed atomic.Pointer[installation] // a major upgrade replaces it
 	log       *slog.Logger
 }
@@ -225,7 +229,7 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 func (r *Runner) RunShell(ctx context.Context, dir, command string, placeholders ...string) error {
 	command = strings.NewReplacer(append([]string{"%%", "%"}, placeholders...)...).Replace(command)
 	_, err := r.Run(ctx, Invocation{Program: "/bin/sh", Args: []string{"-c", command}, Dir: dir, InheritLocale: true,
-		Env: append(ServerEnv(os.Environ()), "PGDATA="+dir)})
+		Env: append(ServerEnv(os.Environ()), "PGDATA="+dir), StallTimeout: r.RemoteStallTimeout})
 	return err
 }
 

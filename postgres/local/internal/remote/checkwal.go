@@ -26,6 +26,8 @@ func (in *Inspector) CheckWAL(ctx context.Context, from postgres.Source, at wal.
 
 // fetchWALChunk returns the first chunk of another server's WAL at the given position.
 func (in *Inspector) fetchWALChunk(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+	defer cancel()
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err == nil {
 		defer pgsql.Close(conn)

@@ -42,7 +42,7 @@ func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log
 
 // Identify implements local.Server.Identify, which documents it.
 func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
 	hosts := strings.Split(from.Host, ",")
 	lines, errs, answered := make([]postgres.TimelineInfo, len(hosts)), make([]error, len(hosts)), make(chan int, len(hosts))

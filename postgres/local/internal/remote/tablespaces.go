@@ -19,6 +19,8 @@ const missingTablespacesSQL = `SELECT string_agg(format('tablespace %I (pg_tblsp
 
 // CheckTablespaces returns ErrIncomplete if the source lacks a tablespace, and another error if it cannot be asked.
 func (in *Inspector) CheckTablespaces(ctx context.Context, from postgres.Source) error {
+	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+	defer cancel()
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
 		Params: map[string]string{"statement_timeout": "10000"}})
 	if err != nil {

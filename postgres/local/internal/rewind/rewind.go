@@ -292,13 +292,15 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
 	readProgress := programs.NewProgressParser(startStep("pg_rewind", progress))
-	// restore_command expects to run in the data directory.
-	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Dir: r.dir.Path, Env: env, OnStderrLine: func(line string) {
+	onLine := func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
 		if readProgress != nil {
 			readProgress(line)
 		}
-	}})
+	}
+	// restore_command expects to run in the data directory.
+	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Dir: r.dir.Path, Env: env,
+		OnStderrLine: onLine, StallTimeout: r.programs.RemoteStallTimeout})
 	if err == nil {
 		if err := r.checkRewound(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {
 			return err

@@ -36,7 +36,8 @@ func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 		return nil, errors.New("the server is a standby")
 	}
 	if args := stanzaUpgradeArgs(server.Archive); args != nil {
-		_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Args: args[1:], Dir: u.dir.Path, IsUserProgram: true})
+		_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Args: args[1:], Dir: u.dir.Path, IsUserProgram: true,
+			StallTimeout: u.programs.RemoteStallTimeout})
 		if err != nil {
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}
