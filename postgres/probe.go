@@ -14,6 +14,7 @@ type ProbeOptions struct {
 	Commit bool     // commit a transaction that changes no data
 	Login  bool     // open a session in every database
 	Peers  []Source // open a replication connection to each
+	Rewind bool     // also read from each peer as pg_rewind would, if Settings.UseRewind is set
 	// NextStart tests what the server needs only when it is restarted or promoted.
 	NextStart bool
 	// Repeated marks a run that nobody has requested. It omits the commit, but not the other tests that Commit selects.
@@ -29,6 +30,7 @@ const (
 	ProbeLogin       ProbeKind = "login"        // The target is a database, or empty for all of them.
 	ProbeWritable    ProbeKind = "writable"     // The target is a database.
 	ProbeReplication ProbeKind = "replication"  // The target is a member.
+	ProbeRewind      ProbeKind = "rewind"       // The target is a member.
 	ProbeLocks       ProbeKind = "locks"        // No transaction blocks others for long. The target is a database.
 	ProbeLogged      ProbeKind = "logged"       // Every table is replicated. The target is a database.
 	ProbeConfigFiles ProbeKind = "config_files" // The server can parse its configuration files.

@@ -18,16 +18,22 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // lockable is a server that can reject the agent's login, and that has no parameter "no_such".
 type lockable struct {
 	postgres.Controller
 	locked atomic.Bool
+	hung   atomic.Bool
 }
 
 func (l *lockable) Observe(ctx context.Context) postgres.Status {
 	st := l.Controller.Observe(ctx)
+	if l.hung.Load() {
+		return postgres.Status{At: st.At, Data: st.Data, Control: st.Control, Err: context.DeadlineExceeded,
+			Problems: []problem.Problem{{Code: problem.PostgresUnresponsive, Cause: "timeout"}}}
+	}
 	if !l.locked.Load() {
 		return st
 	}
@@ -86,6 +92,17 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 		require.Equal(t, http.StatusServiceUnavailable, check(replica, "/primary"))
 		require.False(t, clientForecast(t, b, leader.name).Writes)
 		lock(replica, false)
+	})
+}
+
+func TestUnresponsiveServerIsNotStarting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := lockableBubble(t)
+		defer b.stop()
+		for _, n := range []*bubbleNode{b.others()[0], b.leader()} {
+			n.control.(*lockable).hung.Store(true)
+			b.until("unknown", time.Minute, func() bool { return n.node.Report().State == cluster.StateUnknown })
+		}
 	})
 }
 

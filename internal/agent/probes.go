@@ -30,7 +30,7 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeRes
 	isLeader := r.Cluster.Leader.Name == r.Name
 	isPrimary := isLeader && r.Server.RunsAsPrimary()
 	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
-		Peers: replicationSources(r, others), NextStart: !repeated, Repeated: repeated}
+		Peers: replicationSources(r, others), Rewind: true, NextStart: !repeated, Repeated: repeated}
 	var state postgres.ProbeResult
 	var links, dcsLinks, routes []postgres.ProbeResult
 	var wg sync.WaitGroup

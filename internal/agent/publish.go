@@ -364,7 +364,7 @@ func (n *Node) stateAndRole() (state, role string) {
 	switch {
 	case s.Responding, s.RunsAsPrimary():
 		return cluster.StateRunning, role
-	case s.LockedOut != "":
+	case s.LockedOut != "", problem.Find(s.Problems, problem.PostgresUnresponsive).Code != "":
 		return cluster.StateUnknown, role
 	case isStarting(s) || kind == policy.TaskStartPrimary || kind == policy.TaskStartReplica:
 		return cluster.StateStarting, role

@@ -34,6 +34,7 @@ const (
 	codePathUnwritable      problem.Code = "path_unwritable"
 	codeStateNotWritable    problem.Code = "state_not_writable"
 	codeReplicationFailed   problem.Code = "replication_failed"
+	codeRewindImpossible    problem.Code = "rewind_impossible"
 	codeLinkBroken          problem.Code = "link_broken"
 	codeNotTested           problem.Code = "not_tested"
 	codeNotArchived         problem.Code = "not_archived"

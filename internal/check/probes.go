@@ -82,6 +82,9 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 			m.hasFailed(postgres.ProbeConfigFiles, api.ProbeState)
 	case postgres.ProbePermissions:
 		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInterrupted(m.Name)
+	case postgres.ProbeRewind:
+		isDown := !responds || !target.Status.HasPosition || target.refusesSessions()
+		return isDown || e.isInterrupted(r.Target)
 	case postgres.ProbeWritable:
 		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInterrupted(m.Name)
 	}
@@ -155,6 +158,11 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeReplicationFailed
 		attempt = "a replication connection to " + targets
 		e.dropSameRefusal(g)
+	case postgres.ProbeRewind:
+		severity = Warning
+		code = codeRewindImpossible
+		attempt = "pg_rewind from " + targets
+		verb = " would fail: "
 	case api.ProbeAPI:
 		severity = Warning
 		code = codeLinkBroken
@@ -222,6 +230,13 @@ func (e *evaluation) checkArchived() {
 		e.addFinding(OK, codeNotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
 			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
 	}
+}
+
+// refusesSessions reports whether the member's own probe has found that no database accepts a login.
+func (m Member) refusesSessions() bool {
+	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
+		return r.Kind == postgres.ProbeLogin && r.Target == "" && r.Outcome == postgres.ProbeFailed
+	})
 }
 
 // unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.

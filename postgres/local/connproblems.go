@@ -18,8 +18,7 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 		})
 		return reported && rejected
 	}
-	sessionRejected := problem.Find(st.Problems, problem.SessionRejected).Code != ""
-	if p := s.lockout.currentProblem(); p.Code != "" && !sessionRejected && !passwordBlocks(pgclient.Superuser) {
+	if p := s.lockout.currentProblem(); p.Code != "" && !passwordBlocks(pgclient.Superuser) {
 		st.Problems = append(st.Problems, p)
 	}
 	if p := s.streamTracker.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {

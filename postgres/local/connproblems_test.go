@@ -3,6 +3,7 @@
 package local
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -89,6 +90,24 @@ func TestLockoutIsReported(t *testing.T) {
 		restore()
 		r.awaitStatus("cleared: "+want, func(st postgres.Status) bool { return st.Responding && len(st.Problems) == 0 })
 	}
+}
+
+// A lock on a catalog is reported with its holder while the agent has a session, and without it afterwards.
+//
+//make:test
+func TestCatalogLockIsReported(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil).primary()
+	require.True(t, r.Observe(t.Context()).Responding)
+	holder, err := r.client.ConnectLocal(t.Context(), nil)
+	r.must(err)
+	r.must(pgsql.Exec(t.Context(), holder, "BEGIN; LOCK pg_authid"))
+
+	st := r.Observe(t.Context())
+	require.Contains(t, st.LockedOut, fmt.Sprintf("pg_authid, which process %d holds", holder.PID()))
+	require.True(t, st.RunsAsPrimary())
+	r.awaitStatus("without a session", func(st postgres.Status) bool { return strings.Contains(st.LockedOut, "lock on a system catalog") })
+	pgsql.Close(holder)
+	r.awaitStatus("cleared", func(st postgres.Status) bool { return st.Responding && len(st.Problems) == 0 })
 }
 
 // The data directory is not ready during bootstrap, which must not hide the problem.

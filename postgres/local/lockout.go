@@ -23,35 +23,51 @@ type lockoutTracker struct {
 	mu             sync.Mutex
 	firstFailureAt time.Duration // first failure of the current series; 0: none
 	problem        problem.Problem
+	lock           catalogLock // valid if isLocked
+	isLocked       bool
 }
 
 // trackLockout sets st.LockedOut and records the problem, based on st.Err.
-func (s *Server) trackLockout(st *postgres.Status, ready bool) {
+func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bool) {
+	starting := errors.Is(st.Err, postgres.ErrStarting)
+	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, pgclient.ErrStopping)
+	isFailing := st.Err != nil && ready && !starting && !stopped
+	var lock catalogLock
+	var isLocked bool
+	if isFailing {
+		lock, isLocked = s.findCatalogLock(ctx, sqlStateOf(st.Err))
+	}
 	l := &s.lockout
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	starting := errors.Is(st.Err, postgres.ErrStarting)
-	stopped := errors.Is(st.Err, postgres.ErrNotRunning) || errors.Is(st.Err, pgclient.ErrStopping)
-	if st.Err == nil || starting || stopped || !ready {
+	if !isFailing {
 		l.firstFailureAt = 0
 		l.problem = problem.Problem{}
+		l.isLocked = false
 		return
 	}
 	if l.firstFailureAt == 0 {
 		l.firstFailureAt = st.At
 	}
 	persistent := st.At-l.firstFailureAt >= unreachableGrace
-	cause, remedy, rejected := pgclient.ExplainLoginError(st.Err)
+	cause := pgclient.DescribeError(st.Err)
+	remedy, rejected := s.client.LoginRemedy(st.Err)
+	if isLocked { // Sessions that are already open keep working.
+		cause = lock.cause()
+		remedy = lock.remedy()
+		rejected = true
+	}
+	l.lock, l.isLocked = lock, isLocked
 	switch {
 	case rejected && (persistent || st.Data == postgres.DataReady):
 		st.LockedOut = cause
 		l.problem = problem.Problem{
 			Code: problem.LoginFailed,
-			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot log in as user %q (%s)",
+			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot use it as user %q (%s)",
 				s.client.Credentials(pgclient.Superuser).Username, cause),
 			Remedy: remedy,
 		}
-	case persistent && l.problem.Code == "": // the text of a network error varies; the first one is kept
+	case persistent && l.problem.Code != problem.PostgresUnresponsive: // the text of a network error varies; the first one is kept
 		l.problem = problem.Problem{
 			Code:   problem.PostgresUnresponsive,
 			Cause:  "PostgreSQL is running, but does not respond to the agent (" + cause + ")",
@@ -64,6 +80,13 @@ func (l *lockoutTracker) currentProblem() problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.problem
+}
+
+// blockingLock returns the lock that made the last observation fail, if there was one.
+func (l *lockoutTracker) blockingLock() (_ catalogLock, found bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lock, l.isLocked
 }
 
 // isReady reports whether postmaster.pid says that the server accepts connections. If storage hangs, it assumes so.

@@ -155,7 +155,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems}
 		st.Recovering = s.crashRecoveryPosition(ctx, st)
-		s.trackLockout(&st, s.isReady(context.WithoutCancel(ctx)))
+		s.trackLockout(ctx, &st, s.isReady(context.WithoutCancel(ctx)))
 		s.trackStreaming(ctx, st)
 		return st
 	}
@@ -163,7 +163,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 		s.dataDirCache.Store(&cachedDataDirState{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Responding = true
-	s.trackLockout(&st, true)
+	s.trackLockout(ctx, &st, true)
 	s.trackStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
 		st.InsufficientParameter = pgconf.InsufficientParameter(effective, st.Control.Settings)
@@ -189,7 +189,9 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	kept := l.conn != nil
 	row, err := l.queryStatusRow(ctx, s)
-	if err != nil && ctx.Err() == nil && (kept || isPromotionRace(err)) {
+	// A second wait for a lock would exceed the deadline, which closes the only session that can find the lock's holder.
+	mayBeTransient := kept && sqlStateOf(err) != lockNotAvailable || isPromotionRace(err)
+	if err != nil && ctx.Err() == nil && mayBeTransient {
 		row, err = l.queryStatusRow(ctx, s)
 	}
 	if err != nil {
@@ -249,8 +251,16 @@ func (l *sqlObserver) acquire(ctx context.Context) error {
 
 // isPromotionRace reports whether err indicates that the server was promoted during the status query.
 func isPromotionRace(err error) bool {
+	return sqlStateOf(err) == "55000"
+}
+
+// sqlStateOf returns the SQLSTATE of err, or "" if it does not come from the server.
+func sqlStateOf(err error) string {
 	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == "55000"
+	if errors.As(err, &pgErr) {
+		return pgErr.Code
+	}
+	return ""
 }
 
 // queryStatusRow connects if necessary and runs the status query.
@@ -258,7 +268,7 @@ func (l *sqlObserver) queryStatusRow(ctx context.Context, s *Server) (statusRow,
 	if l.conn == nil || l.conn.IsClosed() || s.client.SessionProblem() != "" && s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval {
 		l.closeConnections()
 		l.connectedAt = s.cfg.Now()
-		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000",
+		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000", "lock_timeout": "1800",
 			"synchronous_commit": pgclient.UseServerDefault, "default_transaction_read_only": pgclient.UseServerDefault})
 		if err != nil {
 			return statusRow{}, err

@@ -275,11 +275,12 @@ func (s *simMember) serverView(leader string) policy.Server {
 	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
 	v.Rollback.Verified = !p.RolledBack
 	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary
+	hasProcess := s.isRunning() || s.Status.State == cluster.StateStarting || s.Status.State == cluster.StateUnknown
 	switch {
 	case s.Status.Role == cluster.RoleUninitialized:
 		v.Data = policy.DataEmpty
 		fallthrough
-	case !s.isRunning() && s.Status.State != cluster.StateStarting:
+	case !hasProcess:
 		v.Process = policy.ProcessNone
 	default:
 		v.Process, v.Responsive, v.Starting = policy.ProcessRunning, p.Running, !p.Running

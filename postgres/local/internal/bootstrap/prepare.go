@@ -3,7 +3,6 @@ package bootstrap
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -78,16 +77,7 @@ func (b *Bootstrapper) prepareRewindUser(ctx context.Context, conn *pgconn.PgCon
 			return err
 		}
 	}
-	var grants strings.Builder
-	grants.WriteString("BEGIN;")
-	for _, function := range []string{
-		"pg_ls_dir(text, boolean, boolean)", "pg_stat_file(text, boolean)",
-		"pg_read_binary_file(text)", "pg_read_binary_file(text, bigint, bigint, boolean)",
-	} {
-		fmt.Fprintf(&grants, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, pgsql.QuoteIdent(b.client.Credentials(pgclient.Rewind).Username))
-	}
-	grants.WriteString("COMMIT")
-	return pgsql.Exec(ctx, conn, grants.String())
+	return pgsql.Exec(ctx, conn, b.client.RewindGrants())
 }
 
 // runPostBootstrap runs the operator's script with a connection string, without a password, as its last argument.

@@ -3,17 +3,40 @@ package pgclient
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // varyingTextPattern matches the parts of a TLS or network error that differ between attempts.
 var varyingTextPattern = regexp.MustCompile(`: current time .*|\S+:\d+->`)
 
-// ExplainLoginError describes an error of the agent's own connection. rejected reports whether the login failed
+// DescribeError returns the cause of a failed login or query in one line that stays the same between attempts.
+func DescribeError(err error) string {
+	var login *pgconn.ConnectError
+	var settings *pgconn.ParseConfigError
+	var server *pgconn.PgError
+	switch {
+	case errors.As(err, &settings):
+		if inner := settings.Unwrap(); inner != nil {
+			return inner.Error()
+		}
+		return "the connection settings are invalid"
+	case errors.As(err, &server):
+		return server.Severity + ": " + server.Message
+	case errors.As(err, &login):
+		err = login.Unwrap()
+	}
+	cause, _, _ := strings.Cut(err.Error(), "\n")
+	return varyingTextPattern.ReplaceAllString(cause, "")
+}
+
+// LoginRemedy returns the remedy for an error of the agent's own session. rejected reports whether the session failed
 // although the server is responsive, so that other clients may be unaffected.
-func ExplainLoginError(err error) (cause, remedy string, rejected bool) {
+func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 	const checkTLS = "check the ssl settings in postgresql.authentication.superuser and PostgreSQL's ssl parameters, " +
 		"then reload the agent"
 	var login *pgconn.ConnectError
@@ -21,32 +44,48 @@ func ExplainLoginError(err error) (cause, remedy string, rejected bool) {
 	var server *pgconn.PgError
 	switch {
 	case errors.As(err, &settings):
-		if inner := settings.Unwrap(); inner != nil {
-			return inner.Error(), checkTLS, true
-		}
-		return "the connection settings are invalid", checkTLS, true
+		return checkTLS, true
+	case lacksPrivilege(err):
+		return cl.SuperuserRemedy(), true
 	case errors.As(err, &login) && errors.As(err, &server):
-		cause = server.Severity + ": " + server.Message
 		switch server.Code {
 		case "28P01":
-			return cause, "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE " +
+			return "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE " +
 				"to set that password or extend its validity", true
 		case "28000":
-			return cause, "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
+			return "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true
-		case "53300":
-			return cause, "terminate some sessions, or raise superuser_reserved_connections or max_connections", true
+		case "53300": // Nobody can log in to call pg_terminate_backend.
+			return cl.OrRestart("close some sessions from their clients, and keep applications from connecting as superusers"), true
 		}
-		return cause, "see PostgreSQL's log", isSessionSetupError(server.Code)
-	case login != nil:
-		err = login.Unwrap()
+		return cl.OrRestart("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
 	}
-	cause, _, _ = strings.Cut(err.Error(), "\n")
-	cause = varyingTextPattern.ReplaceAllString(cause, "")
 	for _, word := range []string{"refused TLS", "tls: ", "x509: ", "channel binding"} {
-		if strings.Contains(cause, word) {
-			return cause, checkTLS, true
+		if strings.Contains(DescribeError(err), word) {
+			return checkTLS, true
 		}
 	}
-	return cause, "check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage", false
+	return cl.OrRestart("check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage"), false
+}
+
+// OrRestart adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is wrong only
+// with the running server, such as shared memory that has been deleted.
+func (cl *Client) OrRestart(remedy string) string {
+	return remedy + "; otherwise, run `pgregent restart " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
+}
+
+// SuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits only
+// the cluster's own accounts until the agent has seen its standbys catch up, which this agent cannot.
+func (cl *Client) SuperuserRemedy() string {
+	return "as another superuser, run `ALTER ROLE " + pgsql.QuoteIdent(cl.Credentials(Superuser).Username) +
+		" SUPERUSER` on the primary; if pg_hba.conf rejects that user after a restart, first add a line for it there " +
+		"and reload PostgreSQL with pg_ctl"
+}
+
+// lacksPrivilege reports whether err is a failed privilege check, which a superuser always passes. A file that the server
+// may not access has the same SQLSTATE, and messages may be translated, so the error's source file decides.
+func lacksPrivilege(err error) bool {
+	var server *pgconn.PgError
+	return errors.As(err, &server) && server.Code == "42501" &&
+		slices.Contains([]string{"aclchk.c", "guc.c", "guc_funcs.c", "postinit.c"}, server.File)
 }

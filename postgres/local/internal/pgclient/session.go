@@ -42,7 +42,7 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 			return conn, nil
 		}
 	}
-	cl.setSessionProblem(text)
+	cl.setSessionProblem("") // Nothing suggests that a setting of the role or the database is the cause.
 	return nil, err
 }
 

@@ -122,7 +122,7 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 		r.Error = "the check ran out of time"
 		r.Remedy = "run `pgregent check --timeout 30s`"
 	case r.SQLState == "" || r.SQLState == tooManyConnections:
-		_, r.Remedy, _ = pgclient.ExplainLoginError(err)
+		r.Remedy, _ = p.client.LoginRemedy(err)
 	}
 	return r, contents
 }

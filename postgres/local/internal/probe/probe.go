@@ -53,15 +53,18 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		before, err = readCatalog(ctx, conn)
 	}
 	if err != nil {
-		_, remedy, _ := pgclient.ExplainLoginError(err)
+		remedy, _ := client.LoginRemedy(err)
 		return []postgres.ProbeResult{p.withExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
+	}
+	if conn.ParameterStatus("is_superuser") != "on" { // The status query also works for a member of pg_monitor.
+		return []postgres.ProbeResult{failure(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.SuperuserRemedy())}
 	}
 
 	var wg sync.WaitGroup
 	var commits, logins, nextStart []postgres.ProbeResult
-	peers := make([]postgres.ProbeResult, len(options.Peers))
+	peers := make([][]postgres.ProbeResult, len(options.Peers))
 	for i, peer := range options.Peers {
-		wg.Go(func() { peers[i] = p.replicate(ctx, peer) })
+		wg.Go(func() { peers[i] = p.probePeer(ctx, peer, options.Rewind) })
 	}
 	if options.Commit && !options.Repeated {
 		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
@@ -73,7 +76,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		logins = p.loginToAll(ctx, conn, before, options.Commit)
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, peers, nextStart), checkConfigFiles(before))
+	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), checkConfigFiles(before))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
@@ -113,7 +116,7 @@ func newResult(kind postgres.ProbeKind, target string, err error, remedy string)
 	case errors.Is(err, context.DeadlineExceeded):
 		r.Error = "the server did not respond in time"
 	default:
-		r.Error, _, _ = pgclient.ExplainLoginError(err)
+		r.Error = pgclient.DescribeError(err)
 	}
 	return r
 }

@@ -1,0 +1,109 @@
+package local
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+)
+
+const (
+	lockNotAvailable   = "55P03" // A statement has exceeded lock_timeout.
+	tooManyConnections = "53300"
+)
+
+// catalogLockSQL returns an exclusive lock on a system catalog, preferably one for which a process waits. It avoids the
+// views, because pg_stat_activity reads the very catalogs that logins read. Its own timeout keeps the session usable if
+// it is blocked too.
+const catalogLockSQL = `SET LOCAL lock_timeout = 200;
+	WITH locks AS (SELECT * FROM pg_lock_status() WHERE locktype = 'relation' AND relation < 16384)
+	SELECT relation::regclass, pid, EXISTS (SELECT FROM locks w WHERE NOT w.granted AND w.database = l.database
+		AND w.relation = l.relation) AS awaited
+	FROM locks l WHERE granted AND mode = 'AccessExclusiveLock' ORDER BY awaited DESC, database, relation LIMIT 1`
+
+// catalogLock is an exclusive lock on a system catalog that blocks logins or the status query. Standbys replay such a
+// lock, so it blocks all members at once.
+type catalogLock struct {
+	catalog string // empty: unknown
+	holder  int    // the process ID as this machine shows it; 0: unknown, a prepared transaction, or WAL replay
+}
+
+func (l catalogLock) cause() string {
+	switch {
+	case l.catalog == "":
+		return "sessions wait for an exclusive lock on a system catalog"
+	case l.holder == 0:
+		return "sessions wait for an exclusive lock on " + l.catalog
+	}
+	return fmt.Sprintf("sessions wait for an exclusive lock on %s, which process %d holds", l.catalog, l.holder)
+}
+
+// remedy uses a signal, which has the effect of pg_terminate_backend and needs no login.
+func (l catalogLock) remedy() string {
+	if l.holder == 0 {
+		return "end the transaction on the primary that holds the lock, such as a VACUUM FULL; " +
+			"if its client is unknown, find its process there with ps and send it SIGTERM"
+	}
+	return fmt.Sprintf("let that process finish its transaction, or run `kill -TERM %d` on the primary", l.holder)
+}
+
+// findCatalogLock reports whether a session has failed with sqlState because of a lock on a catalog. Unless the server has
+// confirmed the wait, a process must still be waiting, since a timeout can have many causes.
+func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock catalogLock, found bool) {
+	hasWaited := sqlState == lockNotAvailable
+	hasOtherCause := sqlState != "" && sqlState != tooManyConnections // Waiting logins use up the connections.
+	if hasOtherCause && !hasWaited {
+		return catalogLock{}, false
+	}
+	catalog, holder, isAwaited := s.observer.queryCatalogLock(ctx)
+	if ctx.Err() != nil { // A blocked login has used up the time, and only the process titles can show why.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), fileReadDelay)
+		defer cancel()
+	}
+	children, _ := op.RunCancellable(ctx, func() []pgproc.Child {
+		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
+		if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
+			return nil
+		}
+		return pgproc.Children(p.PID)
+	})
+	if !hasWaited && !isAwaited {
+		return catalogLock{}, slices.ContainsFunc(children, isWaitingLogin)
+	}
+	lock.catalog = catalog
+	for _, c := range children {
+		if c.InnerPID == holder && !c.HasType("startup") {
+			lock.holder = c.PID
+		}
+	}
+	return lock, true
+}
+
+func isWaitingLogin(c pgproc.Child) bool {
+	isLogin := strings.HasSuffix(c.Title, " authentication waiting") || strings.HasSuffix(c.Title, " startup waiting")
+	return isLogin && !c.HasType("startup")
+}
+
+// queryCatalogLock runs catalogLockSQL in the persistent session, because no new one can be opened. It returns zero values
+// if there is no such session or lock.
+func (l *sqlObserver) queryCatalogLock(ctx context.Context) (catalog string, holder int, isAwaited bool) {
+	if ctx.Err() != nil || l.acquire(ctx) != nil {
+		return "", 0, false
+	}
+	defer func() { <-l.sem }()
+	if l.conn == nil {
+		return "", 0, false
+	}
+	results, err := l.conn.Exec(ctx, catalogLockSQL).ReadAll()
+	if err != nil || len(results[1].Rows) == 0 {
+		return "", 0, false
+	}
+	row := results[1].Rows[0]
+	holder, _ = strconv.Atoi(string(row[1])) // It is null for a prepared transaction.
+	return string(row[0]), holder, string(row[2]) == "t"
+}

@@ -1,0 +1,55 @@
+package probe
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+)
+
+// rewindSQL calls each function with which pg_rewind reads its source.
+const rewindSQL = `SELECT length(pg_read_binary_file('global/pg_control')), pg_read_binary_file('PG_VERSION', 0, 1, true),
+	pg_stat_file('PG_VERSION', true), (SELECT count(*) FROM pg_ls_dir('.', true, false))`
+
+// probePeer tests the connections that this member would need if peer became the leader.
+func (p prober) probePeer(ctx context.Context, peer postgres.Source, rewinds bool) []postgres.ProbeResult {
+	replication := p.replicate(ctx, peer)
+	if !rewinds || replication.Outcome != postgres.ProbePassed { // A rewind needs a replication connection too.
+		return []postgres.ProbeResult{replication}
+	}
+	rewind := p.readAsRewindUser(ctx, peer)
+	if mayBeTransient := rewind.SQLState != ""; mayBeTransient { // A recovery conflict, for example, terminates sessions.
+		rewind = p.readAsRewindUser(ctx, peer)
+	}
+	return []postgres.ProbeResult{replication, rewind}
+}
+
+// readAsRewindUser does on peer what pg_rewind does first.
+func (p prober) readAsRewindUser(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
+	conn, err := p.connect(ctx, pgclient.Target{Host: peer.Host, Port: peer.Port, Account: pgclient.Rewind,
+		Params: pgsql.StatementTimeoutFor(ctx)})
+	defer pgsql.Close(conn)
+	connected := err == nil
+	if connected {
+		err = pgsql.Exec(ctx, conn, rewindSQL)
+	}
+	db := database{Name: p.client.Database()}
+	user := pgsql.QuoteIdent(p.client.Credentials(pgclient.Rewind).Username)
+	r := newResult(postgres.ProbeRewind, peer.Name, err,
+		"correct what the error names; postgresql.authentication.rewind has the settings of this login")
+	switch {
+	case r.SQLState == insufficientRights && connected:
+		r.Remedy = runInDatabase(db, p.client.RewindGrants())
+	case r.SQLState == insufficientRights:
+		r.Remedy = runOnPrimary("GRANT CONNECT ON DATABASE " + pgsql.QuoteIdent(db.Name) + " TO " + user)
+	case r.SQLState == invalidPassword:
+		r.Remedy = "correct postgresql.authentication.rewind and reload, or set that password with ALTER ROLE or CREATE USER"
+	case r.SQLState == invalidAuthorization:
+		r.Remedy = "allow the connection in postgresql.pg_hba; if the error is about the role, " + runOnPrimary("ALTER ROLE "+user+" LOGIN")
+	case err != nil && ctx.Err() != nil:
+		r.Outcome = postgres.ProbeUnknown
+		r.Remedy = "run `pgregent check --timeout 30s`"
+	}
+	return p.withExpiry(r, pgclient.Rewind)
+}
