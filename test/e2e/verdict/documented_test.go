@@ -73,6 +73,39 @@ var documented = []condition{{
 	names:  "statement.timeout",
 	repair: sql(leader, "ALTER ROLE postgres RESET statement_timeout"),
 }, {
+	name:   "superuser-attribute-revoked",
+	inject: steps(revokeSuperuser, awaitListed("superuser")),
+}, {
+	name: "superuser-attribute-revoked-before-restart",
+	// The last step is the manual part of the remedy.
+	inject: steps(revokeSuperuser, awaitListed("superuser"), shell(leader, "pg_ctl stop --mode fast"), awaitSessions(leader),
+		awaitFinding("database_unavailable"), shell(leader, "echo 'hostssl all dba all scram-sha-256' >> $PGDATA/pg_hba.conf"), reload(leader)),
+}, {
+	name:   "shared-memory-deleted",
+	inject: steps(deleteSharedMemory(leader), awaitFinding("database_unavailable")),
+}, {
+	name:   "login-catalog-locked",
+	inject: steps(superuserSession(leader, "BEGIN", "LOCK pg_authid"), awaitListed("pg_authid")),
+}, {
+	name:   "role-settings-catalog-locked",
+	inject: superuserSession(leader, "BEGIN", "LOCK pg_db_role_setting"),
+}, {
+	name:   "superusers-use-all-connections",
+	inject: steps(createDBA, awaitTrue(standby, "to_regrole('dba') IS NOT NULL"), exhaustConnections(standby, "dba")),
+}, {
+	name:   "rewind-privilege-revoked",
+	inject: steps(sql(leader, "REVOKE ALL ON FUNCTION pg_read_binary_file(text) FROM rewinder"), awaitFinding("rewind_impossible")),
+}, {
+	name:   "rewind-user-cannot-log-in",
+	inject: steps(sql(leader, "ALTER ROLE rewinder NOLOGIN"), awaitFinding("rewind_impossible")),
+	names:  "not permitted to log in",
+	repair: sql(leader, "ALTER ROLE rewinder LOGIN"),
+}, {
+	name:   "rewind-password-changed",
+	inject: sql(leader, "ALTER ROLE rewinder PASSWORD 'changed by hand'"),
+	names:  "password",
+	repair: restorePassword("rewinder", "rewind"),
+}, {
 	name:   "database-refuses-connections",
 	inject: sql(leader, "ALTER DATABASE shop ALLOW_CONNECTIONS false"),
 	names:  "allow_connections|not currently accepting",

@@ -157,6 +157,9 @@ func (o *operator) run(m *initrig.Member, remedy, command string) error {
 	if match := databasePattern.FindStringSubmatch(remedy); match != nil {
 		database = match[1]
 	}
+	if strings.Contains(remedy, "as another superuser") {
+		database = "'" + o.b.connInfo("dba", database, m) + "'"
+	}
 	return o.b.shell(m, "psql -X -v ON_ERROR_STOP=1 "+database, command)
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -144,6 +145,43 @@ func restorePassword(role, account string) step {
 // session runs statements as the application, and leaves the session open until closeSessions.
 func session(on target, statements ...string) step {
 	return each(on, func(b *testbed, m *initrig.Member) error { return b.openSession(m, "app", statements...) })
+}
+
+// createDBA creates a superuser other than the agent's.
+var createDBA = sql(leader, "DROP ROLE IF EXISTS dba", "CREATE USER dba SUPERUSER PASSWORD 'secret'")
+
+var revokeSuperuser = superuserSession(leader, "ALTER ROLE postgres NOSUPERUSER")
+
+// superuserSession is like session, but logs in as another superuser than the agent's.
+func superuserSession(on target, statements ...string) step {
+	return steps(createDBA, each(on, func(b *testbed, m *initrig.Member) error { return b.openSession(m, "dba", statements...) }))
+}
+
+// deleteSharedMemory does to one server what systemd's RemoveIPC does. Every login attaches the segments of the statistics.
+func deleteSharedMemory(on target) step {
+	return shell(on, `psql -Atc "SELECT pg_read_file('/proc/self/maps', 0, 1000000)" | grep -o '/dev/shm/PostgreSQL.*' | sort -u | xargs rm`)
+}
+
+// awaitListed waits until pgregent list shows text, and calls no member starting.
+func awaitListed(text string) step {
+	return eventually(func(b *testbed) error {
+		out, _ := b.console().Command("list")
+		if !strings.Contains(out, text) || strings.Contains(out, "starting") {
+			return fmt.Errorf("list shows:\n%s", out)
+		}
+		b.t.Logf("list:\n%s", out)
+		return nil
+	})
+}
+
+// awaitFinding is for a condition that must be reported although neither a commit nor a failover exposes it.
+func awaitFinding(code string) step {
+	return eventually(func(b *testbed) error {
+		if r := b.check(); !slices.ContainsFunc(r.Findings, func(f finding) bool { return f.Code == code }) {
+			return fmt.Errorf("%s is not reported: %s", code, r)
+		}
+		return nil
+	})
 }
 
 func (b *testbed) openSession(m *initrig.Member, role string, statements ...string) error {
