@@ -74,17 +74,14 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 	case api.ProbeDCSPeer:
 		isDown := target.Err != nil || slices.Contains(forecast.Voters(e.Snapshot).Unreachable, r.Target)
 		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
-	case postgres.ProbeReplication:
-		isDown := !responds || !target.Status.HasPosition
+	case postgres.ProbeReplication, postgres.ProbeRewind:
+		isDown := !responds || !target.Status.HasPosition || target.refusesSessions()
 		return isDown || e.isInterrupted(r.Target)
 	case postgres.ProbeStart:
 		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInterrupted(m.Name) ||
 			m.hasFailed(postgres.ProbeConfigFiles, api.ProbeState)
 	case postgres.ProbePermissions:
 		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInterrupted(m.Name)
-	case postgres.ProbeRewind:
-		isDown := !responds || !target.Status.HasPosition || target.refusesSessions()
-		return isDown || e.isInterrupted(r.Target)
 	case postgres.ProbeWritable:
 		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInterrupted(m.Name)
 	}
