@@ -436,6 +436,11 @@ var evaluateTests = []struct {
 		f.pg2.Diagnostics.Inspection.Extensions = nil
 		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"
 	}, Warning, "extensions_differ:pg2 extensions_differ:pg3"},
+	{"faults that the next start would reveal", func(f *fixture) {
+		failProbe(f.pg1, postgres.ProbeStart, "")
+		failProbe(f.pg2, postgres.ProbePermissions, "")
+		failProbe(f.pg3, postgres.ProbeRewind, "pg1")
+	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3"},
 	{"failed comparison", func(f *fixture) {
 		f.pg1.Comparison = &api.Comparison{Member: "pg1"}
 		f.pg2.Comparison = &api.Comparison{Error: "timeout"}

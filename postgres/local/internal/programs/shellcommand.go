@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	shellWordPattern = regexp.MustCompile(`(?:"[^"]*"|'[^']*'|[^\s;&|])+|[;&|]+`)
+	shellWordPattern = regexp.MustCompile(`(?:"[^"]*"|'[^']*'|>[&|]|[^\s;&|])+|[;&|]+`)
 	// literalPattern matches a word that the shell does not expand or interpret.
 	literalPattern = regexp.MustCompile(`^[\w./%+@-]+$`)
 	// installedPattern matches the paths of programs and configuration files, which a command does not create.
