@@ -53,6 +53,7 @@ const standbyReplacementTime = time.Second
 // commitStall describes what blocks commits.
 type commitStall struct {
 	duration      time.Duration // from the failure or promotion until the failed standbys are no longer required
+	minOutage     time.Duration // counted from the failure, however early the promotion is
 	blockedReason string        // why commits stay blocked, if they do
 	remedies      []string
 	unreplicated  bool     // see Forecast.Unreplicated
@@ -103,13 +104,26 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 			"the DCS is unreachable",
 			remedies: []string{remedyRestoreDCS}}
 	case isNewLeader && len(wanted.Active) == 0: // It gives standbys one loop_wait to connect.
-		return commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
+		stall := commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
+		if w.losesStandby(wanted.Excluded) { // That one seems to be on the way until its key expires.
+			stall.minOutage = d.TTL + standbyReplacementTime
+		}
+		return stall
 	case now && isNewLeader: // It selects only standbys that stream from it.
 		return commitStall{duration: standbyReplacementTime, heldStandbys: held}
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
 	}
 	return commitStall{heldStandbys: held}
+}
+
+// losesStandby reports whether a failed member has a key that shows it as a possible synchronous standby.
+func (w *simulation) losesStandby(excluded syncrep.Names) bool {
+	return slices.ContainsFunc(w.beforeFailure.Members, func(m cluster.Member) bool {
+		_, survives := w.afterFailure.Member(m.Name)
+		allowed := !m.Tags.NoSync() && !excluded.Has(m.Name)
+		return !survives && allowed && m.Role == cluster.RoleReplica
+	})
 }
 
 // holdsBackReplay reports whether a member's replay is delayed or paused.

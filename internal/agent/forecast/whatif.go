@@ -117,7 +117,9 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		slices.Sort(f.UnreadySlots)
 		f.UnreadySlots = slices.Compact(f.UnreadySlots)
 	}
-	f.Outage, f.Why, f.Writes = f.Outage+wait.duration, wait.blockedReason, wait.blockedReason == ""
+	f.Outage = max(f.Outage+wait.duration, wait.minOutage)
+	f.Why = wait.blockedReason
+	f.Writes = wait.blockedReason == ""
 	if !f.Writes {
 		f.Remedies = wait.remedies
 	}

@@ -134,7 +134,10 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 func (w *World) writesAt(within time.Duration, counts func(*Node) bool) (leader string, first time.Duration, last bool) {
 	began, first, lastWrite := w.now, time.Duration(-1), time.Duration(0)
 	for w.now-began < within {
+		// A server that becomes writable during this step has no waiting commits only because it has had no client yet.
+		hasClient := map[*Node]bool{}
 		for _, n := range w.nodes {
+			hasClient[n] = n.Writable()
 			if n.Writable() && len(n.pg.waitingCommits) == 0 {
 				n.Write(100)
 			}
@@ -148,7 +151,8 @@ func (w *World) writesAt(within time.Duration, counts func(*Node) bool) (leader 
 			if n.isActiveLeader() {
 				leader = n.name
 			}
-			if n.Writable() && !n.isRemote && len(n.pg.waitingCommits) == 0 {
+			acknowledged := hasClient[n] && len(n.pg.waitingCommits) == 0
+			if acknowledged && n.Writable() && !n.isRemote {
 				lastWrite = w.now
 			}
 		}
