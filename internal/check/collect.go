@@ -80,17 +80,18 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	if !listed && source.LocalName != "" && source.LocalURL != "" {
 		facts.Members = append(facts.Members, Member{Name: source.LocalName, APIURL: source.LocalURL})
 	}
+	// The end of the time is reserved for the last poll.
+	deadline, _ := ctx.Deadline()
+	querying, cancelQueries := context.WithDeadline(ctx, deadline.Add(-timeout/10))
+	defer cancelQueries()
 	var wg sync.WaitGroup
 	for i := range facts.Members {
-		wg.Go(func() { facts.Members[i].query(ctx, source.Client) })
-		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(ctx, source.Client, facts.Members[i].APIURL) })
+		wg.Go(func() { facts.Members[i].query(querying, source.Client) })
+		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(querying, source.Client, facts.Members[i].APIURL) })
 	}
 	wg.Wait()
-	deadline, _ := ctx.Deadline()
-	comparing, cancelComparing := context.WithDeadline(ctx, deadline.Add(-timeout/10))
-	defer cancelComparing()
-	repeatFailedComparisons(comparing, source.Client, facts.Members, state.Leader.Name)
-	noteLateOperations(ctx, source.Client, facts.Members)
+	repeatFailedComparisons(querying, source.Client, facts.Members, state.Leader.Name)
+	noteLateOperations(ctx, source.Client, facts.Members, state.Leader.Name)
 	facts.At = time.Now()
 	return facts
 }
@@ -172,7 +173,7 @@ func (m *Member) query(ctx context.Context, client *rest.Client) {
 	wg.Go(func() { m.Diagnostics, m.DiagnosticsErr = client.Diagnostics(ctx, m.APIURL) })
 	// The member must give up first, so that its response can say which probe timed out.
 	deadline, _ := ctx.Deadline()
-	m.Probes, m.ProbesErr = client.Probes(ctx, m.APIURL, time.Until(deadline)*2/3)
+	m.Probes, m.ProbesErr = client.Probes(ctx, m.APIURL, time.Until(deadline)*3/4)
 	wg.Wait()
 	if m.ProbesErr == nil && m.Status.Pgregent != nil {
 		m.Status.Pgregent.Unreachable = m.Probes.Unreachable() // The member's own poll can be a minute old.

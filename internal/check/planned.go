@@ -9,26 +9,39 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// noteLateOperations polls the members again, to find planned operations that began after their status was read. The facts
-// collected since then can show their symptoms, even if they have already ended.
-func noteLateOperations(ctx context.Context, client *rest.Client, members []Member) {
+// noteLateOperations polls the members again, because the facts were not collected at one instant. leader is the one that the
+// DCS named at the beginning.
+func noteLateOperations(ctx context.Context, client *rest.Client, members []Member, leader string) {
+	later := make([]Member, len(members))
 	var wg sync.WaitGroup
-	for _, m := range members {
-		if m.Status.Pgregent == nil {
-			continue
+	for i, m := range members {
+		if m.Status.Pgregent != nil {
+			wg.Go(func() { later[i].Status, later[i].Err = client.Status(ctx, m.APIURL) })
 		}
-		wg.Go(func() {
-			now, err := client.Status(ctx, m.APIURL)
-			if err != nil || now.Pgregent == nil {
-				return
-			}
-			if op := now.Pgregent.Planned; op.Kind != "" && !op.Began.Equal(m.Status.Pgregent.Planned.Began) {
-				op.Settling = false
-				m.Status.Pgregent.Planned = op
-			}
-		})
 	}
 	wg.Wait()
+	extendOperations(members, later, leader)
+}
+
+// extendOperations marks a planned operation as in progress if it overlapped the collection of the facts, although the first
+// status of its member does not say so. It may have begun after that status, or ended before it but after the DCS or another
+// member was read. The facts can show its symptoms in both cases.
+func extendOperations(members, later []Member, leader string) {
+	primaryChanged := false
+	for i, m := range members {
+		isPrimary := later[i].agentStatus().Writable
+		wasPrimary := m.agentStatus().Writable && m.Name == leader
+		primaryChanged = primaryChanged || isPrimary && !wasPrimary
+	}
+	for i, m := range members {
+		op := later[i].agentStatus().Planned
+		isNew := !op.Began.Equal(m.agentStatus().Planned.Began)
+		overlapped := isNew || op.OfLeader && primaryChanged
+		if op.Kind != "" && overlapped {
+			op.Settling = false
+			m.Status.Pgregent.Planned = op
+		}
+	}
 }
 
 // isInterrupted reports whether a planned operation has taken the member, or the leader, out of service.
