@@ -2,6 +2,7 @@ package pgclient
 
 import (
 	"context"
+	"path/filepath"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -26,6 +27,10 @@ func (cl *Client) ProbeTarget(database string) Target {
 // ConnectUnrecorded is like Connect, but its result does not affect which password the WAL receiver and the tools use.
 func (cl *Client) ConnectUnrecorded(ctx context.Context, t Target) (*pgconn.PgConn, error) {
 	a := cl.accounts.get(t.Account)
+	if filepath.IsAbs(t.Host) { // Channel binding needs TLS, which PostgreSQL does not use on a Unix socket.
+		a.current.ChannelBinding = ""
+		a.previous.ChannelBinding = ""
+	}
 	conn, err := cl.connectAs(ctx, t, a.current)
 	if isWrongPassword(err) && a.previous != (Credentials{}) {
 		return cl.connectAs(ctx, t, a.previous)

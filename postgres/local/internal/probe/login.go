@@ -16,7 +16,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-const maxConcurrentLogins = 4
+const (
+	maxConcurrentLogins = 4
+	// maxTCPLogins is the number of databases above which logins use the Unix socket, if they can. TLS and SCRAM double the cost
+	// of a login, and are the same for every database.
+	maxTCPLogins = 8
+)
 
 // loginToAll opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five seconds
 // for other sessions to exit, so they do not fail because of it.
@@ -30,6 +35,8 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 	deadline, _ := ctx.Deadline()
 	logins, cancel := context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/10))
 	defer cancel()
+	first := p
+	first.useSocket = len(before.Databases) > maxTCPLogins && p.acceptsSocketLogin(logins, before.Current)
 	results := make([]postgres.ProbeResult, len(before.Databases))
 	contents := make([][]postgres.ProbeResult, len(before.Databases))
 	running := make(chan struct{}, min(1+free/8, maxConcurrentLogins)) // The last connections are left to applications.
@@ -38,7 +45,7 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
-			results[i], contents[i] = p.login(logins, db, writable)
+			results[i], contents[i] = first.login(logins, db, writable)
 			mayBeTransient := results[i].SQLState != "" && results[i].Kind == postgres.ProbeLogin
 			if mayBeTransient { // A recovery conflict, for example, terminates sessions.
 				results[i], contents[i] = p.login(logins, db, writable)
@@ -64,6 +71,21 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 		}
 	}
 	return append(results, slices.Concat(contents...)...)
+}
+
+func (p prober) acceptsSocketLogin(ctx context.Context, database string) bool {
+	p.useSocket = true
+	conn, err := p.connect(ctx, p.loginTarget(database))
+	pgsql.Close(conn)
+	return err == nil
+}
+
+func (p prober) loginTarget(database string) pgclient.Target {
+	t := p.client.ProbeTarget(database)
+	if p.useSocket {
+		t.Host, t.Port = p.client.LocalAddress(true)
+	}
+	return t
 }
 
 func skipped(db database) postgres.ProbeResult {
@@ -92,7 +114,7 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 	if r, found := findObstacle(db); found {
 		return r, nil
 	}
-	t := p.client.ProbeTarget(db.Name)
+	t := p.loginTarget(db.Name)
 	maps.Copy(t.Params, pgsql.StatementTimeoutFor(ctx))
 	conn, err := p.connect(ctx, t)
 	defer pgsql.Close(conn)

@@ -33,7 +33,8 @@ const (
 type prober struct {
 	client *pgclient.Client
 	// timeout limits one attempt. It leaves time to find out why the attempt failed.
-	timeout time.Duration
+	timeout   time.Duration
+	useSocket bool // for the logins to the databases
 }
 
 // Run implements postgres.Prober.
