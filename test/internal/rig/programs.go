@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -109,7 +110,15 @@ func WithEmbeddedEtcd(needs string, run func() int) int {
 func ReapOrphans() {
 	const maxIterations = 25 // iterations, or half a second
 	seen := map[string]int{}
+	exited := make(chan os.Signal, 1)
+	signal.Notify(exited, syscall.SIGCHLD)
 	for range time.Tick(20 * time.Millisecond) {
+		if len(seen) == 0 { // Reading /proc all the time would take a tenth of a processor.
+			select {
+			case <-exited:
+			case <-time.After(time.Second): // The list of children can be incomplete while it changes.
+			}
+		}
 		ended := map[string]int{}
 		tasks, _ := filepath.Glob("/proc/self/task/*/children")
 		for _, f := range tasks {
