@@ -71,7 +71,12 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 // OrRestart adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is wrong only
 // with the running server, such as shared memory that has been deleted.
 func (cl *Client) OrRestart(remedy string) string {
-	return remedy + "; otherwise, run `pgregent restart " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
+	return remedy + "; otherwise, run " + cl.MemberCommand("restart")
+}
+
+// MemberCommand returns a pgregent command for this member, in backticks, as part of a remedy.
+func (cl *Client) MemberCommand(name string) string {
+	return "`pgregent " + name + " " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
 }
 
 // SuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits only

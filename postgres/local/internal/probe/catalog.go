@@ -18,6 +18,7 @@ type catalog struct {
 	Committing bool // An earlier commit probe has not returned.
 	Databases  []database
 	FileError  string // the first line of the configuration files that the server cannot parse
+	ConfigFile string // config_file
 	SocketDirs string // unix_socket_directories
 	LogDir     string // log_directory, if logging_collector is on
 }
@@ -46,6 +47,7 @@ const catalogSQL = `WITH sessions AS (
 			- coalesce(current_setting('reserved_connections', true)::int, 0),
 		'committing', EXISTS (SELECT FROM pg_stat_activity
 			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
+		'configFile', current_setting('config_file'),
 		'socketDirs', current_setting('unix_socket_directories'),
 		'logDir', CASE WHEN current_setting('logging_collector')::bool THEN current_setting('log_directory') END,
 		'fileError', (SELECT format('%s in %s, line %s', error, sourcefile, sourceline) FROM pg_file_settings

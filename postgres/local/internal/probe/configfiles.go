@@ -1,11 +1,18 @@
 package probe
 
-import "github.com/pgregent/pgregent/postgres"
+import (
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
+)
 
 // checkConfigFiles reports a line that makes the server ignore every reload, and fail at its next start.
-func checkConfigFiles(c catalog) postgres.ProbeResult {
+func (p prober) checkConfigFiles(c catalog) postgres.ProbeResult {
 	if c.FileError == "" {
 		return newResult(postgres.ProbeConfigFiles, "", nil, "")
+	}
+	if strings.Contains(c.FileError, " in "+c.ConfigFile+", line ") { // The agent writes that file, and those that it includes.
+		return failure(postgres.ProbeConfigFiles, "", c.FileError, "run "+p.client.MemberCommand("reload")+", which rewrites the file")
 	}
 	return failure(postgres.ProbeConfigFiles, "", c.FileError,
 		"correct or delete that line, then run `SELECT pg_reload_conf()` on this member")

@@ -77,7 +77,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		logins = p.loginToAll(ctx, conn, before, options.Commit)
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), checkConfigFiles(before))
+	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
