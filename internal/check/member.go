@@ -162,7 +162,7 @@ func (m Member) blameReplayBlockers(cause, remedy string) (string, string) {
 
 func (e *evaluation) checkPendingRestart(m Member) {
 	key, _ := e.clusterState.Member(m.Name)
-	remedy := "run `pgregent restart " + e.Cluster + " --rolling --pending`"
+	remedy := e.restartRemedy()
 	if key.NewBinaries.Pending() {
 		e.addFinding(Warning, codeNewBinaries, m.Name, key.NewBinaries.String(), remedy)
 	}
@@ -174,6 +174,34 @@ func (e *evaluation) checkPendingRestart(m Member) {
 		cause += ": " + abbreviateList(slices.Sorted(maps.Keys(key.PendingRestartReason)))
 	}
 	e.addFinding(Warning, codeRestartPending, m.Name, cause, remedy+", or revert the change")
+}
+
+// restartRemedy says how to apply pending changes. A rolling restart is refused while a member is down or does not stream,
+// which may be what the change is meant to repair.
+func (e *evaluation) restartRemedy() string {
+	leader := e.clusterState.Leader.Name
+	var standbys []string
+	canRoll := true
+	for _, m := range e.Members {
+		if m.Name == leader {
+			continue
+		}
+		if m.Err == nil {
+			standbys = append(standbys, m.Name)
+		}
+		isDisconnected := e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming
+		canRoll = canRoll && m.Err == nil && !isDisconnected
+	}
+	if canRoll || leader == "" {
+		return "run `pgregent restart " + e.Cluster + " --rolling --pending`"
+	}
+	var commands []string
+	for _, name := range append(standbys, leader) {
+		if key, _ := e.clusterState.Member(name); key.PendingRestart || key.NewBinaries.Pending() {
+			commands = append(commands, "`pgregent restart "+e.Cluster+" "+name+" --force`")
+		}
+	}
+	return "run " + strings.Join(commands, ", then ") + "; a rolling restart needs every member to be streaming"
 }
 
 func (e *evaluation) checkRollingRestart() {

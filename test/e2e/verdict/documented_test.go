@@ -269,6 +269,14 @@ var documented = []condition{{
 	names:  `state directory|data\.pgregent`,
 	repair: shell(standby, "chmod 700 data.pgregent"),
 }, {
+	name:   "base-configuration-deleted",
+	inject: shell(standby, "rm $PGDATA/postgresql.base.conf"),
+}, {
+	name:   "restart-pending-without-a-standby",
+	inject: steps(stop(standby), editConfig("postgresql.parameters.max_files_per_process=800")),
+	names:  "start [^;]*(machine|agent)",
+	repair: start(standby),
+}, {
 	name:   "pre-promote-missing",
 	inject: configure(everyone, "postgresql.pre_promote", "/opt/uninstalled/fence.sh"),
 	names:  "pre_promote",
