@@ -61,10 +61,13 @@ func runPgbench(ctx context.Context, c *initrig.Cluster, args ...string) (string
 }
 
 // TestCheckSoak fails on any alarm of check or check --deep while a sound cluster is under load and switches over. CHECK_SOAK
-// sets the duration, such as 1h.
+// sets the duration, such as 1h. CHECK_SOAK_PAUSE sets the pause between two checks of a kind. With the default, the checks of
+// three members alone occupy two processors.
 func TestCheckSoak(t *testing.T) {
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("CHECK_SOAK"), "45s"))
 	require.NoError(t, err, "CHECK_SOAK")
+	checkPause, err := time.ParseDuration(cmp.Or(os.Getenv("CHECK_SOAK_PAUSE"), "1s"))
+	require.NoError(t, err, "CHECK_SOAK_PAUSE")
 	c := initrig.New(t)
 	pg1 := c.Init("pg1")
 	c.Join("pg2")
@@ -110,7 +113,7 @@ func TestCheckSoak(t *testing.T) {
 		return err == nil
 	})
 	for name, options := range map[string][]string{"check": nil, "check --deep": {"--deep"}} {
-		repeat(name, time.Second, func() bool {
+		repeat(name, checkPause, func() bool {
 			out, err := pg1.Command(append([]string{"check", "--ignore=disk_low,unlogged_tables"}, options...)...)
 			if err != nil {
 				t.Errorf("%s: %s: %v\n%s", time.Now().Format(time.TimeOnly), name, err, out)
