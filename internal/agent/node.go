@@ -355,6 +355,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)
+	record, _, _, _ := n.lease.Record()
+	reportUnmanagedPrimary(n.problems, v, rules, record)
 	ended := n.traceDecision(v, d)
 	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current

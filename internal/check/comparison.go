@@ -85,7 +85,7 @@ func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 		return problems
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
-		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked
+		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && p.Subject != "" // a command
 	})
 	for _, p := range m.Comparison.Differences {
 		// A failed comparison repeats old differences. Those that degrade the member still affect an election.

@@ -236,6 +236,17 @@ func (m Member) refusesSessions() bool {
 	})
 }
 
+// refusedLogins describes a server that refuses new sessions of its own agent, which a promotion needs. A timeout does not count.
+func (m Member) refusedLogins() (found []problem.Problem) {
+	for _, r := range m.Probes.Results {
+		isRefusal := r.Outcome == postgres.ProbeFailed && r.SQLState != ""
+		if r.Kind == postgres.ProbeLogin && r.Target == "" && isRefusal {
+			found = append(found, problem.Problem{Code: problem.PromotionBlocked, Cause: "its agent cannot log in: " + r.Error, Remedy: r.Remedy})
+		}
+	}
+	return found
+}
+
 // unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.
 func (m Member) unreachableMembers() []string {
 	if m.Probes.Member == "" {

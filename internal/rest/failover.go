@@ -237,8 +237,8 @@ func whyFailoverImpossible(ctx context.Context, n Node, c cluster.Cluster, f clu
 	if f.Candidate != "" && f.Candidate == c.Leader.Name {
 		return "" // Patroni accepts a failover to the current leader and reports its failure later
 	}
-	if c.Leader.Name == "" && c.Config.FailsafeMode {
-		if why := WhyVotesMissing(c, f.Candidate, n.Ask(ctx, c.KnownMembers(true))); why != "" {
+	if _, hasLeader := c.Member(c.Leader.Name); !hasLeader {
+		if why := WhyNotReplaceLeader(c, f.Candidate, n.Ask(ctx, c.KnownMembers(c.Config.FailsafeMode))); why != "" {
 			return action + " is not possible: " + why
 		}
 	}

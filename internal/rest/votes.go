@@ -6,9 +6,20 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/problem"
 )
+
+// WhyNotReplaceLeader returns why a candidate cannot replace a leader whose agent is gone, with the remedy, or "". statuses
+// must include every known member that responds.
+func WhyNotReplaceLeader(c cluster.Cluster, candidate string, statuses []PollResult) string {
+	if p := api.FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" {
+		return p.String()
+	}
+	return WhyVotesMissing(c, candidate, statuses)
+}
 
 // WhyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without
 // a leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must

@@ -21,6 +21,11 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 	if p := s.lockout.currentProblem(); p.Code != "" && !passwordBlocks(pgclient.Superuser) {
 		st.Problems = append(st.Problems, p)
 	}
+	if st.Responding && st.Role == postgres.RoleReplica && passwordBlocks(pgclient.Superuser) { // An old session hides this.
+		st.Problems = append(st.Problems, problem.Problem{Code: problem.PromotionBlocked,
+			Cause:  "a promotion needs a new session, and PostgreSQL rejects the superuser's password",
+			Remedy: "correct the password; see " + string(problem.PasswordRejected)})
+	}
 	if p := s.streamTracker.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {
 		st.Problems = append(st.Problems, p)
 	}

@@ -101,7 +101,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 			statuses = s.fetchStatuses(ctx, s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode))
 		}
 		s.printFailoverLoss(m.candidate, statuses)
-		if why := rest.WhyVotesMissing(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
+		if why := rest.WhyNotReplaceLeader(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
 			a.printDryRun("refuse the %s: %s", m.action, why)
 			return nil
 		}

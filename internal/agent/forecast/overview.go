@@ -291,7 +291,10 @@ func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount i
 func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 	issues, eligibleCount := s.problems(o)
 	a := s.statusOf(o.Leader)
+	unmanaged := api.FindProblem(problem.UnmanagedPrimary, s.statuses...)
 	switch {
+	case unmanaged.Code != "":
+		return "The cluster has no leader, but may have a primary: " + unmanaged.Cause, false
 	case o.Leader == "" && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %s",
 			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage()), false

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // simulation models a cluster from the moment at which some members fail.
@@ -396,6 +397,9 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 					s.lease.SetFailsafe(false, 0)
 				}
 			})
+	}
+	if p := api.FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" { // A failover would be refused.
+		return []string{p.Remedy}
 	}
 	mostWALFirst := slices.Clone(w.survivors)
 	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })

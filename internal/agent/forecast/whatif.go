@@ -209,10 +209,7 @@ func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
 			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
 	}
-	if s.Status.Pgregent == nil {
-		return problem.Problem{}
-	}
-	return problem.Find(s.Status.Pgregent.ProblemDetails, problem.PromotionBlocked)
+	return api.FindProblem(problem.PromotionBlocked, s.PollResult)
 }
 
 // dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.

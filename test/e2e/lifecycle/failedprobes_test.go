@@ -30,6 +30,14 @@ func TestFailedProbesOutsideCheck(t *testing.T) {
 		require.Equal(t, want, strings.Contains(standbys[1].Run("list"), code))
 	}
 
+	t.Log("no failover is promised while the agents cannot open a session")
+	admin := execAndKeepSession(t, leader, "ALTER ROLE postgres PASSWORD 'changed by hand'")
+	awaitCommandOutput(t, leader, "is expected to fail", "whatif")
+	requireFailure("failover_impossible", "check")
+	_, err := admin.Exec(t.Context(), "ALTER ROLE postgres PASSWORD '"+leader.Password("superuser")+"'")
+	require.NoError(t, err)
+	awaitCheckOK(leader)
+
 	t.Log("a finding clears without another check")
 	c.Exec("CREATE DATABASE shop")
 	c.Exec("ALTER DATABASE shop SET default_transaction_read_only = on")

@@ -1,0 +1,36 @@
+package lifecycle
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
+
+// TestUnmanagedPrimary checks that a forced failover is neither advised nor accepted while it would create a second primary.
+func TestUnmanagedPrimary(t *testing.T) {
+	c := initrig.New(t)
+	pg1 := c.Init("pg1", "--set", "ttl=20", "--set", "retry_timeout=5")
+	pg2 := c.Join("pg2")
+	c.Join("pg3")
+	c.AwaitHealthy()
+	pg1.Run("pause", "--wait")
+	pg1.Stop()
+	awaitCommandOutput(t, pg2, "CRITICAL no_leader", "check")
+	pg2.Run("resume", "--wait")
+	pg1.AwaitValue("SELECT pg_is_in_recovery()::text", "false")
+
+	report := checkResult(pg2).Text()
+	require.Contains(t, report, "CRITICAL unmanaged_primary")
+	require.NotContains(t, report, "force a failover")
+	require.NotContains(t, pg2.Run("list"), "accepts no writes")
+	out, err := pg2.Command("failover", "--candidate", "pg2", "--force")
+	require.Error(t, err, out)
+	require.Contains(t, out, "still stream")
+
+	pg1.Kill()
+	awaitCommandOutput(t, pg2, "force a failover", "check")
+	pg2.Run("failover", "--candidate", "pg2", "--force")
+	pg2.AwaitValue("SELECT pg_is_in_recovery()::text", "false")
+}
