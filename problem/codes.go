@@ -48,6 +48,7 @@ const (
 	ArchiveFailing       Code = "archive_failing"
 	ArchiveStalled       Code = "archive_stalled"
 	ArchiveGap           Code = "archive_gap"
+	RestoreCommandHangs  Code = "restore_command_hangs"
 	StrayTimeline        Code = "stray_timeline"
 	TimelineCollision    Code = "timeline_collision"
 )

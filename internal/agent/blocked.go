@@ -2,11 +2,13 @@ package agent
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -14,8 +16,9 @@ import (
 // decisionProblems raises the problems that follow from the policy's decisions: data that needs an operator, a cluster
 // that stays without a leader, and a member that stays unable to join.
 type decisionProblems struct {
-	noLeader   stuckState
-	cannotJoin stuckState
+	noLeader          stuckState
+	cannotJoin        stuckState
+	guardFailingSince time.Duration // 0 while the guard responds
 }
 
 // stuckState tracks a state that is normal for a short time and a problem if it lasts.
@@ -103,6 +106,25 @@ func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy
 	}
 	b.reportNoLeader(p, v, c, d)
 	b.reportCannotJoin(p, v, c, d)
+}
+
+// guardSilenceLimit is how long the guard may fail to respond before that is reported. A busy machine can delay one response.
+const guardSilenceLimit = 5 * time.Second
+
+// reportSilentGuard reports a guard that does not respond. Its standby keeps streaming, and only an election would reveal it.
+func (b *decisionProblems) reportSilentGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
+	var found []problem.Problem
+	if guard.Err == nil {
+		b.guardFailingSince = 0
+	} else if b.guardFailingSince == 0 {
+		b.guardFailingSince = max(now, 1)
+	} else if now-b.guardFailingSince >= guardSilenceLimit && guard.PID > 0 {
+		found = append(found, problem.Problem{Code: problem.PromotionBlocked, Subject: "guard",
+			Cause: "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
+			Remedy: fmt.Sprintf("run `kill -CONT %d` on this member; if that does not help, read guard.log in the state "+
+				"directory and kill the guard, which restarts PostgreSQL", guard.PID)})
+	}
+	p.ReplaceForSource(component.SourceGuard, found)
 }
 
 // reportNoLeader reports why this member does not take over. Every member does so, because the reasons differ.

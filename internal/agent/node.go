@@ -355,6 +355,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)
+	n.report.decisionProblems.reportSilentGuard(n.problems, v.Now, n.guard)
 	record, _, _, _ := n.lease.Record()
 	reportUnmanagedPrimary(n.problems, v, rules, record)
 	ended := n.traceDecision(v, d)

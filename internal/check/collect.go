@@ -87,7 +87,9 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	var wg sync.WaitGroup
 	for i := range facts.Members {
 		wg.Go(func() { facts.Members[i].query(querying, source.Client) })
-		wg.Go(func() { facts.Members[i].Comparison = fetchComparison(querying, source.Client, facts.Members[i].APIURL) })
+		wg.Go(func() {
+			facts.Members[i].Comparison = fetchComparison(querying, source.Client, facts.Members[i].APIURL)
+		})
 	}
 	wg.Wait()
 	repeatFailedComparisons(querying, source.Client, facts.Members, state.Leader.Name)

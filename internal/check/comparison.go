@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/compare"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -85,7 +86,7 @@ func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 		return problems
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
-		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && p.Subject != "" // a command
+		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && compare.IsPromotionCommand(p.Subject)
 	})
 	for _, p := range m.Comparison.Differences {
 		// A failed comparison repeats old differences. Those that degrade the member still affect an election.

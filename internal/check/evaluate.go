@@ -319,7 +319,7 @@ func (e *evaluation) statuses() []rest.PollResult {
 		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
 		if m.Err == nil && m.Status.Pgregent != nil { // The comparison and the probes are newer than the status.
 			agent := *m.Status.Pgregent
-			agent.ProblemDetails = append(e.problemsOf(m), m.refusedLogins()...)
+			agent.ProblemDetails = append(e.problemsOf(m), m.promotionObstacles()...)
 			status.Status.Pgregent = &agent
 		}
 		statuses = append(statuses, status.WithUnreachable(m.unreachableMembers()))

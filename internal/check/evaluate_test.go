@@ -440,7 +440,12 @@ var evaluateTests = []struct {
 		failProbe(f.pg1, postgres.ProbeStart, "")
 		failProbe(f.pg2, postgres.ProbePermissions, "")
 		failProbe(f.pg3, postgres.ProbeRewind, "pg1")
-	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3"},
+		failProbe(f.pg3, postgres.ProbeProcesses, "")
+	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3 process_suspended:pg3"},
+	{"no standby has its WAL", func(f *fixture) {
+		failProbe(f.pg2, postgres.ProbeWAL, "")
+		failProbe(f.pg3, postgres.ProbeWAL, "")
+	}, Critical, "failover_impossible restart_would_fail:pg2 restart_would_fail:pg3"},
 	{"failed comparison", func(f *fixture) {
 		f.pg1.Comparison = &api.Comparison{Member: "pg1"}
 		f.pg2.Comparison = &api.Comparison{Error: "timeout"}

@@ -142,11 +142,21 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		severity = Warning
 		code = codeRestartWouldFail
 		attempt = "a dry run of the next start of PostgreSQL"
+	case postgres.ProbeWAL:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a promotion or crash recovery"
+		verb = " would fail: "
+	case postgres.ProbeProcesses:
+		severity = Warning
+		code = codeProcessSuspended
+		attempt = "a part of PostgreSQL"
+		verb = " is not running: "
 	case postgres.ProbePermissions:
 		severity = Warning
 		code = codePathUnwritable
 		attempt = "write access to PostgreSQL's files"
-		verb = " is missing: "
+		verb = " would fail: "
 	case api.ProbeState:
 		code = codeStateNotWritable
 		attempt = "a write to the state directory"
@@ -236,12 +246,13 @@ func (m Member) refusesSessions() bool {
 	})
 }
 
-// refusedLogins describes a server that refuses new sessions of its own agent, which a promotion needs. A timeout does not count.
-func (m Member) refusedLogins() (found []problem.Problem) {
+// promotionObstacles returns the failed probes that would make a promotion fail too. A promotion needs the last WAL segment, and a
+// new session of the agent. A login that has only timed out does not count.
+func (m Member) promotionObstacles() (found []problem.Problem) {
 	for _, r := range m.Probes.Results {
-		isRefusal := r.Outcome == postgres.ProbeFailed && r.SQLState != ""
-		if r.Kind == postgres.ProbeLogin && r.Target == "" && isRefusal {
-			found = append(found, problem.Problem{Code: problem.PromotionBlocked, Cause: "its agent cannot log in: " + r.Error, Remedy: r.Remedy})
+		refusesAgent := r.Kind == postgres.ProbeLogin && r.Target == "" && r.SQLState != ""
+		if r.Outcome == postgres.ProbeFailed && (refusesAgent || r.Kind == postgres.ProbeWAL) {
+			found = append(found, problem.Problem{Code: problem.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy})
 		}
 	}
 	return found

@@ -14,11 +14,19 @@ func (e *evaluation) checkProblems(m Member) {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
 		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
+		if p.Code == problem.PostgresNotRunning && e.hasOtherLeader(m) {
+			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
+		}
 		if p.Code == problem.ReplayBlocked {
 			p.Cause, remedy = m.blameReplayBlockers(p.Cause, remedy)
 		}
 		e.addFinding(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
 	}
+}
+
+func (e *evaluation) hasOtherLeader(m Member) bool {
+	leader := e.clusterState.Leader.Name
+	return leader != "" && leader != m.Name
 }
 
 // problemsOf returns a member's problems. For an unreachable member they come from its key, which may be out of date.

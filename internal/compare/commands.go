@@ -7,8 +7,10 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// promotionCommands lists the settings whose command must succeed for a promotion to complete.
-var promotionCommands = []string{"pre_promote", "recovery_end_command"}
+// IsPromotionCommand reports whether the command in a setting must succeed for a promotion to complete.
+func IsPromotionCommand(setting string) bool {
+	return setting == "pre_promote" || setting == "recovery_end_command"
+}
 
 // BrokenCommands reports the commands of a member that name a missing program or directory. For a member that will not
 // replace the leader, pass the member itself as leader.
@@ -21,7 +23,7 @@ func BrokenCommands(m, leader Member) (found []problem.Problem) {
 		worksOnLeader := leader.Settings != nil && !slices.ContainsFunc(leader.BrokenCommands,
 			func(theirs postgres.BrokenCommand) bool { return theirs.Setting == c.Setting })
 		switch {
-		case m.Name != leader.Name && slices.Contains(promotionCommands, c.Setting):
+		case m.Name != leader.Name && IsPromotionCommand(c.Setting):
 			p.Code = problem.PromotionBlocked
 		case worksOnLeader:
 			p.Code = problem.WorseThanLeader

@@ -57,6 +57,9 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 		remedy = lock.remedy()
 		rejected = true
 	}
+	if st.Data == postgres.DataInvalid { // A restart would only stop the server for good.
+		remedy = "restore the missing files, or, unless this member is the leader, run " + s.client.MemberCommand("reinit")
+	}
 	l.lock, l.isLocked = lock, isLocked
 	switch {
 	case rejected && (persistent || st.Data == postgres.DataReady):

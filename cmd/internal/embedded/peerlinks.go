@@ -14,6 +14,10 @@ const peerDialTimeout = 3 * time.Second
 // need each other while the raft leader lives, so nothing else reveals a firewall between them before an election.
 func DialPeers(ctx context.Context, c Config) map[string]error {
 	members, _ := KnownMembers(c) // The file is missing only before etcd has joined.
+	tlsConfig, err := c.tlsConfig()
+	if err != nil { // That is not the network's fault, and tls_files_invalid reports it.
+		return nil
+	}
 	results := map[string]error{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -22,7 +26,7 @@ func DialPeers(ctx context.Context, c Config) map[string]error {
 			continue
 		}
 		wg.Go(func() {
-			err := dialPeer(ctx, c, m.PeerURLs[0])
+			err := dialPeer(ctx, tlsConfig, m.PeerURLs[0])
 			mu.Lock()
 			defer mu.Unlock()
 			results[m.Name] = err
@@ -32,17 +36,14 @@ func DialPeers(ctx context.Context, c Config) map[string]error {
 	return results
 }
 
-func dialPeer(ctx context.Context, c Config, peerURL string) error {
+func dialPeer(ctx context.Context, config *tls.Config, peerURL string) error {
 	ctx, cancel := context.WithTimeout(ctx, peerDialTimeout)
 	defer cancel()
 	address, err := url.Parse(peerURL)
 	if err != nil {
 		return err
 	}
-	var dialer tls.Dialer
-	if dialer.Config, err = c.tlsConfig(); err != nil {
-		return err
-	}
+	dialer := tls.Dialer{Config: config}
 	conn, err := dialer.DialContext(ctx, "tcp", address.Host)
 	if err != nil {
 		return err

@@ -37,6 +37,7 @@ const (
 	SourceDataTask
 	SourceDCS
 	SourceDisks
+	SourceGuard
 	SourcePostgres
 	SourceSenders
 	SourceUndeclaredSlots

@@ -277,6 +277,25 @@ var documented = []condition{{
 	names:  "start [^;]*(machine|agent)",
 	repair: start(standby),
 }, {
+	name:   "wal-deleted",
+	inject: shell(standby, "rm $PGDATA/pg_wal/????????????????????????"),
+}, {
+	name:   "empty-directories-deleted",
+	inject: shell(standbys, "find $PGDATA -type d -empty -delete"),
+}, {
+	name:   "control-file-deleted",
+	inject: shell(standby, "rm $PGDATA/global/pg_control"),
+}, {
+	name: "guard-hangs",
+	inject: steps(suspend(standbys, "pgregent-guard"),
+		eventually(shell(leader, "pgregent check | grep -q guard"))), // An idle agent contacts its guard once in loop_wait.
+}, {
+	name: "restore-command-hangs",
+	inject: steps(configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),
+		eventually(shell(leader, "pgregent check | grep -q restore_command"))), // The agents wait for 15 s.
+	names:  "restore_command",
+	repair: restoreConfig(standbys),
+}, {
 	name:   "pre-promote-missing",
 	inject: configure(everyone, "postgresql.pre_promote", "/opt/uninstalled/fence.sh"),
 	names:  "pre_promote",

@@ -24,6 +24,8 @@ const (
 	maxReserved = 1000
 	// surveyInterval is the time between two searches for foreign timelines, and the timeout of one.
 	surveyInterval = 30 * time.Second
+	// hangTimeout is how long restore_command may take to look for a history file before it is reported.
+	hangTimeout = 15 * time.Second
 )
 
 // ReserveTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
@@ -75,12 +77,14 @@ type survey struct {
 	mu       sync.Mutex
 	running  bool
 	dueAt    time.Duration
+	command  string       // the restore_command of the last search
 	timeline wal.Timeline // the server's timeline when problems were found
 	problems []problem.Problem
 }
 
-// ForeignTimelines returns the result of the last search for other servers' timelines in the archive. It does not block,
-// and starts the next search in the background when that is due. ctx ends that search.
+// ForeignTimelines returns the result of the last search for other servers' timelines in the archive, which also
+// notices a restore_command that hangs. It does not block, and starts the next search in the background when that is due.
+// ctx ends that search.
 func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []problem.Problem {
 	if !st.Responding || !a.conf.Archive().Filtered() {
 		return nil
@@ -88,8 +92,10 @@ func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []p
 	s := &a.survey
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.running && st.At >= s.dueAt {
+	command := a.conf.Archive().RestoreCommand
+	if isDue := st.At >= s.dueAt || command != s.command; isDue && !s.running {
 		s.running = true
+		s.command = command
 		s.dueAt = st.At + surveyInterval
 		go func() {
 			found := a.findForeignTimelines(ctx, st)
@@ -109,6 +115,18 @@ func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []p
 func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status) (found []problem.Problem) {
 	ctx, cancel := context.WithTimeout(ctx, surveyInterval)
 	defer cancel()
+	next := st.Timeline + 1
+	fetching, cancelFetch := context.WithTimeout(ctx, hangTimeout)
+	defer cancelFetch()
+	hasNext := a.hasTimeline(fetching, next)
+	if errors.Is(fetching.Err(), context.DeadlineExceeded) {
+		return []problem.Problem{{
+			Code: problem.RestoreCommandHangs,
+			Cause: fmt.Sprintf("restore_command did not return within %v; a standby runs it whenever it starts or loses its "+
+				"primary, so a failover would stall", hangTimeout),
+			Remedy: "repair the WAL archive, or give restore_command a timeout",
+		}}
+	}
 	// Some tools let another server replace a history file, so the filter's copy of it must expire.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
 	if a.collides(ctx, wal.HistoryName(st.Timeline)) {
@@ -121,7 +139,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 		})
 	}
 	// For a standby, the next timeline may be that of a new leader.
-	if next := st.Timeline + 1; st.Role == postgres.RolePrimary && a.hasTimeline(ctx, next) {
+	if st.Role == postgres.RolePrimary && hasNext {
 		found = append(found, problem.Problem{
 			Code: problem.StrayTimeline,
 			Cause: fmt.Sprintf("the WAL archive has timeline %d, which is not part of the cluster's history; the members "+

@@ -49,6 +49,10 @@ func isDenied(err error) bool {
 var serverDirectories = []string{"global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot",
 	"pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_twophase", "pg_wal", "pg_xact"}
 
+// otherDirectories completes serverDirectories to the list of those that initdb creates and that the server needs.
+var otherDirectories = []string{"base", "pg_tblspc", "pg_logical/mappings", "pg_logical/snapshots", "pg_multixact/members",
+	"pg_multixact/offsets", "pg_wal/archive_status"}
+
 // FindUnwritable examines everything that PostgreSQL writes, except the files in the databases' directories, of which there
 // can be millions. socketDirs and logDir may be relative to the data directory. logDir is empty if the server writes no logs.
 func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwritable) {
@@ -58,9 +62,10 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 			found = append(found, Unwritable{path, err})
 		}
 	}
+	for _, name := range slices.Concat(serverDirectories, otherDirectories) {
+		check(d.Join(name), true, true)
+	}
 	for _, name := range serverDirectories {
-		isOptional := name == "pg_stat_tmp" // Only PostgreSQL 14 and some extensions use it.
-		check(d.Join(name), true, !isOptional)
 		_ = filepath.WalkDir(d.Join(name)+"/", func(path string, e fs.DirEntry, err error) error {
 			switch {
 			case err != nil, path == d.Join(name)+"/": // Files come and go while the server runs.
@@ -124,7 +129,7 @@ func (d *Dir) RemedyFor(found ...Unwritable) string {
 	case errors.Is(first.Err, syscall.EROFS):
 		return "check the kernel log, repair the file system, and mount it read-write"
 	case errors.Is(first.Err, fs.ErrNotExist):
-		return fmt.Sprintf("run `install -d -m 750 -o %d %s` on this member", os.Getuid(), paths)
+		return fmt.Sprintf("run `install -d -m 750 -o %d -g %d %s` on this member", os.Getuid(), os.Getgid(), paths)
 	case errors.Is(first.Err, syscall.EPERM):
 		return "run `chattr " + options + "-i " + paths + "` as root on this member"
 	case err == nil && fsutil.OwnerOf(info) != os.Getuid():

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // catalog holds what an attempt cannot show: the limits from which a superuser is exempt, and the causes of waits.
@@ -18,9 +19,11 @@ type catalog struct {
 	Committing bool // An earlier commit probe has not returned.
 	Databases  []database
 	FileError  string // the first line of the configuration files that the server cannot parse
-	ConfigFile string // config_file
-	SocketDirs string // unix_socket_directories
-	LogDir     string // log_directory, if logging_collector is on
+	InRecovery bool
+	WALEnd     wal.LSN // of the WAL that has been flushed or replayed
+	ConfigFile string  // config_file
+	SocketDirs string  // unix_socket_directories
+	LogDir     string  // log_directory, if logging_collector is on
 }
 
 type database struct {
@@ -47,6 +50,8 @@ const catalogSQL = `WITH sessions AS (
 			- coalesce(current_setting('reserved_connections', true)::int, 0),
 		'committing', EXISTS (SELECT FROM pg_stat_activity
 			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
+		'inRecovery', pg_is_in_recovery(),
+		'walEnd', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
 		'configFile', current_setting('config_file'),
 		'socketDirs', current_setting('unix_socket_directories'),
 		'logDir', CASE WHEN current_setting('logging_collector')::bool THEN current_setting('log_directory') END,

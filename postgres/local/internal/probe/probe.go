@@ -71,7 +71,10 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
 	}
 	if options.NextStart {
-		wg.Go(func() { nextStart = append(nextStart, checkPermissions(ctx, dir, before), tryStart(ctx, dryRun)) })
+		wg.Go(func() {
+			nextStart = append(nextStart, checkProcesses(ctx, dir), checkPermissions(ctx, dir, before), p.checkWAL(ctx, dir, before),
+				tryStart(ctx, dryRun))
+		})
 	}
 	if options.Login {
 		logins = p.loginToAll(ctx, conn, before, options.Commit)

@@ -1,13 +1,17 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
 // A running server has already loaded its libraries and certificates, and opened its files. These probes find what it would
@@ -53,4 +57,53 @@ func checkPermissions(ctx context.Context, dir *datadir.Dir, c catalog) postgres
 		cause += fmt.Sprintf(", and %d more paths", len(found)-1)
 	}
 	return failure(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
+}
+
+// checkWAL reports a missing WAL segment since the last checkpoint or restartpoint. Crash recovery needs all of them, and a
+// promotion copies the last.
+func (p prober) checkWAL(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
+	type result struct {
+		missing string
+		err     error
+	}
+	r, ok := op.RunCancellable(ctx, func() result {
+		missing, err := dir.FindMissingWAL(c.WALEnd)
+		return result{missing, err}
+	})
+	switch {
+	case !ok || r.err != nil:
+		return unknown(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
+	case r.missing == "":
+		return newResult(postgres.ProbeWAL, "", nil, "")
+	}
+	remedy := "run " + p.client.MemberCommand("reinit")
+	if !c.InRecovery {
+		remedy = "run `pgregent switchover --force`, then " + p.client.MemberCommand("reinit")
+	}
+	return failure(postgres.ProbeWAL, "", "pg_wal lacks the segment "+r.missing, remedy+"; never delete files from pg_wal")
+}
+
+// checkProcesses reports a process of the server that a signal or a debugger has suspended. A standby without its startup
+// process, for example, keeps acknowledging commits and cannot be promoted.
+func checkProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult {
+	suspended, ok := op.RunCancellable(ctx, func() []pgproc.Child {
+		postmaster, err := dir.PostmasterPID()
+		if err != nil {
+			return nil
+		}
+		return slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.Stopped() })
+	})
+	switch {
+	case !ok:
+		return unknown(postgres.ProbeProcesses, database{}, ctx.Err())
+	case len(suspended) == 0:
+		return newResult(postgres.ProbeProcesses, "", nil, "")
+	}
+	var pids []string
+	for _, c := range suspended {
+		pids = append(pids, strconv.Itoa(c.PID))
+	}
+	list := strings.Join(pids, " ")
+	return failure(postgres.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
+		"run `kill -CONT "+list+"` on this member, or detach the debugger")
 }
