@@ -61,13 +61,15 @@ func runPgbench(ctx context.Context, c *initrig.Cluster, args ...string) (string
 }
 
 // TestCheckSoak fails on any alarm of check or check --deep while a sound cluster is under load and switches over. CHECK_SOAK
-// sets the duration, such as 1h. CHECK_SOAK_PAUSE sets the pause between two checks of a kind. With the default, the checks of
-// three members alone occupy two processors.
+// sets the duration, such as 1h. The test can occupy two processors; CHECK_SOAK_LIGHT=1 runs a quarter of the load and far fewer
+// checks, with as many switchovers.
 func TestCheckSoak(t *testing.T) {
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("CHECK_SOAK"), "45s"))
 	require.NoError(t, err, "CHECK_SOAK")
-	checkPause, err := time.ParseDuration(cmp.Or(os.Getenv("CHECK_SOAK_PAUSE"), "1s"))
-	require.NoError(t, err, "CHECK_SOAK_PAUSE")
+	rate, ddlPause, checkPause := "200", 300*time.Millisecond, time.Second
+	if os.Getenv("CHECK_SOAK_LIGHT") != "" {
+		rate, ddlPause, checkPause = "50", 1200*time.Millisecond, 15*time.Second
+	}
 	c := initrig.New(t)
 	pg1 := c.Init("pg1")
 	c.Join("pg2")
@@ -98,11 +100,11 @@ func TestCheckSoak(t *testing.T) {
 		})
 	}
 	repeat("pgbench", time.Second, func() bool {
-		out, _ := runPgbench(ctx, c, "--no-vacuum", "--client=4", "--rate=200", "--time=5")
+		out, _ := runPgbench(ctx, c, "--no-vacuum", "--client=4", "--rate="+rate, "--time=5")
 		return strings.Contains(out, "tps = ")
 	})
 	next := 0
-	repeat("DDL", 300*time.Millisecond, func() bool {
+	repeat("DDL", ddlPause, func() bool {
 		conn, err := c.Connect(ctx)
 		if err != nil {
 			return false
