@@ -338,13 +338,17 @@ var documented = []condition{{
 	repair: shell(firstLeader, "chmod 600 pki/*.key"),
 }, {
 	name: "preloaded-library-removed",
-	inject: steps(shell(leader, `cp "$(psql -Atc "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")/auto_explain.so" $ARCHIVE/audit.so
-			pgregent edit-config --force --set postgresql.parameters.shared_preload_libraries=$ARCHIVE/audit.so`),
+	inject: steps(shell(leader, `cp "$(psql -Atc "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")/auto_explain.so" $ARCHIVE/audit.so`),
+		func(b *testbed) error {
+			return configure(everyone, "postgresql.parameters.shared_preload_libraries", b.archiveDir()+"/audit.so")(b)
+		},
 		awaitTrue(everyone, "bool_or(setting LIKE '%audit.so') FROM pg_file_settings"),
 		eventually(shell(leader, "pgregent restart --rolling --force")),
 		shell(leader, "mv $ARCHIVE/audit.so $ARCHIVE/removed.so")),
 	names:  `audit\.so`,
-	repair: shell(leader, "mv $ARCHIVE/removed.so $ARCHIVE/audit.so"),
+	repair: steps(shell(leader, "mv $ARCHIVE/removed.so $ARCHIVE/audit.so"), restoreConfig(everyone),
+		awaitTrue(everyone, "NOT bool_or(setting LIKE '%audit.so') FROM pg_file_settings"),
+		eventually(shell(leader, "pgregent restart --rolling --force"))),
 }, {
 	name: "commit-log-zeroed",
 	deep: true,
