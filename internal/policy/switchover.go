@@ -60,10 +60,12 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	if r.Candidate != "" {
 		to = candidateByName(all, r.Candidate)
 	}
+	// A standby that streams may only have fallen behind in a burst of WAL.
+	isWorthWaiting := to.Connected || r.Candidate != "" || r.Site != ""
 	switch {
 	case mayHandOver(v, to):
 		return handOverWhenPrepared(v, to), true
-	case (to.Eligible || to.Transient && (r.Candidate != "" || r.Site != "")) && waited <= targetConnectTimeout:
+	case (to.Eligible || to.Transient && isWorthWaiting) && waited <= targetConnectTimeout:
 		return awaitTargetStreaming(to.Name), true
 	case r.Candidate == "" && r.Site != "":
 		return drop("no member of site %s can be promoted: %s", r.Site, describeRejections(all))
