@@ -142,6 +142,11 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		severity = Warning
 		code = codeRestartWouldFail
 		attempt = "a dry run of the next start of PostgreSQL"
+	case postgres.ProbeSocket:
+		severity = Warning
+		code = codeDatabaseUnavailable
+		attempt = "a connection through the Unix socket"
+		verb = " would fail: "
 	case postgres.ProbeWAL:
 		severity = Warning
 		code = codeRestartWouldFail

@@ -224,6 +224,9 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	if p := l.suspendDetector.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)
 	}
+	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.keepsRemovedExemption(ctx, row) {
+		l.closeConnections()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settingProblems = problems

@@ -112,6 +112,14 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 	return found
 }
 
+// keepsRemovedExemption reports whether the session's synchronous_commit comes from an ALTER ROLE or ALTER DATABASE that has
+// been undone. A session keeps such a value until it ends, and the agent would take it for the server's.
+func (l *sqlObserver) keepsRemovedExemption(ctx context.Context, row statusRow) bool {
+	hasNoExemption := !row.Recovery && row.SyncNames != "" && len(row.Exempt) == 0
+	waits := row.SyncCommit != "off" && row.SyncCommit != "local"
+	return hasNoExemption && !waits && l.sourceFile(ctx, "synchronous_commit") == ""
+}
+
 // sourceFile returns the base name of the configuration file that sets a parameter. It returns "" if the value has
 // another source, such as ALTER ROLE, or if the query fails.
 func (l *sqlObserver) sourceFile(ctx context.Context, name string) string {

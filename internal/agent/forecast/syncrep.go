@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it
@@ -25,7 +26,11 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	if have := next.peer.End.LSN; end > have {
 		missingBytes = int64(end - have)
 	}
-	return !w.policyConfig.Dynamic.StandbyCluster && (w.beforeFailure.Sync.Leader == "" || !w.commitsWaitForStandbys()), missingBytes
+	// Only the leader knows of the values from ALTER SYSTEM, ALTER ROLE and ALTER DATABASE.
+	someDoNotWait := api.FindProblem(problem.SynchronousCommitOverridden, w.statuses...).Code != "" ||
+		api.FindProblem(problem.SynchronousCommitOff, w.statuses...).Code != ""
+	allWait := w.beforeFailure.Sync.Leader != "" && w.commitsWaitForStandbys() && !someDoNotWait
+	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes
 }
 
 // missingDataHolders returns the sorted names of the members that may have the latest commits and are already

@@ -296,6 +296,13 @@ var documented = []condition{{
 	names:  "restore_command",
 	repair: restoreConfig(standbys),
 }, {
+	name: "agent-session-outlives-an-override",
+	inject: steps(sql(leader, "ALTER DATABASE postgres SET synchronous_commit = local"),
+		sql(leader, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'"),
+		eventually(shell(leader, "pgregent check | grep -q synchronous_commit_off")),
+		shell(leader, `pgregent check --format json | grep -q '"may_lose_commits": true'`),
+		sql(leader, "ALTER DATABASE postgres RESET synchronous_commit")),
+}, {
 	name:   "pre-promote-missing",
 	inject: configure(everyone, "postgresql.pre_promote", "/opt/uninstalled/fence.sh"),
 	names:  "pre_promote",
@@ -345,7 +352,7 @@ var documented = []condition{{
 		awaitTrue(everyone, "bool_or(setting LIKE '%audit.so') FROM pg_file_settings"),
 		eventually(shell(leader, "pgregent restart --rolling --force")),
 		shell(leader, "mv $ARCHIVE/audit.so $ARCHIVE/removed.so")),
-	names:  `audit\.so`,
+	names: `audit\.so`,
 	repair: steps(shell(leader, "mv $ARCHIVE/removed.so $ARCHIVE/audit.so"), restoreConfig(everyone),
 		awaitTrue(everyone, "NOT bool_or(setting LIKE '%audit.so') FROM pg_file_settings"),
 		eventually(shell(leader, "pgregent restart --rolling --force"))),

@@ -72,7 +72,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if options.NextStart {
 		wg.Go(func() {
-			nextStart = append(nextStart, checkProcesses(ctx, dir), checkPermissions(ctx, dir, before), p.checkWAL(ctx, dir, before),
+			nextStart = append(nextStart, checkProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkWAL(ctx, dir, before),
 				tryStart(ctx, dryRun))
 		})
 	}

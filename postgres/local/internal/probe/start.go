@@ -3,7 +3,11 @@ package probe
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,13 +35,13 @@ func tryStart(ctx context.Context, dryRun DryRun) postgres.ProbeResult {
 		return unknown(postgres.ProbeStart, database{}, err)
 	case reason != "":
 		return failure(postgres.ProbeStart, "", reason,
-			"restore on this member what the error names, or remove the setting that refers to it")
+			"restore or correct on this member what the error names, or remove the setting that refers to it")
 	}
 	return newResult(postgres.ProbeStart, "", nil, "")
 }
 
 // checkPermissions reports the paths that the server must write and cannot.
-func checkPermissions(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
+func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
 	var directories []string
 	for name := range strings.SplitSeq(c.SocketDirs, ",") {
 		name = strings.Trim(name, ` "`)
@@ -50,13 +54,23 @@ func checkPermissions(ctx context.Context, dir *datadir.Dir, c catalog) postgres
 	case !ok:
 		return unknown(postgres.ProbePermissions, database{}, ctx.Err())
 	case len(found) == 0:
-		return newResult(postgres.ProbePermissions, "", nil, "")
+		return p.checkSocket()
 	}
 	cause := fmt.Sprintf("%s: %v", found[0].Path, found[0].Err)
 	if len(found) > 1 {
 		cause += fmt.Sprintf(", and %d more paths", len(found)-1)
 	}
 	return failure(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
+}
+
+// checkSocket reports a Unix socket that has been deleted, as jobs that clean temporary directories do. Only a start creates it.
+func (p prober) checkSocket() postgres.ProbeResult {
+	dir, port := p.client.LocalAddress(true)
+	socket := filepath.Join(dir, ".s.PGSQL."+strconv.Itoa(port))
+	if _, err := os.Lstat(socket); filepath.IsAbs(dir) && errors.Is(err, fs.ErrNotExist) {
+		return failure(postgres.ProbeSocket, "", socket+" does not exist", "run "+p.client.MemberCommand("restart"))
+	}
+	return newResult(postgres.ProbePermissions, "", nil, "")
 }
 
 // checkWAL reports a missing WAL segment since the last checkpoint or restartpoint. Crash recovery needs all of them, and a
