@@ -53,7 +53,7 @@ type StandbyLag struct {
 }
 
 const (
-	inspectTimeout = 2 * time.Second
+	inspectTimeout = 5 * time.Second
 	// inspectionCacheTTL is how long an inspection is reused, which bounds the load that clients can put on PostgreSQL.
 	inspectionCacheTTL = time.Second
 )
