@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -209,7 +210,7 @@ func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
 			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
 	}
-	return api.FindProblem(problem.PromotionBlocked, s.PollResult)
+	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), api.FindProblem(problem.RestoreCommandHangs, s.PollResult))
 }
 
 // dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"time"
 
@@ -86,12 +87,15 @@ type survey struct {
 // notices a restore_command that hangs. It does not block, and starts the next search in the background when that is due.
 // ctx ends that search.
 func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []problem.Problem {
-	if !st.Responding || !a.conf.Archive().Filtered() {
+	if !a.conf.Archive().Filtered() {
 		return nil
 	}
 	s := &a.survey
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !st.Responding { // A hang may be the reason why the server does not start.
+		return slices.DeleteFunc(slices.Clone(s.problems), func(p problem.Problem) bool { return p.Code != problem.RestoreCommandHangs })
+	}
 	command := a.conf.Archive().RestoreCommand
 	if isDue := st.At >= s.dueAt || command != s.command; isDue && !s.running {
 		s.running = true
