@@ -96,6 +96,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 		st.Problems = slices.Concat(s.problems(), st.Problems, s.archiver.ForeignTimelines(s.observer.lifetimeCtx, st))
 		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
 	}
+	s.archiver.WatchRestore(st)
 	if st.Responding && st.Role == postgres.RolePrimary {
 		s.wal.RecordFlushed(st.Position())
 	}

@@ -53,7 +53,7 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
-	defer s.startWatchingRestoreCommand(ctx, pid)()
+	defer s.archiver.WatchPromotion(ctx)()
 	if err := s.archiver.ReserveTimelines(ctx, timelines.Current(c)); err != nil {
 		return err
 	}

@@ -25,23 +25,29 @@ func suspendProcess(t *testing.T, node *rig.Node, backendType string) (resume fu
 	return resume
 }
 
-// TestHungRestoreCommand loses the leader while restore_command hangs on every standby. One of them is promoted without
-// the command.
+// TestHungRestoreCommand loses the leader while restore_command hangs on every member. A standby runs that command when it
+// loses its primary, when it is promoted, before it follows another primary, and when it starts. None of these may stall.
 func TestHungRestoreCommand(t *testing.T) {
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig,
-		ExtraConfig: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
-	c.StartAll()
-	primary := c.AwaitReady()
-	standbys := c.OtherNodes(primary)
-	for _, node := range standbys {
-		runSQL(t, openSession(t, node, ""), "COPY (SELECT 1) TO PROGRAM 'cat >../hang'")
+	for _, mode := range []string{"off", "quorum"} {
+		t.Run(mode, func(t *testing.T) {
+			c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    synchronous_mode: " + mode,
+				ExtraConfig: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
+			c.StartAll()
+			primary := c.AwaitReady()
+			standbys := c.OtherNodes(primary)
+			for _, node := range c.Nodes {
+				runSQL(t, openSession(t, node, ""), "COPY (SELECT 1) TO PROGRAM 'cat >../hang'")
+			}
+			primary.KillMachine()
+			took := rig.Eventually(t, 90*time.Second, "a standby is promoted", func() bool {
+				return standbys[0].IsPrimary() || standbys[1].IsPrimary()
+			})
+			t.Logf("promoted after %v", took)
+			requireLogged(t, c.AwaitLeader(), "interrupted restore_command")
+			primary.Start()
+			c.AwaitReady()
+		})
 	}
-	primary.KillMachine()
-	took := rig.Eventually(t, 3*time.Minute, "a standby is promoted", func() bool {
-		return standbys[0].IsPrimary() || standbys[1].IsPrimary()
-	})
-	t.Logf("promoted after %v", took)
-	requireLogged(t, c.AwaitLeader(), "restore_command hangs")
 }
 
 // TestStoppedProcesses stops the WAL receiver of the synchronous standby, which is replaced, and then the checkpointer

@@ -1,7 +1,6 @@
 package forecast
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -100,6 +99,9 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	wait := w.predictCommitStall(next.Member)
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
+		if api.FindProblem(problem.RestoreCommandHangs, next.PollResult).Code != "" {
+			f.Outage += hungRestoreDelay
+		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadySlots(now, next.PollResult)
 		f.ReplayBacklog = replayBacklog(next.PollResult)
@@ -210,7 +212,7 @@ func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
 			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
 	}
-	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), api.FindProblem(problem.RestoreCommandHangs, s.PollResult))
+	return api.FindProblem(problem.PromotionBlocked, s.PollResult)
 }
 
 // dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.
@@ -226,3 +228,6 @@ func (w *simulation) dependsOnFailingPromotion(next *simMember, snap dcs.Snapsho
 
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.
 const promotionTime = 500 * time.Millisecond
+
+// hungRestoreDelay is how long the controller needs to notice and interrupt a restore_command that hangs.
+const hungRestoreDelay = 8 * time.Second

@@ -35,6 +35,7 @@ type Archiver struct {
 
 	listingInProgress atomic.Bool // archive_status is being read
 	survey            survey
+	restoreWatch      restoreWatch
 
 	mu       sync.Mutex
 	archived archivedFiles // progress of ArchiveInheritedWAL

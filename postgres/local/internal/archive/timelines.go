@@ -126,8 +126,8 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	if errors.Is(fetching.Err(), context.DeadlineExceeded) {
 		return []problem.Problem{{
 			Code: problem.RestoreCommandHangs,
-			Cause: fmt.Sprintf("restore_command did not return within %v; a standby runs it whenever it starts or loses its "+
-				"primary, so a failover would stall", hangTimeout),
+			Cause: fmt.Sprintf("restore_command did not return within %v; standbys cannot use the WAL archive, and wait "+
+				"%v for it in a failover or restart", hangTimeout, restoreIdleTimeout),
 			Remedy: "repair the WAL archive, or give restore_command a timeout",
 		}}
 	}

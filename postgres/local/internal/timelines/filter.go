@@ -25,8 +25,8 @@ const (
 	FilterScript = "pgregent_archive.sh"
 	// CollisionStatus is the exit status of the script's verify command for a timeline number that is used twice.
 	CollisionStatus = 3
-	// AbandonedMarker is a file in pg_wal. While it exists, restore_command fails without asking the archive.
-	AbandonedMarker = "pgregent.archive-abandoned"
+	// BypassMarker is a file in pg_wal. While it exists, a standby's restore_command fails without asking the archive.
+	BypassMarker = "pgregent.archive-bypassed"
 	// ArchivedCopyFormat is the name in pg_wal of the script's copy of an archived history file, given the timeline.
 	ArchivedCopyFormat = "pgregent.%08X.archived"
 )

@@ -11,7 +11,9 @@ file=$2
 timeline=${file%"${file#????????}"}
 own=pg_wal/$timeline.history
 copy=pg_wal/pgregent.$timeline.archived
-abandoned=pg_wal/pgregent.archive-abandoned
+
+# The agent sends this signal before it kills a command that hangs. PostgreSQL would exit if it saw the command's status.
+trap 'rm -f "$copy.$$"; exit 1' USR1
 
 # The agent watches the other uses of restore_command, but not this one, which would block the archiver.
 deadline=
@@ -68,14 +70,10 @@ restore:*.history)
 	$follow_archive || [ -f recovery.signal ] || exit 1
 	;;
 restore:*)
-	[ -f $abandoned ] && exit 1
+	[ -f pg_wal/pgregent.archive-bypassed ] && [ -f standby.signal ] && exit 1
 	collides && exit 1
 	;;
 esac
 
-# The agent kills a command that hangs during a promotion. PostgreSQL would exit if it saw the signal.
-[ -f $abandoned ] && exit 1
 /bin/sh -c "$3"
-status=$?
-[ -f $abandoned ] && exit 1
-exit $status
+exit $?

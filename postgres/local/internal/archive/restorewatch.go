@@ -1,0 +1,144 @@
+package archive
+
+import (
+	"context"
+	"net"
+	"os"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+)
+
+// A standby runs restore_command whenever it does not stream. PostgreSQL gives the command no timeout, and until it returns,
+// the startup process does not reload, stream or promote. This file ends such a wait: the server is told that the file is missing.
+//
+// Safety: elections compare only the WAL that members have in pg_wal, so no guarantee depends on the archive. A standby asks for a
+// missing file again later. A backup that is being restored and a standby cluster without a host have their WAL nowhere else, and
+// recovery without standby.signal would end at the missing file, so their commands are never interrupted.
+
+const (
+	restorePollInterval = 250 * time.Millisecond
+	// restoreIdleTimeout is how long restore_command must transfer almost nothing before it counts as hung.
+	restoreIdleTimeout = 5 * time.Second
+	// bypassDuration is how long the archive is not asked after a hang. A start or a promotion requests several files.
+	bypassDuration = 10 * time.Second
+)
+
+// restoreWatch is the state of the search for a restore_command that hangs.
+type restoreWatch struct {
+	mu         sync.Mutex
+	command    pgproc.RecoveryCommand // at progressAt
+	progressAt time.Time
+	hungAt     time.Time
+	// hangs counts the hangs since the server last streamed or changed its upstream. Each doubles the timeout, so that a
+	// standby that depends on a very slow archive still gets its WAL.
+	hangs    int
+	upstream string
+	// isBypassOver reports that timelines.BypassMarker is known to be absent. An earlier agent may have left it.
+	isBypassOver bool
+}
+
+// WatchRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It does not block.
+func (a *Archiver) WatchRestore(st postgres.Status) {
+	w := &a.restoreWatch
+	if a.conf.Archive().RestoreCommand == "" || !w.mu.TryLock() {
+		return
+	}
+	go func() { // The disk may hang.
+		defer w.mu.Unlock()
+		upstream := net.JoinHostPort(st.FollowsHost, strconv.Itoa(st.FollowsPort))
+		if st.Streaming || st.Responding && upstream != w.upstream {
+			w.hangs = 0
+			w.upstream = upstream
+		}
+		if !w.isBypassOver && time.Since(w.hungAt) > bypassDuration {
+			w.isBypassOver = fsutil.RemoveFile(a.dir.WALFile(timelines.BypassMarker)) == nil
+		}
+		if !st.Streaming && !st.RunsAsPrimary() {
+			a.bypassIfHung(restoreIdleTimeout << w.hangs)
+		}
+	}()
+}
+
+// WatchPromotion is like WatchRestore, but makes no allowance for a slow archive. It runs until stop is called.
+func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
+	return startPolling(ctx, func() {
+		if w := &a.restoreWatch; w.mu.TryLock() {
+			defer w.mu.Unlock()
+			a.bypassIfHung(restoreIdleTimeout)
+		}
+	})
+}
+
+// InterruptRestores keeps restore_command from occupying the startup process for more than a moment, until stop is called.
+// The archive is not bypassed, so a later promotion still replays the WAL that it has.
+func (a *Archiver) InterruptRestores(ctx context.Context) (stop func()) {
+	return startPolling(ctx, func() { interrupt(a.findRestore()) })
+}
+
+// startPolling calls poll periodically. No call is running once stop has returned.
+func startPolling(ctx context.Context, poll func()) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var poller sync.WaitGroup
+	poller.Go(func() {
+		for op.Sleep(ctx, restorePollInterval) == nil {
+			poll()
+		}
+	})
+	return func() {
+		cancel()
+		poller.Wait()
+	}
+}
+
+// bypassIfHung interrupts a command that has been idle for timeout. The caller holds restoreWatch.mu.
+func (a *Archiver) bypassIfHung(timeout time.Duration) {
+	w := &a.restoreWatch
+	command := a.findRestore()
+	if command.PID != w.command.PID || command.Transferred >= w.command.Transferred+pgproc.MinProgressRate {
+		w.command = command
+		w.progressAt = time.Now()
+	}
+	if command.PID == 0 || time.Since(w.progressAt) < timeout {
+		return
+	}
+	// Without the marker, each further request only costs another timeout.
+	_ = os.WriteFile(a.dir.WALFile(timelines.BypassMarker), nil, a.dir.FileMode())
+	interrupt(command)
+	a.log.Warn("interrupted restore_command because it hangs; bypassing the WAL archive", "idle", timeout, "duration", bypassDuration)
+	w.command = pgproc.RecoveryCommand{}
+	w.hungAt = time.Now()
+	w.hangs++
+	w.isBypassOver = false
+}
+
+// findRestore returns the running restore_command if it may be interrupted, and otherwise the zero value.
+func (a *Archiver) findRestore() pgproc.RecoveryCommand {
+	if !a.conf.Archive().Filtered() || !fsutil.Exists(a.dir.Join("standby.signal")) {
+		return pgproc.RecoveryCommand{}
+	}
+	postmaster, err := a.dir.PostmasterPID()
+	if err != nil {
+		return pgproc.RecoveryCommand{}
+	}
+	return pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
+}
+
+// interrupt kills the user's command. SIGUSR1 makes the filter report a missing file instead of that signal, which would be fatal
+// for the server. The filter has installed its handler by the time that it has a child.
+func interrupt(command pgproc.RecoveryCommand) {
+	if len(command.Descendants) == 0 || osproc.Kill(command.PID, osproc.SIGUSR1) != nil {
+		return
+	}
+	for _, pid := range command.Descendants {
+		_ = osproc.Kill(pid, syscall.SIGKILL) // It may have exited.
+	}
+}
