@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -66,4 +67,21 @@ func BenchmarkDeepCheck(b *testing.B) {
 	}
 	b.ReportMetric(fixed/float64(b.N), "empty-s")
 	b.ReportMetric(theirs/(ours-fixed), "scan-ratio")
+}
+
+// BenchmarkCheck measures pgregent check on three members with 50 databases.
+func BenchmarkCheck(b *testing.B) {
+	c := initrig.New(b)
+	pg1 := c.Init("pg1")
+	for i := range 50 {
+		c.Exec(fmt.Sprintf("CREATE DATABASE db%d STRATEGY file_copy", i))
+	}
+	c.Join("pg2")
+	c.Join("pg3")
+	c.AwaitHealthy()
+	awaitCheckOK(pg1)
+	for b.Loop() {
+		out, err := pg1.Command("check", "--ignore=disk_low")
+		require.NoError(b, err, out)
+	}
 }
