@@ -2,7 +2,6 @@ package agent
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -120,9 +119,8 @@ func (b *decisionProblems) reportSilentGuard(p *component.Problems, now time.Dur
 		b.guardFailingSince = max(now, 1)
 	} else if now-b.guardFailingSince >= guardSilenceLimit && guard.PID > 0 {
 		found = append(found, problem.Problem{Code: problem.PromotionBlocked, Subject: "guard",
-			Cause: "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
-			Remedy: fmt.Sprintf("run `kill -CONT %d` on this member; if that does not help, read guard.log in the state "+
-				"directory and kill the guard, which restarts PostgreSQL", guard.PID)})
+			Cause:  "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
+			Remedy: guard.SilenceRemedy()})
 	}
 	p.ReplaceForSource(component.SourceGuard, found)
 }

@@ -32,17 +32,18 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeRes
 	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
 		Peers: replicationSources(r, others), Rewind: true, NextStart: !repeated, Repeated: repeated}
 	var state postgres.ProbeResult
-	var links, dcsLinks, routes []postgres.ProbeResult
+	var guard, links, dcsLinks, routes []postgres.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = n.probeStateDir(ctx) })
 	wg.Go(func() { links = n.probeAPIs(ctx, others) })
 	if !repeated {
+		wg.Go(func() { guard = n.probeGuard(ctx) })
 		wg.Go(func() { dcsLinks = n.probeDCSPeers(ctx) })
 	}
 	wg.Go(func() { routes = n.probeRoutes(ctx) })
 	results := n.probePostgres(ctx, r, options)
 	wg.Wait()
-	return slices.Concat(append(results, state), links, dcsLinks, routes)
+	return slices.Concat(append(results, state), guard, links, dcsLinks, routes)
 }
 
 func otherMembers(r *api.Report) []cluster.Member {
@@ -80,6 +81,18 @@ func (n *Node) probeStateDir(ctx context.Context) postgres.ProbeResult {
 	var err error
 	n.host.Do(func() { err = n.stateDir.Save(ctx, "state-probe", []byte("\n")) })
 	return probeResult(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
+}
+
+// probeGuard requests the guard's state. The loop of an idle standby does so only once in loop_wait.
+func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) {
+	n.host.Do(func() {
+		if n.guard.PID == 0 { // The agent has not connected to one yet.
+			return
+		}
+		_, err := n.guard.Client.State(ctx)
+		results = append(results, probeResult(api.ProbeGuard, "", err, n.guard.SilenceRemedy()))
+	})
+	return results
 }
 
 // probeAPIs polls the members as an election would. It repeats a failed poll once, because the timeout is short.

@@ -12,6 +12,7 @@ const ProbesPath = "/probes"
 // The probes that the agent runs in addition to those of PostgreSQL.
 const (
 	ProbeState   postgres.ProbeKind = "state"    // a durable write to the state directory
+	ProbeGuard   postgres.ProbeKind = "guard"    // a request to the guard
 	ProbeAPI     postgres.ProbeKind = "api"      // a request to the REST API of the target member
 	ProbeDCSPeer postgres.ProbeKind = "dcs_peer" // a connection to the DCS server on the target member or witness
 	ProbeRoute   postgres.ProbeKind = "route"    // the CheckRoute function of the target callback

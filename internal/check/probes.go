@@ -69,6 +69,8 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 	switch r.Kind {
 	case api.ProbeState:
 		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
+	case api.ProbeGuard:
+		return e.hasProblem(m, problem.PromotionBlocked)
 	case api.ProbeAPI:
 		return !responds
 	case api.ProbeDCSPeer:
@@ -157,6 +159,10 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeProcessSuspended
 		attempt = "a part of PostgreSQL"
 		verb = " is not running: "
+	case api.ProbeGuard:
+		severity = Warning
+		code = codeProcessSuspended
+		attempt = "a request to the guard, which starts and promotes PostgreSQL,"
 	case postgres.ProbePermissions:
 		severity = Warning
 		code = codePathUnwritable

@@ -213,6 +213,12 @@ func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
 	return sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
+// SilenceRemedy is the remedy for a guard that does not respond.
+func (g *Guard) SilenceRemedy() string {
+	return fmt.Sprintf("run `kill -CONT %d` on this member; if that does not help, read guard.log in the state "+
+		"directory and kill the guard, which restarts PostgreSQL", g.PID)
+}
+
 // DegradedRemedy is the remedy for problem.FenceDegraded.
 const DegradedRemedy = "provide the missing prerequisite (see docs/safety.md) and restart the agent and PostgreSQL"
 

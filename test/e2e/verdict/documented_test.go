@@ -286,11 +286,15 @@ var documented = []condition{{
 	name:   "control-file-deleted",
 	inject: shell(standby, "rm $PGDATA/global/pg_control"),
 }, {
-	name: "guard-hangs",
-	inject: steps(suspend(standbys, "pgregent-guard"),
-		eventually(shell(leader, "pgregent check | grep -q guard"))), // An idle agent contacts its guard once in loop_wait.
+	name:   "guard-hangs",
+	inject: suspend(standbys, "pgregent-guard"),
 }, {
-	name: "restore-command-hangs",
+	name:     "restore-command-hangs-accepted",
+	inject:   configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),
+	repair:   restoreConfig(standbys),
+	accepted: "restore_command_hangs",
+}, {
+	name: "restore-command-hangs-reported",
 	inject: steps(configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),
 		eventually(shell(leader, "pgregent check | grep -q restore_command"))), // The agents wait for 15 s.
 	names:  "restore_command",
