@@ -7,6 +7,7 @@ const (
 	SIGSTOP = syscall.SIGSTOP
 	SIGCONT = syscall.SIGCONT
 	SIGUSR1 = syscall.SIGUSR1
+	SIGUSR2 = syscall.SIGUSR2
 )
 
 // Kill is kill(2).

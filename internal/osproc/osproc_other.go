@@ -9,6 +9,7 @@ const (
 	SIGSTOP syscall.Signal = -1 - iota
 	SIGCONT
 	SIGUSR1
+	SIGUSR2
 )
 
 // Kill returns ErrUnsupported.

@@ -3,7 +3,6 @@ package archive
 import (
 	"context"
 	"net"
-	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -28,8 +27,6 @@ const (
 	restorePollInterval = 250 * time.Millisecond
 	// restoreIdleTimeout is how long restore_command must transfer almost nothing before it counts as hung.
 	restoreIdleTimeout = 5 * time.Second
-	// bypassDuration is how long the archive is not asked after a hang. A start or a promotion requests several files.
-	bypassDuration = 10 * time.Second
 )
 
 // restoreWatch is the state of the search for a restore_command that hangs.
@@ -37,19 +34,16 @@ type restoreWatch struct {
 	mu         sync.Mutex
 	command    pgproc.RecoveryCommand // at progressAt
 	progressAt time.Time
-	hungAt     time.Time
 	// hangs counts the hangs since the server last streamed or changed its upstream. Each doubles the timeout, so that a
 	// standby that depends on a very slow archive still gets its WAL.
 	hangs    int
 	upstream string
-	// isBypassOver reports that timelines.BypassMarker is known to be absent. An earlier agent may have left it.
-	isBypassOver bool
 }
 
 // WatchRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It does not block.
 func (a *Archiver) WatchRestore(st postgres.Status) {
 	w := &a.restoreWatch
-	if a.conf.Archive().RestoreCommand == "" || !w.mu.TryLock() {
+	if !a.conf.Archive().Filtered() || !w.mu.TryLock() {
 		return
 	}
 	go func() { // The disk may hang.
@@ -58,9 +52,6 @@ func (a *Archiver) WatchRestore(st postgres.Status) {
 		if st.Streaming || st.Responding && upstream != w.upstream {
 			w.hangs = 0
 			w.upstream = upstream
-		}
-		if !w.isBypassOver && time.Since(w.hungAt) > bypassDuration {
-			w.isBypassOver = fsutil.RemoveFile(a.dir.WALFile(timelines.BypassMarker)) == nil
 		}
 		if !st.Streaming && !st.RunsAsPrimary() {
 			a.bypassIfHung(restoreIdleTimeout << w.hangs)
@@ -81,7 +72,7 @@ func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
 // InterruptRestores keeps restore_command from occupying the startup process for more than a moment, until stop is called.
 // The archive is not bypassed, so a later promotion still replays the WAL that it has.
 func (a *Archiver) InterruptRestores(ctx context.Context) (stop func()) {
-	return startPolling(ctx, func() { interrupt(a.findRestore()) })
+	return startPolling(ctx, func() { interrupt(a.findRestore(), timelines.InterruptSignal) })
 }
 
 // startPolling calls poll periodically. No call is running once stop has returned.
@@ -110,14 +101,10 @@ func (a *Archiver) bypassIfHung(timeout time.Duration) {
 	if command.PID == 0 || time.Since(w.progressAt) < timeout {
 		return
 	}
-	// Without the marker, each further request only costs another timeout.
-	_ = os.WriteFile(a.dir.WALFile(timelines.BypassMarker), nil, a.dir.FileMode())
-	interrupt(command)
-	a.log.Warn("interrupted restore_command because it hangs; bypassing the WAL archive", "idle", timeout, "duration", bypassDuration)
+	interrupt(command, timelines.BypassSignal)
+	a.log.Warn("interrupted restore_command because it hangs; bypassing the WAL archive", "idle", timeout)
 	w.command = pgproc.RecoveryCommand{}
-	w.hungAt = time.Now()
 	w.hangs++
-	w.isBypassOver = false
 }
 
 // findRestore returns the running restore_command if it may be interrupted, and otherwise the zero value.
@@ -132,10 +119,9 @@ func (a *Archiver) findRestore() pgproc.RecoveryCommand {
 	return pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
 }
 
-// interrupt kills the user's command. SIGUSR1 makes the filter report a missing file instead of that signal, which would be fatal
-// for the server. The filter has installed its handler by the time that it has a child.
-func interrupt(command pgproc.RecoveryCommand) {
-	if len(command.Descendants) == 0 || osproc.Kill(command.PID, osproc.SIGUSR1) != nil {
+// interrupt signals the filter and kills the user's command. The filter installs its handlers before it starts any process.
+func interrupt(command pgproc.RecoveryCommand, signal syscall.Signal) {
+	if len(command.Descendants) == 0 || osproc.Kill(command.PID, signal) != nil {
 		return
 	}
 	for _, pid := range command.Descendants {

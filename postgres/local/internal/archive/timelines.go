@@ -25,7 +25,7 @@ const (
 	maxReserved = 1000
 	// surveyInterval is the time between two searches for foreign timelines, and the timeout of one.
 	surveyInterval = 30 * time.Second
-	// hangTimeout is how long restore_command may take to look for a history file before it is reported.
+	// hangTimeout is how long restore_command may take to look for a history file before the search is given up.
 	hangTimeout = 15 * time.Second
 )
 
@@ -122,14 +122,18 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	next := st.Timeline + 1
 	fetching, cancelFetch := context.WithTimeout(ctx, hangTimeout)
 	defer cancelFetch()
+	began := time.Now()
 	hasNext := a.hasTimeline(fetching, next)
-	if errors.Is(fetching.Err(), context.DeadlineExceeded) {
-		return []problem.Problem{{
+	if time.Since(began) > reserveTimeout {
+		found = append(found, problem.Problem{
 			Code: problem.RestoreCommandHangs,
-			Cause: fmt.Sprintf("restore_command did not return within %v; standbys cannot use the WAL archive, and wait "+
-				"%v for it in a failover or restart", hangTimeout, restoreIdleTimeout),
-			Remedy: "repair the WAL archive, or give restore_command a timeout",
-		}}
+			Cause: fmt.Sprintf("restore_command did not return within %v; that delays a failover or restart by several seconds, "+
+				"and a promotion would go on without the WAL archive", reserveTimeout),
+			Remedy: "repair the WAL archive, or remove restore_command",
+		})
+	}
+	if fetching.Err() != nil {
+		return found
 	}
 	// Some tools let another server replace a history file, so the filter's copy of it must expire.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -25,8 +26,10 @@ const (
 	FilterScript = "pgregent_archive.sh"
 	// CollisionStatus is the exit status of the script's verify command for a timeline number that is used twice.
 	CollisionStatus = 3
-	// BypassMarker is a file in pg_wal. While it exists, a standby's restore_command fails without asking the archive.
-	BypassMarker = "pgregent.archive-bypassed"
+	// InterruptSignal makes the script report a missing file as soon as the command has exited, whatever its status.
+	InterruptSignal = osproc.SIGUSR1
+	// BypassSignal is like InterruptSignal, but also keeps a standby from asking the archive for the next 10 seconds.
+	BypassSignal = osproc.SIGUSR2
 	// ArchivedCopyFormat is the name in pg_wal of the script's copy of an archived history file, given the timeline.
 	ArchivedCopyFormat = "pgregent.%08X.archived"
 )

@@ -11,9 +11,23 @@ file=$2
 timeline=${file%"${file#????????}"}
 own=pg_wal/$timeline.history
 copy=pg_wal/pgregent.$timeline.archived
+bypassed=pg_wal/pgregent.archive-bypassed
 
-# The agent sends this signal before it kills a command that hangs. PostgreSQL would exit if it saw the command's status.
+# A standby asks the archive many times in a start or a failover, and does nothing else meanwhile. So after a slow failure, it
+# leaves the archive alone for 10 seconds. Recovery without standby.signal would end at the first missing file.
+bypass() {
+	$follow_archive || date +%s >$bypassed
+}
+
+is_bypassed() {
+	[ -f standby.signal ] && [ -f $bypassed ] && read -r since <$bypassed || return 1
+	[ "$began" -ge "$since" ] && [ "$began" -lt $((since + 10)) ]
+}
+
+# The agent sends one of these signals before it kills the command. PostgreSQL would exit if it saw the command's status.
 trap 'rm -f "$copy.$$"; exit 1' USR1
+trap 'rm -f "$copy.$$"; bypass; exit 1' USR2
+began=$(date +%s)
 
 # The agent watches the other uses of restore_command, but not this one, which would block the archiver.
 deadline=
@@ -70,10 +84,14 @@ restore:*.history)
 	$follow_archive || [ -f recovery.signal ] || exit 1
 	;;
 restore:*)
-	[ -f pg_wal/pgregent.archive-bypassed ] && [ -f standby.signal ] && exit 1
+	is_bypassed && exit 1
 	collides && exit 1
 	;;
 esac
 
 /bin/sh -c "$3"
-exit $?
+status=$?
+if [ $status != 0 ] && [ "$(date +%s)" -ge $((began + 2)) ]; then
+	bypass
+fi
+exit $status

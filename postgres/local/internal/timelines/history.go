@@ -106,9 +106,6 @@ func ancestorFiles(f wal.HistoryFile) map[wal.Timeline]string {
 // PostgreSQL keeps
 // every history file that it has read from the archive, so they may be strays from before the filter was installed.
 func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
-	if err := fsutil.RemoveFile(dir.WALFile(BypassMarker)); err != nil {
-		return err
-	}
 	if err := Label(dir, c.Checkpoint.Timeline, ""); err != nil {
 		return err
 	}
