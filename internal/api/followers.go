@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // ReplicationProbeTimeout limits a member's test of its replication connections.
@@ -30,12 +29,9 @@ func CheckFollowers(ctx context.Context, c cluster.Cluster, candidate string,
 		}
 		wg.Go(func() {
 			probes, _ := probe(ctx, m)
-			for _, r := range probes.Results {
-				isToCandidate := r.Kind == postgres.ProbeReplication && r.Target == candidate
-				if isToCandidate && r.Outcome == postgres.ProbeFailed {
-					failures[i] = fmt.Errorf("%s cannot open a replication connection to %s: %s; %s; or accept that with "+
-						"`pgregent switchover --candidate %[2]s --allow-degraded`", m.Name, candidate, r.Error, r.Remedy)
-				}
+			if r, failed := probes.FailedReplication(candidate); failed {
+				failures[i] = fmt.Errorf("%s cannot open a replication connection to %s: %s; %s; or accept that with "+
+					"`pgregent switchover --candidate %[2]s --allow-degraded`", m.Name, candidate, r.Error, r.Remedy)
 			}
 		})
 	}

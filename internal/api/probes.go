@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // ProbesPath is the endpoint that returns Probes.
@@ -33,4 +34,36 @@ func (p Probes) Unreachable() (names []string) {
 		}
 	}
 	return names
+}
+
+// PromotionObstacle describes the first failed probe that would make a promotion fail too, or returns the zero Problem. A
+// promotion needs the guard, the last WAL segment, and a new session of the agent. A login that has only timed out does not count.
+func (p Probes) PromotionObstacle() problem.Problem {
+	for _, r := range p.Results {
+		refusesAgent := r.Kind == postgres.ProbeLogin && r.Target == "" && r.SQLState != ""
+		isNeeded := refusesAgent || r.Kind == postgres.ProbeWAL || r.Kind == ProbeGuard
+		if isNeeded && r.Outcome == postgres.ProbeFailed {
+			return problem.Problem{Code: problem.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy}
+		}
+	}
+	return problem.Problem{}
+}
+
+// FailedReplication returns the result of the replication connection to a member, if it has failed.
+func (p Probes) FailedReplication(to string) (_ postgres.ProbeResult, failed bool) {
+	for _, r := range p.Results {
+		if r.Kind == postgres.ProbeReplication && r.Target == to {
+			return r, r.Outcome == postgres.ProbeFailed
+		}
+	}
+	return postgres.ProbeResult{}, false
+}
+
+// WithProbes returns a copy of a with the member's probes. Those of a complete run replace the member's last poll of the others.
+func (a PollResult) WithProbes(p Probes) PollResult {
+	a.Probes = p
+	if p.Member == "" {
+		return a
+	}
+	return a.WithUnreachable(p.Unreachable())
 }

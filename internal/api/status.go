@@ -167,6 +167,8 @@ type PollResult struct {
 	Err    error
 	// Events holds the member's events. It is nil if they were not requested or are unavailable.
 	Events []events.Event
+	// Probes is the zero value unless WithProbes has set it.
+	Probes Probes
 }
 
 // Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.

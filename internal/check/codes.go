@@ -31,6 +31,7 @@ const (
 	codeUnloggedTables      problem.Code = "unlogged_tables"
 	codeConfigFileInvalid   problem.Code = "config_file_invalid"
 	codeRestartWouldFail    problem.Code = "restart_would_fail"
+	codeChecksumFailed      problem.Code = "checksum_failed"
 	codeProcessSuspended    problem.Code = "process_suspended"
 	codePathUnwritable      problem.Code = "path_unwritable"
 	codeStateNotWritable    problem.Code = "state_not_writable"

@@ -317,12 +317,12 @@ func (e *evaluation) statuses() []rest.PollResult {
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
 		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
-		if m.Err == nil && m.Status.Pgregent != nil { // The comparison and the probes are newer than the status.
+		if m.Err == nil && m.Status.Pgregent != nil { // The comparison is newer than the status.
 			agent := *m.Status.Pgregent
-			agent.ProblemDetails = append(e.problemsOf(m), m.promotionObstacles()...)
+			agent.ProblemDetails = e.problemsOf(m)
 			status.Status.Pgregent = &agent
 		}
-		statuses = append(statuses, status.WithUnreachable(m.unreachableMembers()))
+		statuses = append(statuses, status.WithProbes(m.Probes))
 	}
 	return statuses
 }

@@ -70,3 +70,20 @@ func TestProbesReplaceLastPollInForecast(t *testing.T) {
 		require.Equal(t, outcome == postgres.ProbePassed, f.evaluate().Failover.Possible)
 	}
 }
+
+func TestForecastWithRefusedReplication(t *testing.T) {
+	for _, refusing := range []string{"pg2", "pg3"} {
+		f := healthy()
+		f.configure(`,"synchronous_mode":"quorum"`)
+		f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2,pg3","quorum":1}`
+		f.pg2.Status.Pgregent.ReceiveRate = 1 // Either standby can win.
+		require.False(t, f.evaluate().Failover.Unreplicated)
+		for _, m := range []*Member{f.pg2, f.pg3} {
+			m.Probes = api.Probes{Member: m.Name,
+				Results: []postgres.ProbeResult{{Kind: postgres.ProbeReplication, Target: refusing, Outcome: postgres.ProbeFailed}}}
+		}
+		failover := f.evaluate().Failover
+		require.True(t, failover.Unreplicated, refusing)
+		require.Greater(t, failover.OutageSeconds, 30.0, refusing)
+	}
+}

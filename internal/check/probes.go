@@ -69,6 +69,8 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 	switch r.Kind {
 	case api.ProbeState:
 		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
+	case postgres.ProbeChecksums:
+		return e.hasProblem(m, problem.DataDamaged)
 	case api.ProbeGuard:
 		return e.hasProblem(m, problem.PromotionBlocked)
 	case api.ProbeAPI:
@@ -154,6 +156,11 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeRestartWouldFail
 		attempt = "a promotion or crash recovery"
 		verb = " would fail: "
+	case postgres.ProbeChecksums:
+		severity = Warning
+		code = codeChecksumFailed
+		attempt = "the data"
+		verb = " may be damaged: "
 	case postgres.ProbeProcesses:
 		severity = Warning
 		code = codeProcessSuspended
@@ -166,7 +173,7 @@ func (e *evaluation) reportProbes(g probeGroup) {
 	case postgres.ProbePermissions:
 		severity = Warning
 		code = codePathUnwritable
-		attempt = "write access to PostgreSQL's files"
+		attempt = "access to PostgreSQL's files"
 		verb = " would fail: "
 	case api.ProbeState:
 		code = codeStateNotWritable
@@ -255,18 +262,6 @@ func (m Member) refusesSessions() bool {
 	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
 		return r.Kind == postgres.ProbeLogin && r.Target == "" && r.Outcome == postgres.ProbeFailed
 	})
-}
-
-// promotionObstacles returns the failed probes that would make a promotion fail too. A promotion needs the last WAL segment, and a
-// new session of the agent. A login that has only timed out does not count.
-func (m Member) promotionObstacles() (found []problem.Problem) {
-	for _, r := range m.Probes.Results {
-		refusesAgent := r.Kind == postgres.ProbeLogin && r.Target == "" && r.SQLState != ""
-		if r.Outcome == postgres.ProbeFailed && (refusesAgent || r.Kind == postgres.ProbeWAL) {
-			found = append(found, problem.Problem{Code: problem.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy})
-		}
-	}
-	return found
 }
 
 // unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.

@@ -90,9 +90,6 @@ func readEndpoints() []Endpoint {
 	overview := e("/overview", "Cluster summary: health, members, failover forecast and outage history.",
 		"200 502", (*API).getOverview)
 	overview.Extension = true
-	links := e(linksPath, "The members that this one cannot reach now, for `pgregent whatif`.", "200", (*API).getLinks)
-	links.Extension = true
-	links.Role = RoleRead
 	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
 		"200 503", serveSnapshot)
 	held.Extension = true
@@ -128,7 +125,6 @@ func readEndpoints() []Endpoint {
 		e("/failsafe", "The failsafe list: member names and API URLs.", "200 502", (*API).getFailsafe),
 		e("/metrics", "Prometheus metrics.", "200", (*API).getMetrics),
 		overview,
-		links,
 		held,
 		eventLog,
 		decisions,

@@ -14,7 +14,7 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	}
 	conf := s.conf.LastApplied()
 	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
-	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, options)
+	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, s.verifier.VerifiedAt(), options)
 	// The status query does not read every catalog that a login reads.
 	first := results[0]
 	hasNoSession := first.Kind == postgres.ProbeLogin && first.Target == "" && first.Outcome == postgres.ProbeFailed

@@ -48,12 +48,13 @@ func (s *session) statusesForForecast(ctx context.Context) ([]rest.PollResult, e
 			return nil, fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
 	}
-	s.refreshLinks(ctx, statuses)
+	s.addProbes(ctx, statuses)
 	return statuses, nil
 }
 
-// refreshLinks asks each member whom it cannot reach now. If that fails, its status has the result of its last poll.
-func (s *session) refreshLinks(ctx context.Context, statuses []rest.PollResult) {
+// addProbes has each member run the probes of check, so that both commands forecast from the same facts. If that fails, the
+// forecast relies on its status.
+func (s *session) addProbes(ctx context.Context, statuses []rest.PollResult) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -63,8 +64,8 @@ func (s *session) refreshLinks(ctx context.Context, statuses []rest.PollResult) 
 		}
 		m, _ := s.clusterState.Member(a.Member)
 		wg.Go(func() {
-			if names, err := s.client.UnreachableFrom(ctx, m.APIURL); err == nil {
-				statuses[i] = a.WithUnreachable(names)
+			if probes, err := s.client.Probes(ctx, m.APIURL, memberTimeout/2); err == nil {
+				statuses[i] = a.WithProbes(probes)
 			}
 		})
 	}

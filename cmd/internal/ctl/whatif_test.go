@@ -189,7 +189,7 @@ func TestWhatIfAsksMembersForBrokenLinks(t *testing.T) {
 	responses := statuses()
 	responses["dcs_voters"] = `{"voters":["pg1","pg2","w"]}`
 	require.Regexp(t, "^OK: ", program(t, responses)("whatif", "--lost", "w"))
-	responses["pg1 /links"] = `{"member":"pg1","unreachable":["pg2"]}`
-	responses["pg2 /links"] = `{"member":"pg2","unreachable":["pg1"]}`
+	responses["pg1 /probes"] = `{"member":"pg1","results":[{"kind":"api","target":"pg2","outcome":"failed"}]}`
+	responses["pg2 /probes"] = `{"member":"pg2","results":[{"kind":"api","target":"pg1","outcome":"failed"}]}`
 	require.Regexp(t, "^OUTAGE: (?s:.*)repair the network between pg1 and pg2", program(t, responses)("whatif", "--lost", "w"))
 }

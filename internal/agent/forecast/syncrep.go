@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -65,6 +66,15 @@ type commitStall struct {
 	heldStandbys  []string // see Forecast.HeldStandbys
 }
 
+// isWorseThan orders the stalls under different candidates, because a forecast must hold for whichever of them wins.
+func (s commitStall) isWorseThan(other commitStall) bool {
+	return cmp.Or(
+		compareFalseFirst(s.blockedReason != "", other.blockedReason != ""),
+		cmp.Compare(len(s.heldStandbys), len(other.heldStandbys)),
+		cmp.Compare(max(s.duration, s.minOutage), max(other.duration, other.minOutage)),
+	) > 0
+}
+
 // predictCommitStall determines whether commits complete under the given leader, by running package syncrep until it
 // settles.
 func (w *simulation) predictCommitStall(leader string) commitStall {
@@ -113,6 +123,9 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		if w.losesStandby(wanted.Excluded) { // That one seems to be on the way until its key expires.
 			stall.minOutage = d.TTL + standbyReplacementTime
 		}
+		if w.refusesStandby(leader) { // So does that one, for as long as a new leader waits for any standby.
+			stall.duration = replication.FirstStandbyTimeout + standbyReplacementTime
+		}
 		return stall
 	case now && isNewLeader: // It selects only standbys that stream from it.
 		return commitStall{duration: standbyReplacementTime, heldStandbys: held}
@@ -131,16 +144,26 @@ func (w *simulation) losesStandby(excluded syncrep.Names) bool {
 	})
 }
 
+// refusesStandby reports whether a possible synchronous standby has failed to open a replication connection to the leader.
+func (w *simulation) refusesStandby(leader string) bool {
+	return slices.ContainsFunc(w.possibleStandbys(leader), func(s *simMember) bool {
+		_, failed := s.Probes.FailedReplication(leader)
+		return failed
+	})
+}
+
 // holdsBackReplay reports whether a member's replay is delayed or paused.
 func (w *simulation) holdsBackReplay(name string) bool {
 	m, _ := w.beforeFailure.Member(name)
 	return policy.HoldsBackReplay(m)
 }
 
-// cannotFollow reports whether a standby would have to connect to the leader, and would not because of its replay.
+// cannotFollow reports whether a standby would have to connect to the leader, and would not, because of its replay or
+// because that connection fails.
 func (w *simulation) cannotFollow(s *simMember, leader string) bool {
 	staysConnected := leader == w.beforeFailure.Leader.Name && s.Status.ReplicationState == cluster.ReplicationStreaming
-	return !staysConnected && w.holdsBackReplay(s.Member)
+	_, isRefused := s.Probes.FailedReplication(leader)
+	return !staysConnected && (isRefused || w.holdsBackReplay(s.Member))
 }
 
 // missedStandbys returns the standbys that only their replay keeps from being synchronous, if there are too few others.
@@ -149,7 +172,7 @@ func (w *simulation) missedStandbys(wanted syncrep.Target) (names []string) {
 		return nil
 	}
 	for _, s := range w.possibleStandbys(wanted.Leader) {
-		if w.cannotFollow(s, wanted.Leader) && !wanted.Excluded.Has(s.Member) {
+		if w.cannotFollow(s, wanted.Leader) && w.holdsBackReplay(s.Member) && !wanted.Excluded.Has(s.Member) {
 			names = append(names, s.Member)
 		}
 	}

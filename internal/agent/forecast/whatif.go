@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -111,7 +112,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 			_, lacks := w.mayLoseCommits(s)
 			f.Lacks = max(f.Lacks, lacks)
 			f.UnreadySlots = append(f.UnreadySlots, UnreadySlots(now, s.PollResult)...)
-			if other := w.predictCommitStall(s.Member); len(other.heldStandbys) > len(wait.heldStandbys) {
+			if other := w.predictCommitStall(s.Member); other.isWorseThan(wait) {
 				wait = other
 			}
 		}
@@ -212,7 +213,7 @@ func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
 			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
 	}
-	return api.FindProblem(problem.PromotionBlocked, s.PollResult)
+	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), s.Probes.PromotionObstacle())
 }
 
 // dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.

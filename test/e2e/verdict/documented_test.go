@@ -183,6 +183,11 @@ var documented = []condition{{
 	names:  "pg_hba",
 	repair: restoreConfig(standby),
 }, {
+	name:     "hba-omits-replication-accepted",
+	inject:   configure(standby, "postgresql.pg_hba", []string{"local all all peer", "hostssl all all all scram-sha-256"}),
+	repair:   restoreConfig(standby),
+	accepted: "replication_failed,hba_differs",
+}, {
 	name:   "every-standby-nosync",
 	inject: configure(standbys, "tags.nosync", true),
 	names:  "nosync",
@@ -294,6 +299,11 @@ var documented = []condition{{
 	repair:   restoreConfig(standbys),
 	accepted: "restore_command_hangs",
 }, {
+	name:     "restore-command-times-out-accepted",
+	inject:   configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 4; exit 1"),
+	repair:   restoreConfig(standbys),
+	accepted: "restore_command_hangs",
+}, {
 	name: "restore-command-hangs-reported",
 	inject: steps(configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),
 		eventually(shell(leader, "pgregent check | grep -q restore_command"))), // The agents wait for 15 s.
@@ -339,6 +349,9 @@ var documented = []condition{{
 	inject: shell(everyone, "chmod 770 $PGDATA"),
 	names:  "permissions|chmod",
 	repair: shell(everyone, "chmod 700 $PGDATA"),
+}, {
+	name:   "auto-configuration-unreadable",
+	inject: shell(standbys, "chmod 000 $PGDATA/postgresql.auto.conf"),
 }, {
 	name:   "commit-log-read-only",
 	inject: shell(standbys, "chmod 400 $PGDATA/pg_xact/* $PGDATA/pg_multixact/offsets/*"),
@@ -388,6 +401,10 @@ var documented = []condition{{
 	name:   "index-checksum-wrong",
 	deep:   true,
 	inject: damage("history_pkey", "printf damage | dd of=$FILE bs=1 seek=14000 conv=notrunc"),
+}, {
+	name: "query-read-a-damaged-page", // PostgreSQL knows of the damage, so check must not need --deep.
+	inject: steps(damage("history", "printf damage | dd of=$FILE bs=1 seek=14000 conv=notrunc"),
+		shell(standby, "! psql -Xc 'TABLE history' shop")),
 }, {
 	name: "table-file-stale",
 	deep: true,

@@ -16,6 +16,8 @@ func checkWritable(path string, isDir bool) error {
 	return unix.Access(path, unix.R_OK|unix.W_OK)
 }
 
+func checkReadable(path string) error { return unix.Access(path, unix.R_OK) }
+
 // diskOf inspects the file system that contains path.
 func diskOf(name, path string) (postgres.Disk, bool) {
 	var st unix.Statfs_t

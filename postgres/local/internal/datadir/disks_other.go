@@ -8,3 +8,5 @@ import "github.com/pgregent/pgregent/postgres"
 func diskOf(_, _ string) (postgres.Disk, bool) { return postgres.Disk{}, false }
 
 func checkWritable(string, bool) error { return nil }
+
+func checkReadable(string) error { return nil }

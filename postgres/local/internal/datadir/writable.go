@@ -16,7 +16,7 @@ import (
 
 // These functions ask the kernel instead of creating a file, which would make a concurrent DROP TABLESPACE fail.
 
-// Unwritable is a file that PostgreSQL may not write, or a directory in which it may not create one.
+// Unwritable is a file that PostgreSQL may not read or write, or a directory in which it may not create one.
 type Unwritable struct {
 	Path string
 	Err  error
@@ -92,7 +92,32 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 			check(filepath.Dir(d.resolve(logDir)), true, true)
 		}
 	}
+	return append(found, d.findUnreadable()...)
+}
+
+// findUnreadable examines the configuration files, and the other files at the top of the data directory. A start reads the
+// former, and pg_basebackup and pg_rewind fail on any of them.
+func (d *Dir) findUnreadable() (found []Unwritable) {
+	paths, _ := filepath.Glob(fsutil.GlobEscape(d.Path) + "/*")
+	if d.ConfigDir != d.Path {
+		for _, name := range d.configFileNames() {
+			paths = append(paths, d.ResolveConfigPath(name))
+		}
+	}
+	for _, path := range paths {
+		if !isRegularFile(path) {
+			continue
+		}
+		if err := checkReadable(path); isDenied(err) {
+			found = append(found, Unwritable{path, err})
+		}
+	}
 	return found
+}
+
+func isRegularFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // resolve returns the absolute form of a path in a parameter.
@@ -146,6 +171,9 @@ func (d *Dir) topDirectory(path string) string {
 	}
 	depth := 1
 	parts := strings.Split(name, "/")
+	if len(parts) == 1 && isRegularFile(path) {
+		return path
+	}
 	if parts[0] == "pg_tblspc" { // The links are its entries.
 		depth = min(2, len(parts))
 	}

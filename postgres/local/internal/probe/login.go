@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -136,6 +137,8 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 		r.Remedy = runOnPrimary("ALTER DATABASE " + pgsql.QuoteIdent(db.Name) + " ALLOW_CONNECTIONS true")
 	case r.SQLState == undefinedDatabase:
 		r.Remedy = "restore the database's directory, or reinitialize this member from one that has it"
+	case strings.HasPrefix(r.SQLState, internalErrorClass):
+		r.Remedy += "; if a file is damaged, reinitialize this member from a sound one"
 	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword: // Other rules may apply to applications.
 		r.Outcome = postgres.ProbeUnknown
 		r.Remedy = "let the superuser connect to the database from its own host, in postgresql.pg_hba"

@@ -27,6 +27,7 @@ const (
 	undefinedDatabase    = "3D000"
 	undefinedObject      = "42704"
 	tooManyConnections   = "53300"
+	internalErrorClass   = "XX" // includes data_corrupted and index_corrupted
 )
 
 // prober holds the state of one run.
@@ -37,8 +38,8 @@ type prober struct {
 	useSocket bool // for the logins to the databases
 }
 
-// Run implements postgres.Prober.
-func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun,
+// Run implements postgres.Prober. verifiedAt is the time of the last verification of the data files.
+func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun, verifiedAt time.Time,
 	options postgres.ProbeOptions) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
@@ -80,7 +81,8 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		logins = p.loginToAll(ctx, conn, before, options.Commit)
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before))
+	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
+		checkChecksums(before, verifiedAt))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
