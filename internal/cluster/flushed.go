@@ -18,8 +18,8 @@ type FlushedWAL struct {
 	Major int `json:"major,omitempty"`
 	// Primary is the member that recorded the positions.
 	Primary string `json:"primary,omitempty"`
-	// CommitsWait reports whether the primary's commits have waited for standbys, by default, ever since a moment when all
-	// synchronous standbys were within maximum_lag_on_failover.
+	// CommitsWait reports whether the primary's commits have waited for standbys, by default, ever since a WAL position
+	// that all synchronous standbys have reached, or missed by at most maximum_lag_on_failover.
 	CommitsWait bool `json:"commits_wait,omitempty"`
 	// Members holds a position for the primary and for each of its standbys.
 	Members map[string]wal.Position `json:"members,omitempty"`

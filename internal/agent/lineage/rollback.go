@@ -48,6 +48,14 @@ type Rollback struct {
 
 	verifiedPostmasterStart time.Time // start time of the standby's postmaster that has reached its recorded position
 	AheadOfEpoch            uint64    // the epoch whose primary this standby is ahead of
+
+	waitStart commitWaitStart
+}
+
+// commitWaitStart is the position from which a server's commits have waited for standbys by default. It is zero while they do not.
+type commitWaitStart struct {
+	postmasterStart time.Time
+	lsn             wal.LSN
 }
 
 // NewRollback returns a Rollback that knows of no lost WAL.
@@ -174,6 +182,8 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		branch := r.lineage.LocalBranch()
 		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
 		f.Primary, f.CommitsWait = r.self.Name, false
+		r.waitStart = commitWaitStart{}
+		r.trackCommitWait(branch.End.LSN) // A standby already has the settings with which it will be promoted.
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
 			f = f.AdvanceMember(r.self.Name, branch.End)
 		}
@@ -194,8 +204,9 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Major = s.Control.CatalogMajor
 	// Commits that did not wait must have reached the standbys before their lag stops mattering.
-	f.CommitsWait = r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit) &&
-		(f.CommitsWait && f.Primary == r.self.Name || r.votersAreCurrent())
+	waits := r.trackCommitWait(s.Current)
+	isEstablished := f.CommitsWait && f.Primary == r.self.Name
+	f.CommitsWait = waits && (isEstablished || r.votersHaveReached(r.waitStart.lsn))
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
@@ -219,12 +230,29 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	})
 }
 
-// votersAreCurrent reports whether every standby in the key sync is within maximum_lag_on_failover of this primary.
-func (r *Rollback) votersAreCurrent() bool {
+// trackCommitWait reports whether the server's settings make commits wait for standbys, and updates r.waitStart. end is the end
+// of its WAL.
+//
+// Only the WAL before that start can hold commits that did not wait. If the standbys had to catch up with the current position
+// instead, a bulk load that begins soon after a promotion would prevent a failover for as long as it runs.
+func (r *Rollback) trackCommitWait(end wal.LSN) bool {
+	s := r.server.Status
+	waits := r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit)
+	switch {
+	case !waits:
+		r.waitStart = commitWaitStart{}
+	case r.waitStart.lsn == 0 || !r.waitStart.postmasterStart.Equal(s.PostmasterStart):
+		r.waitStart = commitWaitStart{postmasterStart: s.PostmasterStart, lsn: end}
+	}
+	return waits
+}
+
+// votersHaveReached reports whether no standby in the key sync is more than maximum_lag_on_failover behind a position.
+func (r *Rollback) votersHaveReached(lsn wal.LSN) bool {
 	s := r.server.Status
 	for _, name := range r.store.Sync.Standbys {
 		if !slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
-			return strings.EqualFold(w.ApplicationName, name) && int64(s.Current-w.Flushed) <= r.store.Config.MaximumLagOnFailover
+			return strings.EqualFold(w.ApplicationName, name) && int64(lsn-w.Flushed) <= r.store.Config.MaximumLagOnFailover
 		}) {
 			return false
 		}
