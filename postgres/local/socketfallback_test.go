@@ -28,3 +28,17 @@ func TestSocketFallback(t *testing.T) {
 	r.createComponents()
 	require.Equal(t, "1", r.sql("SELECT 1"))
 }
+
+// TestSocketInDataDirectory checks that a dry run does not collide with the lock file of the running server's socket.
+//
+//make:test
+func TestSocketInDataDirectory(t *testing.T) {
+	r := newRig(t, "15", nil)
+	r.must(r.Initdb(t.Context(), nil))
+	settings := r.settings()
+	settings.Parameters["unix_socket_directories"] = "."
+	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	reason, err := r.conf.TryStart(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, reason)
+}

@@ -76,7 +76,7 @@ func (r *dryRun) linkUserFiles() error {
 	for _, e := range entries {
 		name := e.Name()
 		own := strings.HasPrefix(name, "pg_") || strings.HasPrefix(name, "postmaster.") ||
-			strings.HasPrefix(name, "postgresql.") ||
+			strings.HasPrefix(name, "postgresql.") || strings.HasPrefix(name, ".s.PGSQL.") ||
 			strings.HasSuffix(name, ".signal") || slices.Contains([]string{"base", "global", "PG_VERSION",
 			"backup_label", "tablespace_map"}, name)
 		if !own {
