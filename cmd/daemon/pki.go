@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -49,6 +50,10 @@ func (d *daemon) checkBinding() error {
 	c := d.config
 	if c.PKI.Dir == "" {
 		return nil
+	}
+	if id, err := pki.Dir(c.PKI.Dir).Identity(); err == nil && id.Name != c.Name {
+		return fmt.Errorf("%w: name is %s, but the certificate in %s belongs to %s, and not even pgregent member claim renames a "+
+			"member; restore the previous name, or add a new member with pgregent join", binding.ErrMismatch, c.Name, c.PKI.Dir, id.Name)
 	}
 	if err := pki.Dir(c.PKI.Dir).CheckBinding(c.Name, c.PostgreSQL.DataDir); err != nil {
 		return fmt.Errorf("%w; add a copy with pgregent join under another name, or, if %s itself was moved or its "+
