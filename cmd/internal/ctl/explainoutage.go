@@ -83,11 +83,10 @@ func outageTitle(o events.Outage) string {
 
 // outageDuration formats how long the cluster did not accept writes.
 func outageDuration(o events.Outage, now time.Time) string {
-	end := o.Ended
-	if end.IsZero() {
-		return formatDuration(now.Sub(o.Began)) + " so far"
+	text := formatDuration(o.Ended.Sub(o.Began))
+	if o.Ended.IsZero() {
+		text = formatDuration(now.Sub(o.Began)) + " so far"
 	}
-	text := formatDuration(end.Sub(o.Began))
 	if o.AtMost {
 		text = "at most " + text
 	}

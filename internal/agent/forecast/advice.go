@@ -145,6 +145,9 @@ func describePhase(phase string, o events.Outage) string {
 	case events.PhaseStandby:
 		return "waiting for a synchronous standby"
 	case events.PhaseNotice:
+		if o.AtMost {
+			return fmt.Sprintf("at most until %s detected the failure", o.To)
+		}
 		return fmt.Sprintf("until %s detected the failure", o.To)
 	case events.PhasePaused:
 		return "while the cluster was paused"
