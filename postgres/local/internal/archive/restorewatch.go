@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"net"
 	"strconv"
 	"sync"
@@ -34,10 +35,11 @@ type restoreWatch struct {
 	mu         sync.Mutex
 	command    pgproc.RecoveryCommand // at progressAt
 	progressAt time.Time
-	// hangs counts the hangs since the server last streamed or changed its upstream. Each doubles the timeout, so that a
-	// standby that depends on a very slow archive still gets its WAL.
-	hangs    int
-	upstream string
+	// hangs counts the consecutive hangs of hungRequest since the server last started, streamed or changed its upstream. Each
+	// doubles the timeout, so that a standby that depends on a very slow archive still gets its WAL.
+	hangs       int
+	hungRequest string // the command line, which names the file
+	upstream    string
 }
 
 // WatchRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It does not block.
@@ -49,7 +51,8 @@ func (a *Archiver) WatchRestore(st postgres.Status) {
 	go func() { // The disk may hang.
 		defer w.mu.Unlock()
 		upstream := net.JoinHostPort(st.FollowsHost, strconv.Itoa(st.FollowsPort))
-		if st.Streaming || st.Responding && upstream != w.upstream {
+		hasNewUpstream := st.Responding && upstream != w.upstream
+		if st.Streaming || hasNewUpstream || errors.Is(st.Err, postgres.ErrNotRunning) {
 			w.hangs = 0
 			w.upstream = upstream
 		}
@@ -104,6 +107,10 @@ func (a *Archiver) bypassIfHung(timeout time.Duration) {
 	interrupt(command, timelines.BypassSignal)
 	a.log.Warn("interrupted restore_command because it hangs; bypassing the WAL archive", "idle", timeout)
 	w.command = pgproc.RecoveryCommand{}
+	if command.CommandLine != w.hungRequest { // The server has found the previous file, in pg_wal if not in the archive.
+		w.hungRequest = command.CommandLine
+		w.hangs = 0
+	}
 	w.hangs++
 }
 

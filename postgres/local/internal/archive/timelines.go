@@ -43,6 +43,8 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 			if errors.Is(call.Err(), context.DeadlineExceeded) {
 				a.log.WarnContext(ctx, "the WAL archive did not respond; using a timeline number that it may already have",
 					"timeline", uint32(tl), "timeout", reserveTimeout)
+			} else { // The archive responds, so the promotion should replay its WAL despite an earlier failure.
+				_ = os.Remove(a.dir.WALFile(timelines.BypassMarker))
 			}
 			break
 		}
@@ -124,7 +126,11 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	defer cancelFetch()
 	began := time.Now()
 	hasNext := a.hasTimeline(fetching, next)
-	if time.Since(began) > reserveTimeout {
+	if time.Since(began) > reserveTimeout && fetching.Err() == nil { // One slow response is no reason for an alarm.
+		began = time.Now()
+		hasNext = a.hasTimeline(fetching, next)
+	}
+	if time.Since(began) > reserveTimeout || errors.Is(fetching.Err(), context.DeadlineExceeded) {
 		found = append(found, problem.Problem{
 			Code: problem.RestoreCommandHangs,
 			Cause: fmt.Sprintf("restore_command did not return within %v; that delays a failover or restart by several seconds, "+

@@ -96,7 +96,7 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 }
 
 // findUnreadable examines the configuration files, and the other files at the top of the data directory. A start reads the
-// former, and pg_basebackup and pg_rewind fail on any of them.
+// former, and pg_basebackup and pg_rewind copy nearly all of them.
 func (d *Dir) findUnreadable() (found []Unwritable) {
 	paths, _ := filepath.Glob(fsutil.GlobEscape(d.Path) + "/*")
 	if d.ConfigDir != d.Path {

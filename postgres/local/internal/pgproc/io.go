@@ -43,6 +43,7 @@ func ProcessGroupIO(group int) (sum uint64, ok bool) {
 // RecoveryCommand is a command that the startup process is waiting for.
 type RecoveryCommand struct {
 	PID         int
+	CommandLine string
 	Descendants []int
 	Transferred uint64 // bytes that all of these processes have read and written
 }
@@ -56,10 +57,11 @@ func FindRecoveryCommand(postmaster int, name string) RecoveryCommand {
 		return RecoveryCommand{}
 	}
 	pids := children[i].descendantPIDs
-	if cmdline, _ := os.ReadFile(ProcPath(pids[0], "cmdline")); !strings.Contains(string(cmdline), name) {
+	cmdline, _ := os.ReadFile(ProcPath(pids[0], "cmdline"))
+	if !strings.Contains(string(cmdline), name) {
 		return RecoveryCommand{}
 	}
-	command := RecoveryCommand{PID: pids[0], Descendants: pids[1:]}
+	command := RecoveryCommand{PID: pids[0], CommandLine: string(cmdline), Descendants: pids[1:]}
 	for _, pid := range pids {
 		counts, _ := os.ReadFile(ProcPath(pid, "io"))
 		command.Transferred += transferredBytes(string(counts))

@@ -14,13 +14,16 @@ copy=pg_wal/pgregent.$timeline.archived
 bypassed=pg_wal/pgregent.archive-bypassed
 
 # A standby asks the archive many times in a start or a failover, and does nothing else meanwhile. So after a slow failure, it
-# leaves the archive alone for 10 seconds. Recovery without standby.signal would end at the first missing file.
+# leaves the archive alone for 10 seconds.
 bypass() {
-	$follow_archive || date +%s >$bypassed
+	$follow_archive && return
+	echo "pgregent: restore_command failed slowly for $file; a standby now bypasses the archive for 10 seconds" >&2
+	date +%s >$bypassed
 }
 
+# Only a running standby asks again. Other recovery would end at the first missing file, and pg_rewind would fail.
 is_bypassed() {
-	[ -f standby.signal ] && [ -f $bypassed ] && read -r since <$bypassed || return 1
+	[ -f standby.signal ] && [ -f postmaster.pid ] && [ -f $bypassed ] && read -r since <$bypassed || return 1
 	[ "$began" -ge "$since" ] && [ "$began" -lt $((since + 10)) ]
 }
 
@@ -91,7 +94,7 @@ esac
 
 /bin/sh -c "$3"
 status=$?
-if [ $status != 0 ] && [ "$(date +%s)" -ge $((began + 2)) ]; then
+if [ $status != 0 ] && [ "$(date +%s)" -ge $((began + 3)) ]; then
 	bypass
 fi
 exit $status

@@ -3,7 +3,9 @@ package timelines
 import (
 	"os"
 	"os/exec"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -28,6 +30,32 @@ func TestWriteMissing(t *testing.T) {
 	require.NoFileExists(t, historyPath(dir, 1))
 	require.EqualValues(t, len(ownEntry), fsutil.FileSize(historyPath(dir, 2)))
 	require.EqualValues(t, 3, Newest(dir, 1))
+}
+
+func TestBypass(t *testing.T) {
+	standby := []string{"standby.signal", "postmaster.pid"}
+	for name, c := range map[string]struct {
+		files    []string
+		age      time.Duration
+		restores bool
+	}{
+		"running standby":        {files: standby},
+		"expired":                {files: standby, age: time.Minute, restores: true},
+		"the clock was set back": {files: standby, age: -time.Hour, restores: true},
+		"pg_rewind":              {files: []string{"standby.signal"}, restores: true},
+		"point-in-time recovery": {files: []string{"recovery.signal", "postmaster.pid"}, restores: true},
+	} {
+		dir := newDirOnTimeline2(t)
+		require.NoError(t, InstallFilter(dir, "true", false))
+		for _, file := range c.files {
+			require.NoError(t, os.WriteFile(dir.Join(file), nil, 0o600))
+		}
+		since := strconv.FormatInt(time.Now().Add(-c.age).Unix(), 10)
+		require.NoError(t, os.WriteFile(dir.WALFile(BypassMarker), []byte(since+"\n"), 0o600))
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", FilterScript, "restore", "000000010000000000000001", "true")
+		cmd.Dir = dir.Path
+		require.Equal(t, c.restores, cmd.Run() == nil, name)
+	}
 }
 
 func TestCollisionOutlastsOneFailedFetch(t *testing.T) {
