@@ -104,7 +104,7 @@ func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServe
 			continue
 		}
 		if r.Kind == postgres.ProbeCommit {
-			r.Error += "; this was at " + m.host.Date().UTC().Format(time.RFC3339) + ", and only `pgregent check` tries again"
+			r.Error += "; this was at " + m.host.Date().UTC().Format(time.RFC3339) + "; run `pgregent check` to try again"
 		}
 		failed = append(failed, r)
 	}

@@ -99,6 +99,9 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{heldStandbys: held, blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
+		if w.refusesStandby(leader) {
+			h.remedies = append(h.remedies, "repair the replication connections to "+leader+", which `pgregent check` reports")
+		}
 		for _, name := range held {
 			m, _ := w.beforeFailure.Member(name)
 			h.remedies = append(h.remedies, ReleaseReplayRemedy(m))

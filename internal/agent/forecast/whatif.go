@@ -100,7 +100,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	wait := w.predictCommitStall(next.Member)
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
-		if api.FindProblem(problem.RestoreCommandHangs, next.PollResult).Code != "" {
+		if slices.ContainsFunc(w.survivors, restoreHangs) { // Any of them may win, or be the standby that commits wait for.
 			f.Outage += hungRestoreDelay
 		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
@@ -207,6 +207,10 @@ func (f Forecast) DescribeReplay() string {
 // DescribeOutage returns Outage, followed by DescribeReplay.
 func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
 
+func restoreHangs(s *simMember) bool {
+	return api.FindProblem(problem.RestoreCommandHangs, s.PollResult).Code != ""
+}
+
 // promotionObstacle returns the reason for which a member's promotion is expected to fail, or the zero Problem.
 func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 	if m, _ := w.beforeFailure.Member(s.Member); m.DiskUnwritable {
@@ -230,5 +234,5 @@ func (w *simulation) dependsOnFailingPromotion(next *simMember, snap dcs.Snapsho
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.
 const promotionTime = 500 * time.Millisecond
 
-// hungRestoreDelay is how long the controller needs to notice and interrupt a restore_command that hangs.
-const hungRestoreDelay = 8 * time.Second
+// hungRestoreDelay allows for a restore_command that hangs once on the new leader, and then on its standby.
+const hungRestoreDelay = 15 * time.Second

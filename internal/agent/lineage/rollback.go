@@ -92,6 +92,9 @@ func (r *Rollback) Observe() {
 	if !s.Responding {
 		return
 	}
+	if s.Role == postgres.RolePrimary {
+		r.trackCommitWait(s.Current)
+	}
 	at := s.Position()
 	if s.Role == postgres.RolePrimary && open {
 		r.walEndUnconfirmed = false
@@ -183,7 +186,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
 		f.Primary, f.CommitsWait = r.self.Name, false
 		r.waitStart = commitWaitStart{}
-		r.trackCommitWait(branch.End.LSN) // A standby already has the settings with which it will be promoted.
+		r.trackCommitWait(branch.End.LSN) // Observe withdraws this if the new primary does not wait.
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
 			f = f.AdvanceMember(r.self.Name, branch.End)
 		}
