@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -57,6 +58,8 @@ type Client struct {
 
 	accounts   accountSet
 	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
+
+	terminatedLogins atomic.Int64 // by terminateDeadlockedLogins
 
 	mu             sync.Mutex
 	sessionProblem string // why the agent's regular session is rejected
@@ -146,7 +149,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 		defer again.closeParked()
 		cfg.DialFunc = again.connect
 	}
-	return pgconn.ConnectConfig(ctx, cfg)
+	return cl.connectYieldingToReplay(ctx, t.Host, cfg)
 }
 
 // requirePrimary rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at

@@ -1,0 +1,75 @@
+package pgclient
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+)
+
+// A login on a standby and WAL replay can wait for each other, and the login ignores the loss of its client. Replay and all other
+// logins then stall for max_standby_streaming_delay. The agent's own logins must not cause that, so they give way.
+
+const (
+	// deadlockPollInterval is also how long the startup process waits before its title says so.
+	deadlockPollInterval = 500 * time.Millisecond
+	// replayWakeInterval is the longest sleep of the startup process during a recovery conflict.
+	replayWakeInterval = time.Second
+	adminShutdown      = "57P01"
+)
+
+// connectYieldingToReplay opens a connection. A local login that stands in the way of replay is terminated and repeated.
+func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg *pgconn.Config) (*pgconn.PgConn, error) {
+	if isLocal := filepath.IsAbs(host) || host == LocalHost(cl.cfg.ListenHosts); !isLocal {
+		return pgconn.ConnectConfig(ctx, cfg)
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	go func() {
+		for op.Sleep(ctx, deadlockPollInterval) == nil {
+			cl.terminateDeadlockedLogins(ctx)
+		}
+	}()
+	for {
+		before := cl.terminatedLogins.Load()
+		conn, err := pgconn.ConnectConfig(ctx, cfg)
+		var refusal *pgconn.PgError
+		wasTerminated := errors.As(err, &refusal) && refusal.Code == adminShutdown
+		if !wasTerminated || cl.terminatedLogins.Load() == before {
+			return conn, err
+		}
+		// An immediate attempt could be in the way again.
+		if err := op.Sleep(ctx, replayWakeInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// terminateDeadlockedLogins terminates the logins of the agents' users that wait for a lock while replay waits too. It reads
+// process titles, because a query would wait for the same lock.
+func (cl *Client) terminateDeadlockedLogins(ctx context.Context) {
+	postmaster, err := cl.dir.PostmasterPID()
+	if err != nil || cl.dir.IsPrimary() {
+		return
+	}
+	waiting := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !strings.HasSuffix(c.Title, " waiting") })
+	if !slices.ContainsFunc(waiting, func(c pgproc.Child) bool { return c.HasType("startup") }) {
+		return
+	}
+	for _, c := range waiting {
+		isOurs := c.HasType(cl.Credentials(Superuser).Username, cl.Credentials(Rewind).Username) // The user takes the place of the type.
+		isLogin := strings.HasSuffix(c.Title, " startup waiting") || strings.HasSuffix(c.Title, " authentication waiting")
+		if isOurs && isLogin {
+			cl.terminatedLogins.Add(1)
+			c.Terminate()
+			cl.log.InfoContext(ctx, "terminated a login that may block WAL replay", "pid", c.InnerPID)
+		}
+	}
+}
