@@ -30,6 +30,10 @@ func (r *recorder) trackLeader(m Cycle) {
 		return
 	}
 	member, ok := m.Cluster.Member(name)
+	isReleased := m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.StateReleased
+	if isReleased && r.lastLeader.epoch == m.LeaseRecord.Epoch && member.Pgregent != "" {
+		return // The leader key has outlived the lease. Without an epoch, it would be taken for that of a new Patroni leader.
+	}
 	now := observedLeader{name: name, keyVersion: member.Key.Version, livenessEvidence: "its member key",
 		lastDCSReadAt: m.wallTimeOf(m.Now - m.Store.SinceRead)}
 	at := now.lastDCSReadAt
