@@ -32,6 +32,7 @@ const (
 	codeConfigFileInvalid   problem.Code = "config_file_invalid"
 	codeRestartWouldFail    problem.Code = "restart_would_fail"
 	codeChecksumFailed      problem.Code = "checksum_failed"
+	codeSettingQuestionable problem.Code = "setting_questionable"
 	codeProcessSuspended    problem.Code = "process_suspended"
 	codePathUnwritable      problem.Code = "path_unwritable"
 	codeStateNotWritable    problem.Code = "state_not_writable"

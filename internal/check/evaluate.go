@@ -68,6 +68,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkMissingMembers()
 		e.checkVoters()
 		e.checkPause()
+		e.checkDynamicConfig()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkPreferredSite()
@@ -284,6 +285,13 @@ func (e *evaluation) checkAvailability() *Failover {
 		e.reportHeldStandby(name)
 	}
 	return failover
+}
+
+// checkDynamicConfig notes the settings that do not have the effect that they suggest. Many of them are harmless remains of Patroni.
+func (e *evaluation) checkDynamicConfig() {
+	for _, warning := range e.clusterState.Config.Warnings {
+		e.addFinding(OK, codeSettingQuestionable, "", warning, "correct or remove the setting with `pgregent edit-config`")
+	}
 }
 
 // reportHeldStandby reports a standby that looks like a spare synchronous standby, but would be none after a failover.

@@ -443,6 +443,7 @@ var evaluateTests = []struct {
 		failProbe(f.pg3, postgres.ProbeProcesses, "")
 	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3 process_suspended:pg3"},
 	{"a query has read a damaged page", func(f *fixture) { failProbe(f.pg2, postgres.ProbeChecksums, "") }, Warning, "checksum_failed:pg2"},
+	{"a slot definition is ignored", func(f *fixture) { f.configure(`,"slots":{"type":"logical"}`) }, OK, "setting_questionable"},
 	{"no standby has its WAL", func(f *fixture) {
 		failProbe(f.pg2, postgres.ProbeWAL, "")
 		failProbe(f.pg3, postgres.ProbeWAL, "")

@@ -350,6 +350,11 @@ var documented = []condition{{
 	names:  "permissions|chmod",
 	repair: shell(everyone, "chmod 700 $PGDATA"),
 }, {
+	name:     "checkpoint-directory-unwritable-accepted",
+	inject:   shell(standby, "chmod 500 $PGDATA/pg_logical"),
+	repair:   shell(standby, "chmod 700 $PGDATA/pg_logical"),
+	accepted: "directory_unwritable,path_unwritable",
+}, {
 	name:   "auto-configuration-unreadable",
 	inject: shell(standbys, "chmod 000 $PGDATA/postgresql.auto.conf"),
 }, {

@@ -26,7 +26,7 @@ type Unwritable struct {
 // that state for as long as it writes to existing files, and then fails at its promotion. It is cheap enough for every
 // observation.
 func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
-	names := []string{".", "base", "global", "pg_xact", "pg_wal", "pg_wal/archive_status"}
+	names := slices.Concat([]string{"."}, serverDirectories, otherDirectories)
 	tablespaces, _ := os.ReadDir(d.Join("pg_tblspc"))
 	for _, t := range tablespaces {
 		names = append(names, filepath.Join("pg_tblspc", t.Name(), c.versionDir()))

@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// checkChecksums reports a damaged page that a query or a base backup has read. A later verification of all files supersedes that.
+// checkChecksums reports a damaged page that the server has counted. A later verification of all files supersedes that.
 func checkChecksums(c catalog, verifiedAt time.Time) postgres.ProbeResult {
 	if !c.ChecksumFailedAt.After(verifiedAt) {
 		return newResult(postgres.ProbeChecksums, "", nil, "")
