@@ -27,7 +27,8 @@ const (
 
 // connectYieldingToReplay opens a connection. A local login that stands in the way of replay is terminated and repeated.
 func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg *pgconn.Config) (*pgconn.PgConn, error) {
-	if isLocal := filepath.IsAbs(host) || host == LocalHost(cl.cfg.ListenHosts); !isLocal {
+	isLocal := filepath.IsAbs(host) || host == "localhost" || slices.Contains(cl.cfg.ListenHosts, host)
+	if !isLocal {
 		return pgconn.ConnectConfig(ctx, cfg)
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
