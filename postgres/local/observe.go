@@ -277,13 +277,13 @@ func (l *sqlObserver) queryStatusRow(ctx context.Context, s *Server) (statusRow,
 		if err != nil {
 			return statusRow{}, err
 		}
-		if _, err := conn.Prepare(ctx, "look", statusSQL, nil); err != nil {
+		if err := pgsql.Prepare(ctx, conn, "status", statusSQL); err != nil {
 			pgsql.Close(conn)
 			return statusRow{}, s.client.ClassifyError(err)
 		}
 		l.conn = conn
 	}
-	result := l.conn.ExecPrepared(ctx, "look", nil, nil, nil).Read()
+	result := pgsql.Read(ctx, l.conn, func() *pgconn.ResultReader { return l.conn.ExecPrepared(ctx, "status", nil, nil, nil) })
 	if result.Err != nil {
 		if l.conn.IsClosed() {
 			l.conn = nil

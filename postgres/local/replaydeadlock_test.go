@@ -50,3 +50,39 @@ func TestLoginYieldsToReplay(t *testing.T) {
 	b.must(pgsql.Exec(ctx, observer, "COMMIT"))
 	b.must(<-login)
 }
+
+// TestQueryYieldsToReplay checks that a query on a standby does not keep its snapshot while it waits for a replayed lock, and
+// that it still succeeds, or fails at the timeout of its session.
+//
+//make:test
+func TestQueryYieldsToReplay(t *testing.T) {
+	ctx := t.Context()
+	a := newRig(t, "15", nil).primary()
+	a.sql("CREATE TABLE public.t ()")
+	b := newRig(t, "15", nil).follow(a)
+	locker, observer, reader := a.openSession(nil), b.openSession(nil), b.openSession(nil)
+	a.must(pgsql.Exec(ctx, locker, "BEGIN; LOCK public.t; SELECT pg_switch_wal()"))
+	transactionWithLock := func(granted string) string {
+		id, _ := pgsql.QueryText(ctx, observer,
+			"SELECT virtualtransaction FROM pg_locks WHERE relation = 'public.t'::regclass AND granted = $1", granted)
+		return id
+	}
+	b.eventually("replay holds the lock", func() bool { return transactionWithLock("true") != "" })
+
+	impatient := b.openSession(map[string]string{"lock_timeout": "1s"})
+	if err := pgsql.Exec(ctx, impatient, "TABLE public.t"); sqlStateOf(err) != lockNotAvailable {
+		t.Fatalf("got %v, want a lock timeout", err)
+	}
+
+	query := make(chan error, 1)
+	go func() { query <- pgsql.Exec(ctx, reader, "TABLE public.t") }()
+	waited := map[string]bool{}
+	b.eventually("the query has waited in two transactions", func() bool {
+		if id := transactionWithLock("false"); id != "" {
+			waited[id] = true
+		}
+		return len(waited) > 1
+	})
+	a.must(pgsql.Exec(ctx, locker, "COMMIT"))
+	b.must(<-query)
+}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -145,7 +147,8 @@ func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (
 		return nil, err
 	}
 	defer pgsql.Close(conn)
-	result := conn.ExecParams(ctx, "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1", nil, nil, nil, nil).Read()
+	const sql = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1"
+	result := pgsql.Read(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, nil, nil, nil, nil) })
 	if result.Err != nil {
 		return nil, result.Err
 	}

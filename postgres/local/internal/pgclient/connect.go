@@ -24,6 +24,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -149,7 +150,15 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 		defer again.closeParked()
 		cfg.DialFunc = again.connect
 	}
-	return cl.connectYieldingToReplay(ctx, t.Host, cfg)
+	conn, err := cl.connectYieldingToReplay(ctx, t.Host, cfg)
+	if err != nil || t.Replication {
+		return conn, err
+	}
+	if err := pgsql.YieldToReplay(ctx, conn, cfg.RuntimeParams); err != nil {
+		pgsql.Close(conn)
+		return nil, err
+	}
+	return conn, nil
 }
 
 // requirePrimary rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at

@@ -31,7 +31,7 @@ func QueryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...str
 	for i, arg := range args {
 		values[i] = []byte(arg)
 	}
-	result := conn.ExecParams(ctx, sql, values, nil, nil, nil).Read()
+	result := Read(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, values, nil, nil, nil) })
 	if result.Err != nil {
 		return "", result.Err
 	}
@@ -43,7 +43,7 @@ func QueryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...str
 
 // Exec runs statements with the simple query protocol. The caller must quote all values.
 func Exec(ctx context.Context, conn *pgconn.PgConn, sql string) error {
-	return conn.Exec(ctx, sql).Close()
+	return retry(ctx, conn, func() error { return conn.Exec(ctx, sql).Close() })
 }
 
 // QuoteIdent quotes a name for SQL.

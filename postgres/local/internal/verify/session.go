@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 const (
@@ -51,7 +52,7 @@ func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte,
 	name, ok := s.prepared[sql]
 	if !ok {
 		name = fmt.Sprint("verify", len(s.prepared))
-		if _, err := s.conn.Prepare(ctx, name, sql, nil); err != nil {
+		if err := pgsql.Prepare(ctx, s.conn, name, sql); err != nil {
 			return nil, err
 		}
 		s.prepared[sql] = name
@@ -61,7 +62,9 @@ func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte,
 		values[i] = fmt.Append([]byte{}, arg)
 	}
 	const binaryFormat = 1
-	result := s.conn.ExecPrepared(ctx, name, values, nil, []int16{binaryFormat}).Read()
+	result := pgsql.Read(ctx, s.conn, func() *pgconn.ResultReader {
+		return s.conn.ExecPrepared(ctx, name, values, nil, []int16{binaryFormat})
+	})
 	if result.Err != nil || len(result.Rows) == 0 {
 		return nil, result.Err
 	}

@@ -1,0 +1,94 @@
+package pgsql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// A statement on a standby keeps its snapshot while it waits for a lock, and WAL replay may have to wait for that snapshot. The
+// agent must not delay replay, so its statements wait in short attempts, with no snapshot in between.
+
+const (
+	attemptLockTimeout = 200 * time.Millisecond
+	attemptBackoff     = 200 * time.Millisecond
+	// patienceKey is the entry of a connection's CustomData that limits the total time of the attempts. Zero means no limit.
+	patienceKey = "patience"
+)
+
+// YieldToReplay shortens the lock waits of a new session on a standby, and makes this package repeat its statements. settings are those
+// of the login. Their lock_timeout, or else their statement_timeout, then applies to all attempts of a statement together.
+func YieldToReplay(ctx context.Context, conn *pgconn.PgConn, settings map[string]string) error {
+	patience := parseTimeout(settings["lock_timeout"])
+	if patience == 0 {
+		patience = parseTimeout(settings["statement_timeout"])
+	}
+	isShortAlready := patience > 0 && patience <= attemptLockTimeout
+	if isShortAlready || conn.ParameterStatus("in_hot_standby") != "on" {
+		return nil
+	}
+	conn.CustomData()[patienceKey] = patience
+	return Exec(ctx, conn, fmt.Sprint("SET lock_timeout = ", attemptLockTimeout.Milliseconds()))
+}
+
+// parseTimeout parses a timeout that the agent has chosen, such as "5s" or "5000". It returns zero for no timeout.
+func parseTimeout(setting string) time.Duration {
+	if ms, err := strconv.Atoi(setting); err == nil {
+		return time.Duration(ms) * time.Millisecond
+	}
+	timeout, _ := time.ParseDuration(setting)
+	return timeout
+}
+
+// retry calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement has given way to replay
+// outside a transaction block.
+func retry(ctx context.Context, conn *pgconn.PgConn, statement func() error) error {
+	patience, yields := conn.CustomData()[patienceKey].(time.Duration)
+	for start := time.Now(); ; {
+		err := statement()
+		if !yields || !isReplayConflict(err) {
+			return err
+		}
+		isUsable := !conn.IsClosed() && conn.TxStatus() == 'I'
+		hasTime := patience == 0 || time.Since(start)+attemptBackoff+attemptLockTimeout < patience
+		if !isUsable || !hasTime || op.Sleep(ctx, attemptBackoff) != nil {
+			return err
+		}
+	}
+}
+
+func isReplayConflict(err error) bool {
+	const lockNotAvailable, serializationFailure, deadlockDetected = "55P03", "40001", "40P01"
+	var server *pgconn.PgError
+	if !errors.As(err, &server) {
+		return false
+	}
+	return server.Code == lockNotAvailable || server.Code == serializationFailure || server.Code == deadlockDetected
+}
+
+// Read returns the result of the statement that send starts on conn. The error is in the result.
+func Read(ctx context.Context, conn *pgconn.PgConn, send func() *pgconn.ResultReader) (result *pgconn.Result) {
+	_ = retry(ctx, conn, func() error {
+		result = send().Read()
+		return result.Err
+	})
+	return result
+}
+
+// Prepare creates a prepared statement.
+func Prepare(ctx context.Context, conn *pgconn.PgConn, name, sql string) error {
+	return retry(ctx, conn, func() error {
+		_, err := conn.Prepare(ctx, name, sql, nil)
+		if isReplayConflict(err) {
+			// The statement exists if only its description has failed.
+			return errors.Join(err, conn.Deallocate(ctx, name))
+		}
+		return err
+	})
+}
