@@ -1,0 +1,25 @@
+package journal
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// The guard of a dead agent releases the lease, but leaves the leader key. The outage must still count from the last renewal.
+func TestReleaseKeepsLastSignOfLife(t *testing.T) {
+	var r recorder
+	for i, state := range []string{lease.StateHeld, lease.StateHeld, lease.StateReleased} {
+		m := cycleAt(int64(100 + i))
+		m.Cluster.Leader.Name = "a"
+		m.Cluster.Members = []cluster.Member{{Name: "a", Pgregent: "0.1", Role: cluster.RolePrimary, State: cluster.StateRunning}}
+		m.LeaseRecord = lease.Record{Holder: "a", State: state, Epoch: 7, Counter: uint64(i)}
+		r.trackLeader(m)
+	}
+	require.EqualValues(t, 7, r.lastLeader.epoch)
+	require.WithinDuration(t, time.Unix(101, 0), r.lastLeader.lastSeenAt, 0)
+}
