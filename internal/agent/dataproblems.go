@@ -60,7 +60,7 @@ func (t *tasks) reportDataTaskError(ended *task) {
 			p.Cause += " from " + ended.member
 		}
 		p.Cause += " failed: " + ended.err.Error()
-		if strings.Contains(p.Cause, "checksum verification failed") { // The source counts that only for several pages of one file.
+		if strings.Contains(p.Cause, "checksum verification failed") {
 			p.Remedy = "run `pgregent check --deep`, because the data of the source seems to be damaged"
 		}
 		found = append(found, p)

@@ -39,6 +39,7 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 		return err
 	}
 	s.verifier.Forget()
+	s.serverLog.ForgetChecksumFailure()
 	return nil
 }
 

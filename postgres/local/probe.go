@@ -2,8 +2,10 @@ package local
 
 import (
 	"context"
+	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/probe"
 )
 
@@ -14,7 +16,11 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	}
 	conf := s.conf.LastApplied()
 	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
-	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, s.verifier.VerifiedAt(), options)
+	history := probe.ChecksumHistory{VerifiedAt: s.verifier.VerifiedAt()}
+	brief, cancel := context.WithTimeout(ctx, time.Second) // A hung log disk must leave time for the probes.
+	defer cancel()
+	history.LoggedAt, _ = op.RunCancellable(brief, s.serverLog.ChecksumFailedAt)
+	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, history, options)
 	// The status query does not read every catalog that a login reads.
 	first := results[0]
 	hasNoSession := first.Kind == postgres.ProbeLogin && first.Target == "" && first.Outcome == postgres.ProbeFailed

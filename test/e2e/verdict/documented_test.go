@@ -411,6 +411,13 @@ var documented = []condition{{
 	inject: steps(damage("history", "printf damage | dd of=$FILE bs=1 seek=14000 conv=notrunc"),
 		shell(standby, "! psql -Xc 'TABLE history' shop")),
 }, {
+	name: "backup-read-a-damaged-page", // PostgreSQL only logs this, as it does when a member is cloned.
+	inject: steps(damage("history", "printf damage | dd of=$FILE bs=1 seek=14000 conv=notrunc"),
+		each(standby, func(b *testbed, m *initrig.Member) error {
+			return b.shell(m, "PGPASSWORD="+m.Password("replication")+" pg_basebackup --username=replicator --host="+m.Host+
+				" --target=blackhole --wal-method=none --checkpoint=fast 2>&1 | tee /dev/stderr | grep 'checksum verification'", "")
+		})),
+}, {
 	name: "table-file-stale",
 	deep: true,
 	inject: steps(flush, withFile("orders", "cp $FILE snapshot"), (*testbed).commitEverywhere,

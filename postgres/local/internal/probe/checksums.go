@@ -6,12 +6,22 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// checkChecksums reports a damaged page that the server has counted. A later verification of all files supersedes that.
-func checkChecksums(c catalog, verifiedAt time.Time) postgres.ProbeResult {
-	if !c.ChecksumFailedAt.After(verifiedAt) {
+// ChecksumHistory is what the agent knows about damaged pages. A zero time means never.
+type ChecksumHistory struct {
+	LoggedAt   time.Time // when the server log last mentioned one
+	VerifiedAt time.Time // when all files were last verified
+}
+
+// checkChecksums reports a damaged page that the server has read. A later verification of all files supersedes that.
+func checkChecksums(c catalog, history ChecksumHistory) postgres.ProbeResult {
+	failedAt := c.ChecksumFailedAt
+	if history.LoggedAt.After(failedAt) {
+		failedAt = history.LoggedAt
+	}
+	if !failedAt.After(history.VerifiedAt) {
 		return newResult(postgres.ProbeChecksums, "", nil, "")
 	}
 	return failure(postgres.ProbeChecksums, "",
-		"PostgreSQL read a page with a wrong checksum at "+c.ChecksumFailedAt.UTC().Format(time.RFC3339),
+		"PostgreSQL read a page with a wrong checksum at "+failedAt.UTC().Format(time.RFC3339),
 		"run `pgregent check --deep`, which finds the damage")
 }

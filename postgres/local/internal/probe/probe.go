@@ -38,8 +38,8 @@ type prober struct {
 	useSocket bool // for the logins to the databases
 }
 
-// Run implements postgres.Prober. verifiedAt is the time of the last verification of the data files.
-func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun, verifiedAt time.Time,
+// Run implements postgres.Prober.
+func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun, history ChecksumHistory,
 	options postgres.ProbeOptions) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
@@ -82,7 +82,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	wg.Wait()
 	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
-		checkChecksums(before, verifiedAt))
+		checkChecksums(before, history))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.

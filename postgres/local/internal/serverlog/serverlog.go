@@ -36,9 +36,10 @@ type Log struct {
 	// startOffsets holds the offsets at which the output of the latest start begins, for this file and for the logging
 	// collector's files at that time.
 	startOffsets map[string]int64
-	// scannedOffsets holds the offsets up to which each file has been searched for cancelled waits.
-	scannedOffsets map[string]int64
-	cancelledWaits atomic.Uint64
+	// scannedOffsets holds the offsets up to which each file has been scanned.
+	scannedOffsets   map[string]int64
+	cancelledWaits   atomic.Uint64
+	checksumFailedAt time.Time
 }
 
 // New returns the log at path of the server in dataDir.
@@ -75,11 +76,11 @@ func (l *Log) MarkServerStart(role postgres.Role) {
 	}
 }
 
-// ScanAndRotate counts cancelled waits and rotates the log.
+// ScanAndRotate searches the new output for events that PostgreSQL does not count, and rotates the log.
 func (l *Log) ScanAndRotate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.countCancelledWaits()
+	l.scan()
 	l.rotate(MaxSize)
 }
 
@@ -87,17 +88,39 @@ func (l *Log) ScanAndRotate() {
 // standbys. The client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
 const waitCancelledMessage = "canceling wait for synchronous replication due to user request"
 
-// countCancelledWaits searches the output since the last call. The logging collector writes each message once per
+// backupChecksumMessage begins the warning about a damaged page that a base backup has read. pg_stat_database counts such pages
+// only if a file has several.
+const backupChecksumMessage = "checksum verification failed in file"
+
+// ChecksumFailedAt returns when a base backup was last seen to read a damaged page, or the zero time. It reads the log.
+func (l *Log) ChecksumFailedAt() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.scan()
+	return l.checksumFailedAt
+}
+
+// ForgetChecksumFailure resets ChecksumFailedAt after the data has been replaced.
+func (l *Log) ForgetChecksumFailure() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.checksumFailedAt = time.Time{}
+}
+
+// scan searches the output since the last call. The logging collector writes each message once per
 // format, so its first file is enough. A newly seen file is searched only from its current end, because it may be an
 // old file that is reused.
-func (l *Log) countCancelledWaits() {
+func (l *Log) scan() {
 	for file, from := range l.scannedOffsets {
 		if fsutil.FileSize(file) < from {
 			from = 0
 		}
-		n, to := countInFile(file, from, waitCancelledMessage)
-		l.cancelledWaits.Add(n)
-		l.scannedOffsets[file] = to
+		l.scannedOffsets[file] = readLines(file, from, func(lines []byte) {
+			l.cancelledWaits.Add(uint64(bytes.Count(lines, []byte(waitCancelledMessage))))
+			if bytes.Contains(lines, []byte(backupChecksumMessage)) {
+				l.checksumFailedAt = time.Now()
+			}
+		})
 	}
 	files, counted := append([]string{l.path}, l.collectorFiles()...), map[string]int64{}
 	for _, file := range files[:min(len(files), 2)] {
@@ -110,26 +133,26 @@ func (l *Log) countCancelledWaits() {
 	l.scannedOffsets = counted
 }
 
-// countInFile counts text in the complete lines of a file after offset from, and returns the offset where they end.
-func countInFile(path string, from int64, text string) (n uint64, to int64) {
+// readLines passes the complete lines of a file after offset from to visit, in batches, and returns the offset where they end.
+func readLines(path string, from int64, visit func(lines []byte)) (to int64) {
 	if fsutil.FileSize(path) <= from {
-		return 0, from
+		return from
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return 0, from
+		return from
 	}
 	defer func() { _ = f.Close() }()
 	for b := make([]byte, 64<<10); ; {
 		k, _ := f.ReadAt(b, from)
 		lines := b[:bytes.LastIndexByte(b[:k], '\n')+1]
 		if len(lines) == 0 && k < len(b) {
-			return n, from
+			return from
 		}
 		if len(lines) == 0 {
 			lines = b // part of a line that is longer than the buffer
 		}
-		n += uint64(bytes.Count(lines, []byte(text)))
+		visit(lines)
 		from += int64(len(lines))
 	}
 }
