@@ -61,6 +61,8 @@ func (t Retries) TaskFinished(o Outcome, at time.Duration) Retries {
 	case e.Kind == TaskStartReplica:
 		e.SucceededAt = at
 		return t.withAttempt(e)
+	case e.Kind == TaskStop: // A stopped server disconnects without being asked, so its earlier failures must not delay an election.
+		t = t.withAttempt(Attempt{Kind: TaskDisconnect})
 	case e.Kind == TaskClone: // earlier start failures do not apply to the new data
 		return t.withAttempt(Attempt{Kind: TaskStartReplica}).withAttempt(Attempt{Kind: TaskClone, SucceededAt: at})
 	}

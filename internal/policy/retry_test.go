@@ -27,3 +27,9 @@ func TestLateStartIsAStart(t *testing.T) {
 	tries = tries.ServerResponded(now + time.Hour + time.Second)
 	require.Empty(t, tries.PersistentStartError(now+time.Hour+time.Second, 8*time.Second))
 }
+
+// A standby that cannot disconnect from a failed leader is stopped instead. The election must not wait for the old backoff.
+func TestStopEndsDisconnectBackoff(t *testing.T) {
+	tries := policy.Retries{}.TaskFinished(policy.Outcome{Kind: policy.TaskDisconnect, Failed: "no response"}, time.Second)
+	require.Empty(t, tries.TaskFinished(policy.Outcome{Kind: policy.TaskStop}, 2*time.Second))
+}
