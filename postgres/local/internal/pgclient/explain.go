@@ -37,8 +37,8 @@ func DescribeError(err error) string {
 // LoginRemedy returns the remedy for an error of the agent's own session. rejected reports whether the session failed
 // although the server is responsive, so that other clients may be unaffected.
 func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
-	const checkTLS = "check the ssl settings in postgresql.authentication.superuser and PostgreSQL's ssl parameters, " +
-		"then reload the agent"
+	checkTLS := "correct the ssl settings in postgresql.authentication.superuser or PostgreSQL's ssl parameters, which " +
+		"ALTER SYSTEM can override, then run " + cl.MemberCommand("reload")
 	var login *pgconn.ConnectError
 	var settings *pgconn.ParseConfigError
 	var server *pgconn.PgError

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -61,6 +62,7 @@ type Manager struct {
 	loginVerifiedDigest    string          // digest of the running configuration, under which the agent can log in
 	retriedAccountsVersion int             // the accounts version for which lockouts were last retried
 	passedStartupDigest    string          // digest of the startup items that last passed a dry run
+	installedModTimes      [4]int64        // the result of modTimes after the files were last installed
 	restartParameters      map[string]bool // parameters that require a restart
 }
 
@@ -304,14 +306,27 @@ func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why e
 	return usable, refused, nil
 }
 
+// modTimes returns the modification times of the files that users edit, in nanoseconds.
+func (m *Manager) modTimes(c *configChange) (times [4]int64) {
+	for i, path := range []string{m.dir.Join("postgresql.auto.conf"), c.paths.baseConf, c.paths.hba, c.paths.ident} {
+		if info, err := os.Stat(path); err == nil {
+			times[i] = info.ModTime().UnixNano()
+		}
+	}
+	return times
+}
+
 // applyConfig writes the files and reloads a running server. If the agent can then no longer log in, it reverts the
 // responsible changes, provided that this restores access.
 func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable configItems) (effective configItems, refused []rejectedItem, changed bool,
 	err error) {
 	l := m.history
 	install := func(p configItems) error {
+		// The server may have loaded an edit that has been undone since, so equal contents do not make a reload unnecessary.
+		wasEdited := m.installedModTimes != m.modTimes(c)
 		written, err := m.installFiles(c, p)
-		m.needsReload = m.needsReload || written
+		m.installedModTimes = m.modTimes(c)
+		m.needsReload = m.needsReload || written || wasEdited
 		changed = changed || written
 		return err
 	}
