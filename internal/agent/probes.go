@@ -134,6 +134,9 @@ func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResul
 }
 
 func probeResult(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+	if certificateRejectionReason(err) != "" {
+		remedy = "correct the certificate of " + target + ", or restore the CA file on this member (ca.crt in pki.dir, or cacert)"
+	}
 	if err != nil {
 		return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: err.Error(), Remedy: remedy}
 	}

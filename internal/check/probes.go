@@ -151,6 +151,11 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeDatabaseUnavailable
 		attempt = "a connection through the Unix socket"
 		verb = " would fail: "
+	case postgres.ProbeLockFile:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a reload or promotion"
+		verb = " would fail: "
 	case postgres.ProbeWAL:
 		severity = Warning
 		code = codeRestartWouldFail

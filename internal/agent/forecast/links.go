@@ -76,7 +76,7 @@ func (w *simulation) blameBrokenLinks(f *Forecast, snap dcs.Snapshot) {
 	gainsLeader := f.Leader == "" && repaired.Leader != ""
 	w.linksAtFault = repaired.Writes || gainsLeader
 	if w.linksAtFault || w.votesSplit {
-		f.Why = "the network is down " + w.describeBrokenLinks() + "; " + f.Why
+		f.Why = "connections fail " + w.describeBrokenLinks() + "; " + f.Why
 		f.Remedies = append([]string{w.repairLinksRemedy()}, f.Remedies...)
 	}
 }

@@ -418,6 +418,14 @@ var documented = []condition{{
 				" --target=blackhole --wal-method=none --checkpoint=fast 2>&1 | tee /dev/stderr | grep 'checksum verification'", "")
 		})),
 }, {
+	name:   "lock-file-deleted",
+	inject: shell(standby, "rm $PGDATA/postmaster.pid"),
+}, {
+	name:   "tls-turned-off-by-alter-system",
+	inject: shell(standby, "psql -Xc 'ALTER SYSTEM SET ssl = off' -c 'SELECT pg_reload_conf()'"),
+	names:  "ALTER SYSTEM",
+	repair: shell(standby, "psql -Xc 'ALTER SYSTEM RESET ssl'"),
+}, {
 	name: "table-file-stale",
 	deep: true,
 	inject: steps(flush, withFile("orders", "cp $FILE snapshot"), (*testbed).commitEverywhere,

@@ -54,7 +54,7 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	case !ok:
 		return unknown(postgres.ProbePermissions, database{}, ctx.Err())
 	case len(found) == 0:
-		return p.checkSocket()
+		return p.checkRuntimeFiles(dir)
 	}
 	cause := fmt.Sprintf("%s: %v", found[0].Path, found[0].Err)
 	if len(found) > 1 {
@@ -63,8 +63,12 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	return failure(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
 }
 
-// checkSocket reports a Unix socket that has been deleted, as jobs that clean temporary directories do. Only a start creates it.
-func (p prober) checkSocket() postgres.ProbeResult {
+// checkRuntimeFiles reports a lock file or Unix socket that has been deleted, as cleanup jobs do. Only a start creates them.
+func (p prober) checkRuntimeFiles(data *datadir.Dir) postgres.ProbeResult {
+	if _, err := data.PostmasterPID(); err != nil {
+		return failure(postgres.ProbeLockFile, "", data.Join("postmaster.pid")+" is missing or does not name the running server",
+			"run "+p.client.MemberCommand("restart"))
+	}
 	dir, port := p.client.LocalAddress(true)
 	socket := filepath.Join(dir, ".s.PGSQL."+strconv.Itoa(port))
 	if _, err := os.Lstat(socket); filepath.IsAbs(dir) && errors.Is(err, fs.ErrNotExist) {
