@@ -35,6 +35,7 @@ const (
 	ProbeLogged      ProbeKind = "logged"       // Every table is replicated. The target is a database.
 	ProbeConfigFiles ProbeKind = "config_files" // The server can parse its configuration files.
 	ProbeStart       ProbeKind = "start"        // The programs, libraries and certificates that a start needs are usable.
+	ProbeLanguage    ProbeKind = "language"     // PL/pgSQL works.
 	ProbeLockFile    ProbeKind = "lock_file"    // postmaster.pid names the running server.
 	ProbeSocket      ProbeKind = "socket"       // The Unix socket exists.
 	ProbeWAL         ProbeKind = "wal"          // pg_wal has every segment that recovery would need.

@@ -151,6 +151,10 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		code = codeDatabaseUnavailable
 		attempt = "a connection through the Unix socket"
 		verb = " would fail: "
+	case postgres.ProbeLanguage:
+		severity = Warning
+		code = codeDatabaseUnavailable
+		attempt = "PL/pgSQL, without which a failover waits for the lease to expire,"
 	case postgres.ProbeLockFile:
 		severity = Warning
 		code = codeRestartWouldFail

@@ -40,10 +40,11 @@ const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting
 	WHERE s.context IS DISTINCT FROM 'internal'
 		AND key !~ '^(transaction_(read_only|isolation|deferrable)|synchronous_standby_names|synchronized_standby_slots)$')`
 
-// hbaDigestsSQL returns Profile.HBA. It leaves out the options, which can hold passwords, and the rules for replication and
+// hbaDigestsSQL returns Profile.HBA. It leaves out options that can hold passwords, and the rules for replication and
 // for the user $2. The second digest matches if each member names its own address, $1, in the same rules.
 const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(string_agg(
-		(type, database, user_name, nullif(address, own), netmask, auth_method)::text, ''), ''))), 'hex')
+		(type, database, user_name, nullif(address, own), netmask, auth_method,
+			ARRAY(SELECT o FROM unnest(options) o WHERE o ~ '^(clientcert|map|include_realm|krb_realm|pamservice)='))::text, ''), ''))), 'hex')
 		FROM pg_hba_file_rules WHERE database <> '{replication}' AND user_name <> ARRAY[$2::text]))
 	FROM unnest(ARRAY['', $1::text]) own)`
 
@@ -52,8 +53,9 @@ const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(
 const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'settings', ` + effectiveSettingsSQL + `,
 	'hba', ` + hbaDigestsSQL + `,
-	'libraries', (SELECT json_agg(left(file, -3) ORDER BY file) FROM pg_ls_dir(
-		(SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), true, false) file WHERE file LIKE '%.so'),
+	'libraries', (SELECT json_agg(left(file, -3) ORDER BY file)
+		FROM (SELECT setting || '/' AS dir FROM pg_config WHERE name = 'PKGLIBDIR') d, pg_ls_dir(dir, true, false) file
+		WHERE CASE WHEN file LIKE '%.so' THEN (pg_stat_file(dir || file, true)).size > 0 END),
 	'text_search_files', (SELECT json_agg(file ORDER BY file)
 		FROM (SELECT setting || '/tsearch_data/' AS dir FROM pg_config WHERE name = 'SHAREDIR') d, pg_ls_dir(dir, true, false) file
 		WHERE (pg_stat_file(dir || file, true)).size IS NOT NULL),

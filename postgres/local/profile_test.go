@@ -4,6 +4,7 @@ package local
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
@@ -53,6 +54,14 @@ func TestProfile(t *testing.T) {
 					require.Equal(t, primary.Settings[name].Value, s.Value, name)
 				}
 			}
+
+			digestWith := func(option string) []string {
+				a.must(os.WriteFile(a.dir.Join("pg_hba.conf"), []byte("local all all peer "+option+"\n"), 0o600))
+				p, err := a.Profile(t.Context())
+				a.must(err)
+				return p.HBA
+			}
+			require.NotEqual(t, digestWith(""), digestWith("map=staff"), "an option decides who may log in")
 		})
 	}
 }

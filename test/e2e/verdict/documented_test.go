@@ -178,6 +178,20 @@ var documented = []condition{{
 	names:  "pg_hba",
 	repair: restoreConfig(standby),
 }, {
+	name:   "plpgsql-dropped",
+	inject: shell(leader, "psql -Xc 'DROP EXTENSION plpgsql'"),
+}, {
+	name: "standbys-replicate-from-each-other",
+	inject: each(standbys, func(b *testbed, m *initrig.Member) error {
+		for _, other := range standbys(b) {
+			if other != m {
+				return configure(func(*testbed) []*initrig.Member { return []*initrig.Member{m} }, "tags.replicatefrom", other.Name)(b)
+			}
+		}
+		return nil
+	}),
+	repair: restoreConfig(standbys),
+}, {
 	name:   "hba-omits-replication",
 	inject: configure(standby, "postgresql.pg_hba", []string{"local all all peer", "hostssl all all all scram-sha-256"}),
 	names:  "pg_hba",

@@ -78,7 +78,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		})
 	}
 	if options.Login {
-		logins = p.loginToAll(ctx, conn, before, options.Commit)
+		logins = slices.Concat(checkLanguage(ctx, conn, before), p.loginToAll(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
 	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
