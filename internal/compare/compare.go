@@ -73,8 +73,8 @@ func (c *comparison) checkHBA() {
 	known := len(c.standby.HBA) > 0 && len(c.leader.HBA) > 0
 	equivalent := slices.ContainsFunc(c.standby.HBA, func(digest string) bool { return slices.Contains(c.leader.HBA, digest) })
 	if known && !equivalent {
-		c.add(problem.HBADiffers, "", "the client rules in pg_hba.conf differ from those on "+c.leader.Name+
-			", so a failover can change who may log in", c.alignFilesRemedy("postgresql.pg_hba"))
+		c.add(problem.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
+			", so a failover can change who may log in", c.alignFilesRemedy("postgresql.pg_hba and pg_ident"))
 	}
 }
 

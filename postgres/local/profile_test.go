@@ -62,6 +62,11 @@ func TestProfile(t *testing.T) {
 				return p.HBA
 			}
 			require.NotEqual(t, digestWith(""), digestWith("map=staff"), "an option decides who may log in")
+			unmapped := digestWith("map=staff")
+			a.must(os.WriteFile(a.dir.Join("pg_ident.conf"), []byte("# no rules\n"), 0o600))
+			require.Equal(t, unmapped, digestWith("map=staff"))
+			a.must(os.WriteFile(a.dir.Join("pg_ident.conf"), []byte("staff alice app\n"), 0o600))
+			require.NotEqual(t, unmapped, digestWith("map=staff"))
 		})
 	}
 }

@@ -432,6 +432,12 @@ var documented = []condition{{
 				" --target=blackhole --wal-method=none --checkpoint=fast 2>&1 | tee /dev/stderr | grep 'checksum verification'", "")
 		})),
 }, {
+	name:   "wal-replaced-by-a-copy",
+	inject: steps((*testbed).commitEverywhere, shell(standby, "cd $PGDATA/pg_wal; for f in 0*[0-9A-F]; do cp $f copy; mv copy $f; done")),
+}, {
+	name:   "multixact-files-deleted",
+	inject: shell(standby, "rm $PGDATA/pg_multixact/offsets/*"),
+}, {
 	name:   "lock-file-deleted",
 	inject: shell(standby, "rm $PGDATA/postmaster.pid"),
 }, {

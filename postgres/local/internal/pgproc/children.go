@@ -54,6 +54,18 @@ func Children(postmaster int) []Child {
 	return children
 }
 
+// DeletedFiles returns the former paths of the deleted files that the process has open.
+func (c Child) DeletedFiles() (paths []string) {
+	descriptors, _ := filepath.Glob(ProcPath(c.PID, "fd/*"))
+	for _, fd := range descriptors {
+		target, _ := os.Readlink(fd)
+		if path, isDeleted := strings.CutSuffix(target, " (deleted)"); isDeleted {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
 // ProcPath returns the path of a process's file in /proc.
 func ProcPath(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
 

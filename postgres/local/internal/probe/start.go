@@ -8,14 +8,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // A running server has already loaded its libraries and certificates, and opened its files. These probes find what it would
@@ -77,15 +80,44 @@ func (p prober) checkRuntimeFiles(data *datadir.Dir) postgres.ProbeResult {
 	return newResult(postgres.ProbePermissions, "", nil, "")
 }
 
-// checkWAL reports a missing WAL segment since the last checkpoint or restartpoint. Crash recovery needs all of them, and a
-// promotion copies the last.
+// describeMissingLog describes a file that crash recovery or a promotion needs and would not find, or returns "".
+func describeMissingLog(dir *datadir.Dir, end wal.LSN) (string, error) {
+	if segment, err := dir.FindMissingWAL(end); segment != "" || err != nil {
+		return "pg_wal lacks the segment " + segment, err
+	}
+	for _, name := range []string{"pg_xact", "pg_multixact/offsets"} {
+		if fsutil.HasNoContent(dir.Join(name)) {
+			return name + " is empty", nil
+		}
+	}
+	postmaster, err := dir.PostmasterPID()
+	if err != nil {
+		return "", nil // checkRuntimeFiles reports that.
+	}
+	// If pg_wal is replaced by a copy, the receiver keeps acknowledging commits that it writes to the deleted original.
+	for _, c := range pgproc.Children(postmaster) {
+		if !c.HasType("walreceiver") {
+			continue
+		}
+		for _, path := range c.DeletedFiles() {
+			if segmentPattern.MatchString(path) {
+				return "the WAL receiver writes to the deleted file " + path, nil
+			}
+		}
+	}
+	return "", nil
+}
+
+var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
+
+// checkWAL reports the result of describeMissingLog.
 func (p prober) checkWAL(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
 	type result struct {
 		missing string
 		err     error
 	}
 	r, ok := op.RunCancellable(ctx, func() result {
-		missing, err := dir.FindMissingWAL(c.WALEnd)
+		missing, err := describeMissingLog(dir, c.WALEnd)
 		return result{missing, err}
 	})
 	switch {
@@ -98,7 +130,7 @@ func (p prober) checkWAL(ctx context.Context, dir *datadir.Dir, c catalog) postg
 	if !c.InRecovery {
 		remedy = "run `pgregent switchover --force`, then " + p.client.MemberCommand("reinit")
 	}
-	return failure(postgres.ProbeWAL, "", "pg_wal lacks the segment "+r.missing, remedy+"; never delete files from pg_wal")
+	return failure(postgres.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
 }
 
 // checkProcesses reports a process of the server that a signal or a debugger has suspended. A standby without its startup
