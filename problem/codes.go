@@ -7,6 +7,7 @@ const Unclassified Code = "unclassified"
 const (
 	NoLeader                Code = "no_leader"
 	UnexpectedFailsafeGrant Code = "unexpected_failsafe_grant"
+	ScopeChanged            Code = "scope_changed"
 	UnmanagedPrimary        Code = "unmanaged_primary"
 	PromotionStalled        Code = "promotion_stalled"
 	PromotionBlocked        Code = "promotion_blocked"

@@ -77,6 +77,18 @@ func (n *Node) reportAbandonedBootstrap() {
 	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
 }
 
+// reportChangedScope publishes that the member's data belongs to another scope, until the new one is initialized. A mistyped
+// scope looks like a cluster without a leader, in which a forced failover would create a second primary.
+func (n *Node) reportChangedScope() {
+	cause, remedy := "", ""
+	if former := n.store.Tracker.FormerScope(); former != "" {
+		cause = "scope is " + n.cfg.Scope + ", but this member belonged to the cluster " + former + ", which may still have a primary"
+		remedy = "set scope back to " + former + " and restart the agent; if the change is intended, start all members under the " +
+			"new scope, or stop this agent and delete dcs-state.json in its state directory"
+	}
+	n.problems.Set(problem.ScopeChanged, cause, remedy)
+}
+
 // invalidPassword is the SQLSTATE for a wrong or expired password.
 const invalidPassword = "28P01"
 

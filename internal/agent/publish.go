@@ -135,6 +135,7 @@ func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 func (n *Node) publishMemberState(ctx context.Context) {
 	defer n.syncRep.ReportBlockedCommits()
 	n.reportRefusedRejoin()
+	n.reportChangedScope()
 	if n.store.ReadErr != nil {
 		if n.tasks.Current == nil && n.store.HasRead { // Without a read, the members' slots would look obsolete.
 			n.slots.Reconcile(ctx)

@@ -1,6 +1,9 @@
 package api
 
-import "github.com/pgregent/pgregent/problem"
+import (
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/problem"
+)
 
 // FindProblem returns the first problem with the code that one of the members reports, or the zero Problem.
 func FindProblem(code problem.Code, statuses ...PollResult) problem.Problem {
@@ -13,4 +16,16 @@ func FindProblem(code problem.Code, statuses ...PollResult) problem.Problem {
 		}
 	}
 	return problem.Problem{}
+}
+
+// FindOtherPrimary returns a problem that indicates a primary of which the DCS knows nothing, or the zero Problem. A forced
+// failover would add a second one, so it is neither advised nor accepted.
+func FindOtherPrimary(c cluster.Cluster, statuses ...PollResult) problem.Problem {
+	if p := FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" {
+		return p
+	}
+	if c.Initialize.Valid() { // A member that has left for another scope must not prevent a failover in this one.
+		return problem.Problem{}
+	}
+	return FindProblem(problem.ScopeChanged, statuses...)
 }

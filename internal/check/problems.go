@@ -51,7 +51,8 @@ func severityOf(code problem.Code) Severity {
 	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
 		problem.DiskFull, problem.DiskFailed, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
 		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired,
-		problem.RelationFilesMissing, problem.DataDamaged, problem.DirectoryUnwritable, problem.UnmanagedPrimary:
+		problem.RelationFilesMissing, problem.DataDamaged, problem.DirectoryUnwritable, problem.UnmanagedPrimary,
+		problem.ScopeChanged:
 		return Critical
 	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
 		return OK

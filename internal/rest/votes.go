@@ -9,13 +9,12 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // WhyNotReplaceLeader returns why a candidate cannot replace a leader whose agent is gone, with the remedy, or "". statuses
 // must include every known member that responds.
 func WhyNotReplaceLeader(c cluster.Cluster, candidate string, statuses []PollResult) string {
-	if p := api.FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" {
+	if p := api.FindOtherPrimary(c, statuses...); p.Code != "" {
 		return p.String()
 	}
 	return WhyVotesMissing(c, candidate, statuses)

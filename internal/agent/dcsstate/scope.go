@@ -8,6 +8,14 @@ import "github.com/pgregent/pgregent/internal/cluster"
 // isFromAnotherScope reports whether the known state was read under a scope other than this member's.
 func (t *Tracker) isFromAnotherScope() bool { return t.Scope != "" && t.Scope != t.self.Scope }
 
+// FormerScope returns the other scope to which the known state belongs, or "".
+func (t *Tracker) FormerScope() string {
+	if t.isFromAnotherScope() {
+		return t.Scope
+	}
+	return ""
+}
+
 // DiscardFormerScope forgets state from another scope as soon as that cannot make this member a second primary. c is the
 // content of the DCS, and local is the configuration that applies while the DCS has none. Call it before the state is
 // used for that content.

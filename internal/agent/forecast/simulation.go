@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // simulation models a cluster from the moment at which some members fail.
@@ -398,7 +397,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 				}
 			})
 	}
-	if p := api.FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" { // A failover would be refused.
+	if p := api.FindOtherPrimary(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
 	mostWALFirst := slices.Clone(w.survivors)
