@@ -38,8 +38,8 @@ type Config struct {
 	ConnURL string
 	// ProxyURL is the address of a connection pooler. It is only published in the DCS, for service discovery.
 	ProxyURL string
-	// Peers sends requests to other members. It defaults to a client without credentials; use rest.NewClient if their
-	// APIs require authentication.
+	// Peers sends requests to other members. It defaults to a client that sends no credentials and verifies
+	// certificates against the system's roots. Use rest.NewClient for authentication or a private CA.
 	Peers Peers
 
 	// StateDir is an absolute path outside the data directory for the guard's socket, the event log and other state

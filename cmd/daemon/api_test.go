@@ -2,10 +2,12 @@ package daemon
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
 )
 
 // apiNode is a node that supports only Report and Reload.
@@ -79,4 +82,28 @@ func TestReloadOfTheAPI(t *testing.T) {
 	require.NoError(t, err)
 	apply(t.Context())
 	require.Equal(t, 202, post("ops"))
+}
+
+// As in Patroni, a configuration file turns verification on by naming a CA.
+func TestPeerClientVerifiesOnlyWithCACert(t *testing.T) {
+	issuer, other := certs.New(t), certs.New(t)
+	issuer.IssueServerCert("member")
+	pair, err := tls.LoadX509KeyPair(issuer.File("member.crt"), issuer.File("member.key"))
+	require.NoError(t, err)
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
+	server.StartTLS()
+	defer server.Close()
+	connect := func(c config.Ctl) error {
+		client, err := newPeerClient(c)
+		require.NoError(t, err)
+		_, _, err = client.Post(t.Context(), server.URL, nil)
+		return err
+	}
+	require.NoError(t, connect(config.Ctl{}))
+	require.NoError(t, connect(config.Ctl{CACert: issuer.File("ca.crt")}))
+	require.NoError(t, connect(config.Ctl{CACert: other.File("ca.crt"), Insecure: true}))
+	var untrusted *tls.CertificateVerificationError
+	require.ErrorAs(t, connect(config.Ctl{CACert: other.File("ca.crt")}), &untrusted)
 }

@@ -82,11 +82,11 @@ func NewHandler(n Node, o Options) http.Handler { return rest.NewHandler(n, rest
 // for the heartbeat streams of standbys, so give it a deadline and then call Close.
 func NewServer(h http.Handler, log *slog.Logger) *http.Server { return rest.NewServer(h, log) }
 
-// ClientOptions configures a Client. The zero value sends no credentials and does not verify certificates, like Patroni
-// between members.
+// ClientOptions configures a Client. The zero value sends no credentials.
 type ClientOptions struct {
 	Username, Password string
-	// TLS is used for https URLs; nil does not verify the server's certificate.
+	// TLS is used for https URLs. If it is nil, the server's certificate is verified against the system's roots. Set
+	// RootCAs for a private CA, or InsecureSkipVerify to accept any certificate.
 	TLS *tls.Config
 	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
 	// and one that says http would otherwise receive the password in clear text.

@@ -19,11 +19,11 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 )
 
-// ClientOptions configures a Client. The zero value sends no credentials and does not verify certificates, like Patroni
-// between members.
+// ClientOptions configures a Client. The zero value sends no credentials.
 type ClientOptions struct {
 	Username, Password string
-	// TLS is used for https URLs; nil does not verify the server's certificate.
+	// TLS is used for https URLs. If it is nil, the server's certificate is verified against the system's roots. Set
+	// RootCAs for a private CA, or InsecureSkipVerify to accept any certificate.
 	TLS *tls.Config
 	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
 	// and one that says http would otherwise receive the password in clear text.
@@ -47,12 +47,8 @@ func NewClient(o ClientOptions) *Client {
 	if o.Transport != nil {
 		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
-	t := o.TLS
-	if t == nil {
-		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
-	}
 	return &Client{options: o, http: http.Client{Transport: &http.Transport{
-		TLSClientConfig:     t,
+		TLSClientConfig:     o.TLS,
 		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,

@@ -34,7 +34,7 @@ func TestNoStatus(t *testing.T) {
 		},
 		"unknown CA": func(ctx context.Context) (Status, error) { return strict.Status(ctx, secure.URL) },
 		"no client certificate": func(ctx context.Context) (Status, error) {
-			return NewClient(ClientOptions{}).Status(ctx, clientCertOnly.URL)
+			return NewClient(ClientOptions{Transport: clientCertOnly.Client().Transport}).Status(ctx, clientCertOnly.URL)
 		},
 		"TLS was switched off": func(ctx context.Context) (Status, error) {
 			return strict.Status(ctx, strings.Replace(plain.URL, "http:", "https:", 1))

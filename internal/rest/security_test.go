@@ -126,7 +126,7 @@ func TestPasswordIsNotSentInClearText(t *testing.T) {
 	redirecting := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusTemporaryRedirect))
 	defer redirecting.Close()
 
-	client := NewClient(ClientOptions{Username: "u", Password: "p", RequireTLS: true})
+	client := NewClient(ClientOptions{Username: "u", Password: "p", RequireTLS: true, Transport: redirecting.Client().Transport})
 	for _, url := range []string{plain.URL, strings.ToUpper(plain.URL), redirecting.URL} {
 		_, _, err := client.Post(t.Context(), url, nil)
 		require.NoError(t, err)
