@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -140,6 +141,20 @@ func openAuditLog(name string) (io.Writer, error) {
 
 // newPeerClient returns the REST client that members and commands use, as configured by the ctl section.
 func newPeerClient(c config.Ctl) (*rest.Client, error) {
+	t, err := clientTLS(c)
+	if err != nil {
+		return nil, err
+	}
+	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t,
+		RequireTLS: c.RequireTLS}), nil
+}
+
+func adminConfig(c *config.Config) (admin.Config, error) {
+	t, err := clientTLS(c.Ctl)
+	return admin.Config{Username: c.Ctl.Username, Password: c.Ctl.Password, TLS: t, RequireTLS: c.Ctl.RequireTLS}, err
+}
+
+func clientTLS(c config.Ctl) (*tls.Config, error) {
 	// As in Patroni, certificates are not verified without a CA.
 	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {
@@ -156,6 +171,5 @@ func newPeerClient(c config.Ctl) (*rest.Client, error) {
 		}
 		t.Certificates = []tls.Certificate{pair}
 	}
-	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t,
-		RequireTLS: c.RequireTLS}), nil
+	return t, nil
 }

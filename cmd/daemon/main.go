@@ -74,6 +74,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		MemberConfigGlob: "/etc/pgregent/*.yml",
 		UserConfigGlob:   setup.UserConfigGlob(),
 		NewClient:        func(c *config.Config) (*rest.Client, error) { return newPeerClient(c.Ctl) },
+		AdminConfig:      adminConfig,
 		DetachAgent:      detachAgent,
 		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))

@@ -47,7 +47,8 @@ import (
 )
 
 const (
-	scope = "test"
+	scope  = "test"
+	prefix = "/service/" + scope
 	// apiUser is the name and password with which members call each other. They have no addresses that would identify them.
 	apiUser = "member"
 	// stableCycles is the number of HA cycles without a change after which the cluster counts as stable.
@@ -76,6 +77,7 @@ type Cluster struct {
 	t       testing.TB
 	options Options
 	clock   dcs.Clock
+	dcs     *memory.Server
 	members []*member
 }
 
@@ -106,13 +108,13 @@ func Start(t testing.TB, o Options) *Cluster {
 	}
 	synctest.Wait() // panics outside a bubble, before anything is started
 	c := &Cluster{t: t, options: o, clock: dcs.ProcessClock()}
-	server := memory.NewServer(c.clock)
+	c.dcs = memory.NewServer(c.clock)
 	for i := range cmp.Or(o.Members, 3) {
 		m := &member{
 			name:     fmt.Sprintf("pg%d", i+1),
 			stateDir: t.TempDir(),
 			postgres: fakepg.NewFake(),
-			store:    server.Open("/service/" + scope),
+			store:    c.dcs.Open(prefix),
 		}
 		m.postgres.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = startupTime })
 		m.postgres.SetPaths(postgres.Paths{DataDir: t.TempDir()})

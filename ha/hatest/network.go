@@ -2,6 +2,7 @@ package hatest
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 
@@ -45,7 +46,7 @@ func (c *Cluster) updateReplicationLinks() {
 // inMemoryTransport passes one member's HTTP requests directly to the handlers of the others. A real connection would
 // keep the time in a synctest bubble from advancing.
 type inMemoryTransport struct {
-	from    *member
+	from    *member // nil for a client outside the cluster
 	members []*member
 }
 
@@ -56,7 +57,7 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	}
 	for _, to := range t.members {
 		handler := to.handler.Load()
-		reachable := to == t.from || to.isConnected() && t.from.isConnected()
+		reachable := t.reaches(to)
 		if to.name == req.URL.Hostname() && handler != nil && reachable {
 			received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
 			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
@@ -65,5 +66,12 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 			return response.Result(), nil
 		}
 	}
-	return nil, fmt.Errorf("hatest: no route to host %s", req.URL.Hostname())
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("hatest: no route to host %s", req.URL.Hostname())}
+}
+
+func (t inMemoryTransport) reaches(to *member) bool {
+	if t.from == nil {
+		return to.isConnected()
+	}
+	return to == t.from || to.isConnected() && t.from.isConnected()
 }

@@ -40,6 +40,20 @@ func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	return sched.Do(n.host, func() (cluster.Cluster, error) { return n.store.ReadCluster(ctx) })
 }
 
+// ReadSnapshot implements ops.Cluster.
+func (n *Node) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+	return sched.Do(n.host, func() (dcs.Snapshot, error) { return n.store.Read(ctx) })
+}
+
+// Commit implements ops.Cluster. It wakes the loop, which may have to act on the change.
+func (n *Node) Commit(ctx context.Context, txn dcs.Txn) (err error) {
+	n.host.Do(func() {
+		_, err = n.store.Commit(ctx, txn)
+		n.inbox.WakeLoop()
+	})
+	return err
+}
+
 // WriteFailover writes the failover key and wakes the loop. If version is not nil and the key has changed since, it
 // returns dcs.ErrConflict. An empty f clears the request.
 func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error {
@@ -47,12 +61,7 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 	if version != nil {
 		txn.If = []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(*version)}}
 	}
-	var err error
-	n.host.Do(func() {
-		_, err = n.store.Commit(ctx, txn)
-		n.inbox.WakeLoop()
-	})
-	return err
+	return n.Commit(ctx, txn)
 }
 
 // Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a

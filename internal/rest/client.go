@@ -55,6 +55,20 @@ func NewClient(o ClientOptions) *Client {
 	}, CheckRedirect: noRedirect}}
 }
 
+// CloseIdleConnections closes the connections that no request is using.
+func (c *Client) CloseIdleConnections() { c.http.CloseIdleConnections() }
+
+// ResponseError is an unexpected response to a request.
+type ResponseError struct {
+	URL  string
+	Code int
+	Text string
+}
+
+func (e *ResponseError) Error() string {
+	return fmt.Sprintf("rest: %s: unexpected response: %d %s", e.URL, e.Code, truncate(e.Text))
+}
+
 // noRedirect keeps a client from following redirects. Members never redirect, and a redirect from https to http on the
 // same host would carry the password along.
 func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -64,7 +78,7 @@ func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastRe
 func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	body, code, err := c.Do(ctx, http.MethodGet, apiURL, nil)
 	switch {
-	case err != nil && isTLSFailure(err):
+	case err != nil && IsTLSFailure(err):
 		return Status{}, fmt.Errorf("%w: %w", ErrNoStatus, err)
 	case err != nil:
 		return Status{}, err
@@ -76,8 +90,8 @@ func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	return s, err
 }
 
-// isTLSFailure reports whether a server was reached but the TLS handshake failed.
-func isTLSFailure(err error) bool {
+// IsTLSFailure reports whether a server was reached but the TLS handshake failed.
+func IsTLSFailure(err error) bool {
 	var untrusted *tls.CertificateVerificationError
 	var noTLS tls.RecordHeaderError
 	var refused *net.OpError

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 func (a *API) getConfig(x *exchange) *textResponse {
@@ -39,7 +40,7 @@ func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
 	case err == nil:
 		return nil
 	case !errors.As(err, &rejection):
-		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: classifyDCSWriteError(err)}
+		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: ops.ClassifyWriteError(err)}
 	case rejection.code == http.StatusServiceUnavailable:
 		return &Refusal{Text: rejection.text}
 	}

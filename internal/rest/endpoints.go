@@ -90,9 +90,9 @@ func readEndpoints() []Endpoint {
 	overview := e("/overview", "Cluster summary: health, members, failover forecast and outage history.",
 		"200 502", (*API).getOverview)
 	overview.Extension = true
-	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
+	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS. With `?fresh`, it reads the DCS first.",
 		"200 503", serveSnapshot)
-	held.Extension = true
+	held.Extension, held.Query = true, "fresh"
 	ui := e("/ui", "The status page, or its live data with Accept: "+eventStreamContentType+".", "200 503", (*API).getUI)
 	ui.Extension = true
 	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 )
 
@@ -20,17 +19,6 @@ var (
 )
 
 func invalidRequestError(text string) error { return &Refusal{Text: text, Err: ErrInvalid} }
-
-// classifyDCSWriteError classifies the error of a write to the DCS.
-func classifyDCSWriteError(err error) error {
-	switch {
-	case errors.Is(err, dcs.ErrConflict):
-		return errors.Join(ErrRejected, err)
-	case errors.Is(err, dcs.ErrUnknown):
-		return errors.Join(ErrOutcomeUnknown, err)
-	}
-	return errors.Join(ErrUnavailable, err)
-}
 
 // failoverErrorResponse returns Patroni's response to a switchover or failover request that ended with err.
 func failoverErrorResponse(err error) *textResponse {

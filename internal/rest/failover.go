@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // Switchover runs the code of POST /switchover on n without access control. It validates f, writes it to the DCS, and
@@ -132,9 +133,9 @@ func writeFailover(ctx context.Context, n Node, f cluster.Failover, version *uin
 	case err == nil:
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		return &Refusal{Text: "the switchover request was modified concurrently; try again", Conflict: true, Err: classifyDCSWriteError(err)}
+		return &Refusal{Text: "the switchover request was modified concurrently; try again", Conflict: true, Err: ops.ClassifyWriteError(err)}
 	}
-	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: classifyDCSWriteError(err)}
+	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: ops.ClassifyWriteError(err)}
 }
 
 func failoverAuditDetails(f cluster.Failover) map[string]string {

@@ -14,11 +14,13 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 // Node is the node that a handler serves. All methods are safe for concurrent use.
 type Node interface {
+	ops.Cluster
 	Voter
 	Operator
 	// Report returns the node's latest observations and decision. It never blocks. The caller may keep the result but
@@ -29,8 +31,6 @@ type Node interface {
 	// WriteFailover writes the `failover` key and wakes the HA loop. If version is not nil and the key has changed, the
 	// error wraps dcs.ErrConflict. An empty f clears the request.
 	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
-	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
-	Ask(ctx context.Context, members []cluster.Member) []PollResult
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The messages
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (messages []string, err error)

@@ -114,6 +114,11 @@ func (n *fakeNode) ReadCluster(context.Context) (cluster.Cluster, error) {
 	return n.cluster, nil
 }
 
+func (n *fakeNode) ReadSnapshot(context.Context) (dcs.Snapshot, error) {
+	return n.Report().Snapshot, nil
+}
+func (n *fakeNode) Commit(context.Context, dcs.Txn) error { return errors.ErrUnsupported }
+
 func (n *fakeNode) WriteFailover(_ context.Context, f cluster.Failover, version *uint64) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -3,7 +3,6 @@ package rest
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -11,12 +10,14 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // DCSSnapshot is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
 type DCSSnapshot struct {
-	By string    `json:"by"` // the reporting member
-	At time.Time `json:"at"`
+	By    string    `json:"by"`    // the reporting member
+	Scope string    `json:"scope"` // its cluster
+	At    time.Time `json:"at"`
 	// Stale reports whether the snapshot is stale because the member has since been unable to read the DCS.
 	Stale bool `json:"stale"`
 	// Error is the error of the last read, which may be a rejection rather than an outage. It is empty if the read
@@ -43,13 +44,22 @@ func (s DCSSnapshot) Snapshot() (snap dcs.Snapshot) {
 }
 
 // serveSnapshot handles GET /store.
-func serveSnapshot(_ *API, x *exchange) *textResponse {
+func serveSnapshot(a *API, x *exchange) *textResponse {
 	r := x.report
-	if r.ClusterAt.IsZero() {
+	s := DCSSnapshot{By: r.Name, Scope: r.Scope, At: r.ClusterAt, Stale: !r.ClusterFresh, Error: r.StoreError}
+	items := r.Snapshot.Items
+	switch {
+	case x.query().Has("fresh"):
+		state, err := ops.Read(x.req.Context(), a.node)
+		if err != nil {
+			return &textResponse{http.StatusServiceUnavailable, err.Error()}
+		}
+		s = DCSSnapshot{By: r.Name, Scope: r.Scope, At: time.Now()}
+		items = state.Snapshot.Items
+	case r.ClusterAt.IsZero():
 		return &textResponse{http.StatusServiceUnavailable, "this member has not read the DCS yet"}
 	}
-	s := DCSSnapshot{By: r.Name, At: r.ClusterAt, Stale: !r.ClusterFresh, Error: r.StoreError}
-	for _, it := range r.Snapshot.Items {
+	for _, it := range items {
 		value := it.Value
 		switch {
 		case it.Key == lease.KeyLease:
@@ -84,14 +94,23 @@ func redactNonce(record []byte) []byte {
 }
 
 // DCSSnapshot fetches a member's last snapshot of the DCS.
-func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (s DCSSnapshot, err error) {
+func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (DCSSnapshot, error) {
+	return c.fetchSnapshot(ctx, apiURL, "")
+}
+
+// ReadDCS has a member read the DCS, and returns the result.
+func (c *Client) ReadDCS(ctx context.Context, apiURL string) (DCSSnapshot, error) {
+	return c.fetchSnapshot(ctx, apiURL, "?fresh")
+}
+
+func (c *Client) fetchSnapshot(ctx context.Context, apiURL, query string) (s DCSSnapshot, err error) {
 	u, err := api.EndpointURL(apiURL, "/store")
 	if err != nil {
 		return s, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &s) != nil) {
-		err = fmt.Errorf("rest: %s: unexpected response to DCS snapshot request: %d %s", u, code, truncate(text))
+		err = &ResponseError{URL: u, Code: code, Text: text}
 	}
 	return s, err
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -42,6 +43,8 @@ type Env struct {
 	IsTerminal bool
 	OpenDCS    func(ctx context.Context, c *config.Config) (dcs.Store, error)
 	NewClient  func(c *config.Config) (*rest.Client, error)
+	// AdminConfig returns the credentials and TLS settings of the file's ctl section.
+	AdminConfig func(c *config.Config) (admin.Config, error)
 	// DetachAgent makes the agent of the local member exit as `pgregent detach` does, if it is running.
 	DetachAgent func(ctx context.Context, c *config.Config) (pid int, err error)
 	// CustomSections are the configuration sections that a custom build adds.
@@ -204,6 +207,7 @@ func (a *app) getenv(name string) string { return config.LookupEnv(a.Environ, na
 type session struct {
 	app            *app
 	config         *config.Config
+	admin          *admin.Client
 	store          dcs.Store
 	client         *rest.Client
 	snap           dcs.Snapshot
@@ -243,7 +247,26 @@ func (a *app) newSession(name string) (*session, error) {
 	if s.client, err = a.NewClient(c); err != nil {
 		return nil, err
 	}
+	if s.admin, err = a.newAdmin(c); err != nil {
+		return nil, err
+	}
 	return s, nil
+}
+
+// newAdmin returns a client for the cluster that a configuration file describes.
+func (a *app) newAdmin(c *config.Config) (client *admin.Client, err error) {
+	var settings admin.Config
+	if a.AdminConfig != nil {
+		if settings, err = a.AdminConfig(c); err != nil {
+			return nil, err
+		}
+	}
+	settings.Cluster = c.Scope
+	settings.OpenDCS = func(ctx context.Context) (dcs.Store, error) { return a.OpenDCS(ctx, c) }
+	if c.RestAPI.ConnectAddress != "" {
+		settings.Members = []string{c.RestAPI.URL()}
+	}
+	return admin.New(settings)
 }
 
 // openForChange is like open, but refuses a DCS that the cluster has left.
@@ -267,13 +290,16 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.store = store
 	if err := s.readCluster(ctx); err != nil {
-		s.close()
+		_ = s.store.Close()
 		return err
 	}
 	return nil
 }
 
 func (s *session) close() {
+	if s.admin != nil {
+		_ = s.admin.Close()
+	}
 	if s.store != nil {
 		_ = s.store.Close()
 	}

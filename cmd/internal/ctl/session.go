@@ -116,7 +116,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		stop()
 		go func() { // the open may still succeed
 			if <-opened == nil {
-				try.close()
+				_ = try.store.Close()
 			}
 		}()
 		s.cachedSnapshot, s.snap = &cached, cached.Snapshot()
@@ -156,7 +156,7 @@ func (s *session) refresh(ctx context.Context) error {
 		defer cancel()
 		return s.readCluster(call)
 	}
-	next := session{app: s.app, config: s.config, client: s.client}
+	next := session{app: s.app, config: s.config, client: s.client, admin: s.admin}
 	if err := next.openReadOnly(ctx); err != nil {
 		return err
 	}

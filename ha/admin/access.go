@@ -1,0 +1,285 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// This file holds the client's two ways into a cluster: the DCS and the members' REST APIs.
+
+const (
+	memberTimeout = 10 * time.Second // limits a request that a member serves at once
+	statusTimeout = 2 * time.Second  // limits a status request, which a member serves from memory
+	// nextMemberDelay is how long a read through one member may take before the next member is asked as well.
+	nextMemberDelay = 300 * time.Millisecond
+)
+
+var errClosed = errors.New("the client is closed")
+
+// access implements ops.Cluster for a client.
+type access struct{ *Client }
+
+// ReadSnapshot implements ops.Cluster. Without direct access to the DCS, a member reads it.
+func (a access) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+	if !a.hasDCS() {
+		return a.readThroughMembers(ctx)
+	}
+	store, err := a.openDCS(ctx)
+	if err != nil {
+		return dcs.Snapshot{}, err
+	}
+	snapshot, err := store.Read(ctx)
+	if err != nil {
+		return snapshot, fmt.Errorf("cannot read the DCS: %w", err)
+	}
+	return snapshot, nil
+}
+
+// Commit implements ops.Cluster.
+func (a access) Commit(ctx context.Context, txn dcs.Txn) error {
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	store, err := a.openDCS(ctx)
+	if err == nil {
+		_, err = store.Commit(ctx, txn)
+	}
+	return err
+}
+
+// Ask implements ops.Cluster.
+func (a access) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+	return a.poll(ctx, members)
+}
+
+// hasDCS reports whether the client has direct access to the DCS. Without it, the client cannot write to the DCS, and
+// reads it with the secrets redacted unless its credentials have the admin role.
+func (c *Client) hasDCS() bool { return c.config.OpenDCS != nil }
+
+// openDCS returns the client's store, which it opens if necessary.
+func (c *Client) openDCS(ctx context.Context) (dcs.Store, error) {
+	if !c.hasDCS() {
+		return nil, ErrNoDCS
+	}
+	select {
+	case c.opening <- struct{}{}:
+		defer func() { <-c.opening }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c.mu.Lock()
+	store, closed := c.store, c.closed
+	c.mu.Unlock()
+	switch {
+	case closed:
+		return nil, errClosed
+	case store != nil:
+		return store, nil
+	}
+
+	store, err := c.config.OpenDCS(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return nil, errors.Join(errClosed, store.Close())
+	}
+	c.store = store
+	return store, nil
+}
+
+// read returns the current content of the DCS. The error wraps ErrUnavailable, ErrUnauthorized or ErrInvalid.
+func (c *Client) read(ctx context.Context) (ops.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	snapshot, err := access{c}.ReadSnapshot(ctx)
+	switch {
+	case errors.Is(err, ErrUnauthorized), errors.Is(err, ErrInvalid):
+		return ops.State{}, err
+	case err != nil:
+		return ops.State{}, newError(ErrUnavailable, "%w", err)
+	}
+	return ops.NewState(snapshot), nil
+}
+
+// readForChange is like read, but refuses a DCS that the cluster has left.
+func (c *Client) readForChange(ctx context.Context) (ops.State, error) {
+	s, err := c.read(ctx)
+	if err == nil && s.Moved {
+		err = ErrMoved
+	}
+	return s, err
+}
+
+// readThroughMembers has a member read the DCS. It asks one member after the other, without waiting long for any of them,
+// and returns the first successful read.
+func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	urls, err := c.memberURLs()
+	if err != nil {
+		return dcs.Snapshot{}, err
+	}
+	type result struct {
+		read rest.DCSSnapshot
+		err  error
+	}
+	results := make(chan result, len(urls))
+	var errs []error
+	for asked := 0; len(errs) < len(urls); {
+		var askNext <-chan time.Time
+		if asked < len(urls) {
+			go func(url string) {
+				read, err := c.readThroughMember(ctx, url)
+				results <- result{read, err}
+			}(urls[asked])
+			asked++
+			askNext = time.After(nextMemberDelay)
+		}
+		select {
+		case <-askNext:
+		case r := <-results:
+			if r.err == nil {
+				return c.learn(r.read), nil
+			}
+			errs = append(errs, r.err)
+		}
+	}
+	return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", errors.Join(errs...))
+}
+
+func (c *Client) readThroughMember(ctx context.Context, url string) (rest.DCSSnapshot, error) {
+	read, err := c.rest.ReadDCS(ctx, url)
+	var response *rest.ResponseError
+	switch name := c.Name(); {
+	case errors.As(err, &response) && classOfStatus(response.Code) == ErrUnauthorized:
+		return read, newError(ErrUnauthorized, "%w; check Config.Username, Config.Password and the client certificate", err)
+	case err != nil:
+		return read, err
+	case read.By == "": // Patroni serves an unknown path as a health check.
+		return read, fmt.Errorf("%s is not a pgregent member; set Config.OpenDCS for a cluster that runs Patroni", url)
+	case name != "" && read.Scope != name:
+		return read, fmt.Errorf("%s is a member of cluster %q, expected %q", url, read.Scope, name)
+	}
+	return read, nil
+}
+
+// memberURLs returns the URLs of the members that the client knows.
+func (c *Client) memberURLs() ([]string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return nil, errClosed
+	}
+	var urls []string
+	for _, member := range slices.Concat(c.learned, c.config.Members) {
+		if url, err := api.EndpointURL(member, ""); err == nil && !slices.Contains(urls, url) {
+			urls = append(urls, url)
+		}
+	}
+	return urls, nil
+}
+
+// learn remembers the cluster's name and members from a read, and returns its snapshot.
+func (c *Client) learn(read rest.DCSSnapshot) dcs.Snapshot {
+	s := ops.NewState(read.Snapshot())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.name = read.Scope
+	c.learned = nil
+	for _, m := range leaderFirst(s.Cluster) {
+		c.learned = append(c.learned, m.APIURL)
+	}
+	return s.Snapshot
+}
+
+// leaderFirst returns the members that publish an api_url, starting with the leader.
+func leaderFirst(c cluster.Cluster) (members []cluster.Member) {
+	for _, m := range c.Members {
+		switch {
+		case m.APIURL == "":
+		case m.Name == c.Leader.Name:
+			members = slices.Insert(members, 0, m)
+		default:
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+// poll queries the members concurrently and returns their statuses in the same order.
+func (c *Client) poll(ctx context.Context, members []cluster.Member) []api.PollResult {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	results := make([]api.PollResult, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			status, err := c.rest.Status(ctx, m.APIURL)
+			results[i] = api.PollResult{Member: m.Name, Status: status, Err: err}
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+// response is a member's response to a request.
+type response struct {
+	member string
+	code   int
+	text   string
+}
+
+// err returns nil for a successful response, and otherwise a *ResponseError of the class that the status code implies.
+func (r response) err() error {
+	if r.code >= http.StatusOK && r.code < http.StatusMultipleChoices {
+		return nil
+	}
+	return r.errOfClass(classOfStatus(r.code))
+}
+
+func (r response) errOfClass(class error) error {
+	return &ResponseError{Member: r.member, StatusCode: r.code, Message: r.text, class: class}
+}
+
+// call sends a request to a member, with body as JSON unless it is nil. It fails only if there is no response.
+func (c *Client) call(ctx context.Context, m cluster.Member, method, path string, body any, timeout time.Duration) (response, error) {
+	if m.APIURL == "" {
+		return response{}, newError(ErrUnavailable, "member %s has no api_url in the DCS", m.Name)
+	}
+	base, err := api.EndpointURL(m.APIURL, "")
+	if err != nil {
+		return response{}, newError(ErrUnavailable, "member %s: %w", m.Name, err)
+	}
+	var encoded []byte
+	if body != nil {
+		if encoded, err = json.Marshal(body); err != nil {
+			return response{}, newError(ErrInvalid, "%w", err)
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	text, code, err := c.rest.Do(limited, method, base+path, encoded)
+	switch class := classOfTransportError(method, err); {
+	case err == nil:
+		return response{member: m.Name, code: code, text: text}, nil
+	case limited.Err() != nil && ctx.Err() == nil:
+		return response{}, newError(class, "member %s did not respond to %s %s within %v; the request may still be in progress",
+			m.Name, method, path, timeout)
+	default:
+		return response{}, newError(class, "%w", err)
+	}
+}

@@ -1,0 +1,119 @@
+package admin
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// Config tells a [Client] how to reach a cluster. It needs Members, OpenDCS or both.
+type Config struct {
+	// Cluster is the name of the cluster, Patroni's scope. It is required with OpenDCS. Otherwise it is optional, and the
+	// client refuses members of a cluster with another name.
+	Cluster string
+	// Members holds the URLs of the REST APIs of some members, such as "https://db1.example.com:8008". One is enough,
+	// but the client cannot find the cluster while all of them are down.
+	Members []string
+
+	// Username and Password authenticate requests to members. An empty Username sends no credentials.
+	Username, Password string
+	// TLS is used for https URLs. If it is nil, certificates are verified against the system's roots.
+	TLS *tls.Config
+	// RequireTLS withholds the password from http URLs. It is implied if all Members are https URLs, because the client
+	// learns the other members' URLs from the DCS, and one that says http would receive the password in clear text.
+	RequireTLS bool
+	// Transport, if not nil, replaces the default transport. TLS is then ignored.
+	Transport http.RoundTripper
+
+	// OpenDCS, if not nil, opens the DCS at the cluster's prefix, for example with etcd.Open. The client calls it when it
+	// first needs the DCS, and again after a failure. ctx limits only the call. [Client.Close] closes the store.
+	OpenDCS func(ctx context.Context) (dcs.Store, error)
+
+	// Author identifies the operator in the records that the client writes to the DCS. It defaults to the names of the
+	// user and the host. For a request to a member, the member records the authenticated user instead.
+	Author string
+}
+
+// Client operates one cluster. It is safe for concurrent use.
+type Client struct {
+	config Config
+	rest   *rest.Client
+
+	opening chan struct{} // holds a token while OpenDCS runs
+
+	mu      sync.Mutex
+	store   dcs.Store // nil until the DCS has been opened
+	name    string    // Config.Cluster, or the name that a member has reported
+	learned []string  // the members' URLs according to the last read, the leader's first
+	closed  bool
+}
+
+// New returns a client. It contacts neither the DCS nor a member. The error wraps [ErrInvalid].
+func New(c Config) (*Client, error) {
+	if err := c.validate(); err != nil {
+		return nil, newError(ErrInvalid, "admin: %w", err)
+	}
+	c.Members = slices.Clone(c.Members)
+	if c.Author == "" {
+		c.Author = defaultAuthor()
+	}
+	if c.TLS == nil {
+		c.TLS = &tls.Config{}
+	}
+	options := rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: c.TLS, Transport: c.Transport,
+		RequireTLS: c.RequireTLS || c.usesOnlyTLS()}
+	return &Client{config: c, rest: rest.NewClient(options), name: c.Cluster, opening: make(chan struct{}, 1)}, nil
+}
+
+func (c Config) validate() error {
+	switch {
+	case len(c.Members) == 0 && c.OpenDCS == nil:
+		return errors.New("Config.Members is empty and Config.OpenDCS is nil; set at least one of them")
+	case c.OpenDCS != nil && c.Cluster == "":
+		return errors.New("Config.Cluster is empty; set it to the name of the cluster that Config.OpenDCS opens")
+	}
+	for _, member := range c.Members {
+		u, err := url.Parse(member)
+		if err != nil || u.Host == "" || !slices.Contains([]string{"http", "https"}, u.Scheme) {
+			return fmt.Errorf("Config.Members has %q, expected a URL such as https://db1.example.com:8008", member)
+		}
+	}
+	return nil
+}
+
+// usesOnlyTLS reports whether the members are known only from https URLs.
+func (c Config) usesOnlyTLS() bool {
+	isPlain := func(member string) bool { u, _ := url.Parse(member); return u.Scheme != "https" }
+	return c.OpenDCS == nil && !slices.ContainsFunc(c.Members, isPlain)
+}
+
+// Name returns [Config.Cluster]. If that is empty, it returns the name that a member has reported, or "" before the first
+// successful call.
+func (c *Client) Name() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.name
+}
+
+// Close closes the DCS and the idle connections to members. Later calls fail with [ErrUnavailable].
+func (c *Client) Close() error {
+	c.mu.Lock()
+	store := c.store
+	c.store = nil
+	c.closed = true
+	c.mu.Unlock()
+
+	c.rest.CloseIdleConnections()
+	if store == nil {
+		return nil
+	}
+	return store.Close()
+}

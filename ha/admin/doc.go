@@ -1,0 +1,27 @@
+// Package admin operates a cluster from any process. The pgregent command line is built on it.
+//
+// # Connecting
+//
+// [New] returns a [Client] for the addresses and credentials in a [Config]. A client needs only the REST API of one
+// member, from which it learns the others. With [Config.OpenDCS] it also uses the DCS directly, and then works while
+// members are down or run Patroni. The package imports no DCS backend, and builds on Linux, macOS and Windows.
+//
+// # Operations
+//
+// An operation that changes the cluster has a method that carries it out, such as [Client.Switchover], and a method that
+// only returns its [Plan], such as [Client.PlanSwitchover]. The plan is what the command line prints for --dry-run. If the
+// operation would be refused, the plan method returns the same error.
+//
+// The members carry out an operation that they have accepted, even if the client exits. Canceling the context therefore
+// only ends the wait, with [ErrOutcomeUnknown]. An operation that can be stopped has a method for that, such as
+// [Client.CancelSwitchover]. While it waits, an operation reports to the [ProgressFunc] in its options.
+//
+// # Errors
+//
+// The error of an operation wraps one of [ErrInvalid], [ErrRejected], [ErrUnauthorized], [ErrUnavailable], [ErrFailed] and
+// [ErrOutcomeUnknown]. The first four mean that nothing was changed.
+//
+// # Testing
+//
+// Package hatest runs a cluster in memory and returns a Client for it.
+package admin

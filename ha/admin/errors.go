@@ -1,0 +1,86 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// The classes of errors. Test for them with errors.Is; the message of the returned error gives the reason.
+var (
+	// ErrInvalid means that the arguments are invalid. Nothing was changed.
+	ErrInvalid = api.ErrInvalid
+	// ErrRejected means that the state of the cluster does not allow the operation, for example because no member can
+	// be promoted. Nothing was changed.
+	ErrRejected = api.ErrRejected
+	// ErrUnauthorized means that a member did not accept the client's credentials, or that their role is too low.
+	// Nothing was changed.
+	ErrUnauthorized = errors.New("not authorized")
+	// ErrUnavailable means that the DCS or a member that the operation needs is unreachable. Nothing was changed. The
+	// cause is wrapped too.
+	ErrUnavailable = api.ErrUnavailable
+	// ErrFailed means that the operation was accepted but did not succeed.
+	ErrFailed = api.ErrFailed
+	// ErrOutcomeUnknown means that the operation may have taken effect or may still be in progress, for example
+	// because the context was canceled while waiting for it.
+	ErrOutcomeUnknown = api.ErrOutcomeUnknown
+)
+
+// ErrNoDCS is the error of an operation that writes to the DCS directly, if [Config.OpenDCS] is nil. It wraps
+// [ErrInvalid].
+var ErrNoDCS = newError(ErrInvalid, "this operation needs direct access to the DCS; set Config.OpenDCS")
+
+// ErrMoved is the error of an operation that would change a cluster in the DCS that it has left. It wraps [ErrRejected].
+var ErrMoved = newError(ErrRejected, "the cluster has moved to another DCS; use the configuration file of a member that has "+
+	"moved, or run pgregent dcs move on this one")
+
+// ResponseError is a member's negative response to a request. It wraps the class of the error.
+type ResponseError struct {
+	Member     string
+	StatusCode int    // the HTTP status code
+	Message    string // the body of the response
+
+	class error
+}
+
+// Error returns the member's name and its message.
+func (e *ResponseError) Error() string {
+	return fmt.Sprintf("%s responded with status %d: %s", e.Member, e.StatusCode, e.Message)
+}
+
+// Unwrap returns the class of the error, such as [ErrRejected].
+func (e *ResponseError) Unwrap() error { return e.class }
+
+// classOfStatus returns the class that an HTTP status code implies. A server error does not tell whether the request took
+// effect, unless the caller knows more about the endpoint.
+func classOfStatus(code int) error {
+	switch code {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
+		return ErrUnauthorized
+	case http.StatusBadRequest, http.StatusUnprocessableEntity:
+		return ErrInvalid
+	case http.StatusNotFound, http.StatusConflict, http.StatusPreconditionFailed, http.StatusNotImplemented:
+		return ErrRejected
+	}
+	return ErrOutcomeUnknown
+}
+
+// classOfTransportError returns the class of a request that got no response.
+func classOfTransportError(method string, err error) error {
+	var network *net.OpError
+	notConnected := errors.As(err, &network) && network.Op == "dial"
+	if notConnected || rest.IsTLSFailure(err) || method == http.MethodGet {
+		return ErrUnavailable
+	}
+	return ErrOutcomeUnknown
+}
+
+// newError returns an error of the given class. The class does not appear in the message. The format may use %w.
+func newError(class error, format string, args ...any) error {
+	err := fmt.Errorf(format, args...)
+	return &api.Refusal{Text: err.Error(), Err: errors.Join(class, err)}
+}

@@ -1,0 +1,28 @@
+package admin
+
+// Plan describes what an operation would do if it were requested now. The cluster can change in the meantime, so the
+// operation checks everything again.
+type Plan struct {
+	// Steps holds the actions in order. Each is a phrase that completes "The operation would", such as "promote pg2". It
+	// is empty if there is nothing to do.
+	Steps []string
+	// Warnings holds the consequences that an operator should know beforehand, one sentence each.
+	Warnings []string
+}
+
+// Progress is a step that an operation has reached.
+type Progress struct {
+	Member  string // the member concerned; empty for the whole cluster
+	Message string // one line, for people; its wording may change
+	Warning bool   // the message reports a problem that does not stop the operation
+}
+
+// ProgressFunc receives the progress of an operation, in order and never concurrently. The operation waits for it to
+// return. A nil ProgressFunc discards the progress.
+type ProgressFunc func(Progress)
+
+func (f ProgressFunc) report(p Progress) {
+	if f != nil {
+		f(p)
+	}
+}

@@ -1,0 +1,59 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// DCSTimeout limits one request to the DCS.
+const DCSTimeout = 10 * time.Second
+
+// Cluster is an operation's access to a cluster. The agent implements it, and so does the client in ha/admin. All
+// methods are safe for concurrent use.
+type Cluster interface {
+	// ReadSnapshot reads the cluster's keys from the DCS, bypassing any cache.
+	ReadSnapshot(ctx context.Context) (dcs.Snapshot, error)
+	// Commit applies a transaction to the DCS. Its errors are those of dcs.Store.Commit.
+	Commit(ctx context.Context, txn dcs.Txn) error
+	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
+	Ask(ctx context.Context, members []cluster.Member) []api.PollResult
+}
+
+// State is the content of the DCS at one moment.
+type State struct {
+	cluster.Cluster // decoded from Snapshot
+	Snapshot        dcs.Snapshot
+}
+
+// NewState decodes a snapshot of the DCS.
+func NewState(snapshot dcs.Snapshot) State {
+	return State{Cluster: dcsstate.Decode(snapshot), Snapshot: snapshot}
+}
+
+// Read reads the DCS within [DCSTimeout]. The error wraps api.ErrUnavailable.
+func Read(ctx context.Context, c Cluster) (State, error) {
+	ctx, cancel := context.WithTimeout(ctx, DCSTimeout)
+	defer cancel()
+	snapshot, err := c.ReadSnapshot(ctx)
+	if err != nil {
+		return State{}, &api.Refusal{Text: "failed to read from DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
+	}
+	return NewState(snapshot), nil
+}
+
+// ClassifyWriteError adds to the error of a write to the DCS the class that tells whether the write was applied.
+func ClassifyWriteError(err error) error {
+	switch {
+	case errors.Is(err, dcs.ErrConflict):
+		return errors.Join(api.ErrRejected, err)
+	case errors.Is(err, dcs.ErrUnknown):
+		return errors.Join(api.ErrOutcomeUnknown, err)
+	}
+	return errors.Join(api.ErrUnavailable, err)
+}
