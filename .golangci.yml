@@ -69,6 +69,12 @@ linters:
           files:
             - "**/internal/policy/*.go"
             - "**/internal/cluster/*.go"
+            - "**/internal/ancestry/*.go"
+            - "**/internal/dynconfig/*.go"
+            - "**/internal/pyvalue/*.go"
+            - "**/internal/redact/*.go"
+            - "**/internal/slotname/*.go"
+            - "**/internal/spelling/*.go"
             - "**/ha/events/*.go"
             - "**/internal/lease/*.go"
             - "**/internal/syncrep/*.go"
@@ -102,7 +108,7 @@ linters:
     rules:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
-      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|lease|syncrep|fencerules)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|ancestry|dynconfig|pyvalue|redact|slotname|spelling|lease|syncrep|fencerules)|postgres/wal)/' }
       - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/sim/' }
 formatters:
   enable: [gofmt]

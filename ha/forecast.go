@@ -6,7 +6,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -70,4 +69,4 @@ type Cluster = cluster.Cluster
 type Member = cluster.Member
 
 // Decode returns the cluster state that a snapshot of the DCS holds.
-func Decode(snapshot dcs.Snapshot) Cluster { return dcsstate.Decode(snapshot) }
+func Decode(snapshot dcs.Snapshot) Cluster { return cluster.FromSnapshot(snapshot) }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -66,7 +66,7 @@ func (m *machineCheck) bootstrapPostgreSQLSection() map[string]any {
 func (m *machineCheck) checkPrograms(ctx context.Context) {
 	var names []string
 	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.bootstrapPostgreSQLSection()} {
-		for _, section := range cluster.ParameterSections() {
+		for _, section := range dynconfig.ParameterSections() {
 			parameters, _ := pg[section].(map[string]any)
 			names = append(names, slices.Sorted(maps.Keys(parameters))...)
 		}

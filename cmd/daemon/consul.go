@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // openConsul opens the Consul backend. If c describes a member and sets register_service, the store also maintains the
@@ -34,7 +35,7 @@ func openConsulWith(ctx context.Context, c *config.Config, k consul.Config, pref
 	if err != nil {
 		return nil, err
 	}
-	if c.PostgreSQL.DataDir == "" || !cluster.ParseBool(section["register_service"]) {
+	if c.PostgreSQL.DataDir == "" || !pyvalue.ParseBool(section["register_service"]) {
 		return store, nil
 	}
 	entry, err := consulService(section)

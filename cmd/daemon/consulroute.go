@@ -7,13 +7,13 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs/consul"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // consulRoutes returns a callback that tests the member's Consul service, if it registers one. The callback has nothing
 // to apply, because catalogStore maintains the service.
 func (d *daemon) consulRoutes() []callbacks.Callback {
-	if d.config.DCSSectionName() != "consul" || !cluster.ParseBool(d.config.Section("consul")["register_service"]) {
+	if d.config.DCSSectionName() != "consul" || !pyvalue.ParseBool(d.config.Section("consul")["register_service"]) {
 		return nil
 	}
 	nothing := callbacks.Func(func(context.Context, callbacks.Event) error { return nil })

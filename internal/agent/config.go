@@ -40,6 +40,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -117,7 +118,7 @@ type Config struct {
 	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
-	// cluster.SettingRunsCode) and report them as a problem. Only Local and Scripts can then supply them.
+	// dynconfig.SettingRunsCode) and report them as a problem. Only Local and Scripts can then supply them.
 	ForbidDCSCommands bool
 	// Warnings describe weaknesses of the local configuration. They are reported among the node's problems.
 	Warnings []string
@@ -264,7 +265,7 @@ func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	if c.Bootstrap != nil {
 		c.Bootstrap = normalizeJSON(c.Bootstrap).(map[string]any)
 	}
-	d := cluster.ParseDynamic(c.Bootstrap)
+	d := dynconfig.Parse(c.Bootstrap)
 	if !c.AllowInvalidBootstrap {
 		for _, f := range d.Unusable {
 			refuse("Config.Bootstrap: %s", f.Text)
@@ -342,7 +343,7 @@ func (c *Config) checkCapabilities(refuse func(string, ...any)) {
 	if !c.NoBootstrap && caps.Bootstrap == nil {
 		refuse("Config.Postgres lacks the Bootstrap capability: set Config.NoBootstrap")
 	}
-	for _, r := range settings.UnmetRequirements(caps, c.Local, cluster.ParseDynamic(c.Bootstrap)) {
+	for _, r := range settings.UnmetRequirements(caps, c.Local, dynconfig.Parse(c.Bootstrap)) {
 		refuse("Config.Bootstrap or Config.Local: %v: turn the setting off", r)
 	}
 }

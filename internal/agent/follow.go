@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -60,7 +61,7 @@ func (n *Node) upstreamOf(member string) postgres.Upstream {
 	case member == cluster.RemotePrimary:
 		up.Slot = n.config.Remote.Slot
 	case n.config.Settings.UseSlots:
-		up.Slot = cluster.SlotName(n.cfg.Name)
+		up.Slot = slotname.ForMember(n.cfg.Name)
 	}
 	return up
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -60,7 +59,7 @@ func Release(ctx context.Context, store interface {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	withFinalOptime(&step, dcsstate.Decode(snap).Status, metadata.End.LSN, control)
+	withFinalOptime(&step, cluster.FromSnapshot(snap).Status, metadata.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
 		return fmt.Errorf("ha: release lease: %w", err)
 	}

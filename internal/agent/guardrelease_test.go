@@ -13,7 +13,6 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -63,7 +62,7 @@ func TestRelease(t *testing.T) {
 			metadata, err := cluster.ParseLeaseMetadata(after.Metadata)
 			require.NoError(t, err)
 			require.Equal(t, cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, metadata)
-			require.Equal(t, c.end.LSN, dcsstate.Decode(snap).Status.Optime)
+			require.Equal(t, c.end.LSN, cluster.FromSnapshot(snap).Status.Optime)
 			leader, _ := snap.Item(lease.KeyLeader)
 			require.NotEqual(t, dcs.Absent, leader.Version, "the leader key is replaced by the next acquisition (rule R5)")
 		})

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -37,7 +37,7 @@ func (s *impersonated) Observe(ctx context.Context) postgres.Status {
 func (b *bubble) isVoter(name string) bool {
 	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
 	require.NoError(b.t, err)
-	return dcsstate.Decode(snap).Sync.IsVoter(name)
+	return cluster.FromSnapshot(snap).Sync.IsVoter(name)
 }
 
 // A standby is cut off and another server streams under its name. The standby remains promotable for the window that

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -48,7 +47,7 @@ func (r removalTest) finished() bool {
 }
 
 func (r removalTest) retained() bool {
-	return slices.Contains(dcsstate.Decode(r.snapshot()).Status.RetainSlots, r.gone.name)
+	return slices.Contains(cluster.FromSnapshot(r.snapshot()).Status.RetainSlots, r.gone.name)
 }
 
 // slotCopies returns the number of members that have a slot for the member.
@@ -148,7 +147,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 					slices.Reverse(replicas)
 				}
 				r, last := removalTest{bubble: b, gone: replicas[0]}, replicas[1]
-				before := dcsstate.Decode(r.snapshot())
+				before := cluster.FromSnapshot(r.snapshot())
 
 				leader.node.Detach() // it keeps the lease, as in a crash
 				synctest.Wait()
@@ -162,7 +161,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 					<-time.After(time.Second)
 					require.False(t, last.node.Report().Writable)
 				}
-				after := dcsstate.Decode(r.snapshot())
+				after := cluster.FromSnapshot(r.snapshot())
 				require.Empty(t, after.Leader.Name)
 				require.Equal(t, before.Sync, after.Sync)
 				require.Equal(t, before.Failsafe, after.Failsafe)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
@@ -257,7 +256,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, e
 		if err != nil {
 			return snap, err
 		}
-		statuses = n.monitor.pollAllMembers(ctx, dcsstate.Decode(snap))
+		statuses = n.monitor.pollAllMembers(ctx, cluster.FromSnapshot(snap))
 		return snap, nil
 	})
 	if err != nil {

@@ -96,7 +96,7 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	if dcsDown {
 		snap = c.store.Snapshot
 	}
-	state := dcsstate.Decode(snap)
+	state := cluster.FromSnapshot(snap)
 	statuses := c.monitor.pollAllMembers(ctx, state)
 	c.fetchEvents(ctx, state.KnownMembers(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -36,7 +37,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	metadata, _ := n.lease.Metadata()
 	if p, b := metadata.Promotion, n.lineage.LocalBranch(); n.lineage.IsOnlyAnnounced(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
-		metadata = metadata.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
+		metadata = ancestry.WithoutPromotion(metadata) // The announced promotion never happened. No member may follow it or be compared with it.
 	}
 	metadata = n.standbyLeaderMetadata(metadata)
 	metadata.Target, metadata.End = a.Target, a.End

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
@@ -114,14 +115,14 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata.Crashed = false
 	last := metadata
 	metadata = n.standbyLeaderMetadata(metadata)
-	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !last.SameLineage(metadata)
+	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !ancestry.SameLineage(last, metadata)
 	if announce.ID != "" {
 		n.lineage.RecordAnnouncement(announce.ID)
-		metadata, changed = metadata.WithPromotion(announce, n.lineage.LocalBranch()), true
+		metadata, changed = ancestry.WithPromotion(metadata, announce, n.lineage.LocalBranch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
-		actual := metadata.ForPrimary(n.lineage.LocalBranch())
-		changed = changed || !metadata.SameLineage(actual)
+		actual := ancestry.ForPrimary(metadata, n.lineage.LocalBranch())
+		changed = changed || !ancestry.SameLineage(metadata, actual)
 		metadata = actual
 	}
 	if flushed := n.rollback.FlushedWAL(metadata, announce); metadata.RolledBack || !flushed.Equal(metadata.Flushed) {
@@ -146,7 +147,7 @@ func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.Lea
 	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
 		receives := n.server.Streaming && n.server.UpstreamMember() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return metadata.ForStandbyLeader(n.lineage.LocalBranch(), receives)
+		return ancestry.ForStandbyLeader(metadata, n.lineage.LocalBranch(), receives)
 	}
 	return metadata
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
@@ -97,7 +96,7 @@ func (n *Node) changeRollingRestart(ctx context.Context, change func(cluster.Clu
 			if err != nil {
 				return struct{}{}, &api.Refusal{Text: "failed to read from DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
 			}
-			txn, err := change(dcsstate.Decode(snap))
+			txn, err := change(cluster.FromSnapshot(snap))
 			if err != nil || len(txn.Then) == 0 {
 				return struct{}{}, err
 			}

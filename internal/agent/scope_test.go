@@ -43,7 +43,7 @@ func (b *bubble) startInScope(n *bubbleNode, scope string) {
 func (b *bubble) readScope(scope string) cluster.Cluster {
 	snap, err := b.server.Open("/service/" + scope).Read(b.t.Context())
 	require.NoError(b.t, err)
-	return dcsstate.Decode(snap)
+	return cluster.FromSnapshot(snap)
 }
 
 // startStandbyCluster starts a stopped member in the scope "standby", which follows the leader of b.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -148,7 +147,7 @@ func TestLateVotes(t *testing.T) {
 			require.NoError(t, err)
 			acks, err := syncrep.ParseAcks(b.leader().fake.State().SyncStandbyNames)
 			require.NoError(t, err)
-			key := dcsstate.Decode(snap).Sync
+			key := cluster.FromSnapshot(snap).Sync
 			return syncrep.State{Acks: acks, Votes: syncrep.Votes{Leader: key.Leader, Quorum: key.Quorum,
 				Voters: syncrep.NewNames(key.Standbys...)}}
 		}

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -91,7 +90,7 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 	if err != nil {
 		return u, err
 	}
-	c := dcsstate.Decode(snap)
+	c := cluster.FromSnapshot(snap)
 	switch {
 	case r.Cancel:
 		u, err = policy.CancelUpgrade(c)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -82,7 +82,7 @@ func routeResult(name string, err error) postgres.ProbeResult {
 	if errors.Is(err, callbacks.ErrRouteUnverified) {
 		route.Outcome = postgres.ProbeSkipped
 	}
-	route.Error = cluster.RedactURLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
+	route.Error = redact.URLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
 	route.Remedy = "follow the advice in the cause, or read the log of that system"
 	if detailed, _ := errors.AsType[*callbacks.RouteError](err); detailed != nil {
 		route.Remedy = cmp.Or(detailed.Remedy, route.Remedy)

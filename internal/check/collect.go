@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -72,7 +72,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 		}
 	}
 
-	state := dcsstate.Decode(facts.Snapshot)
+	state := cluster.FromSnapshot(facts.Snapshot)
 	for _, m := range state.KnownMembers(state.Config.FailsafeMode) {
 		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
 	}
@@ -151,7 +151,7 @@ func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Durati
 	if local == nil || !local.Stale {
 		return local
 	}
-	members := dcsstate.Decode(local.Snapshot()).Members
+	members := cluster.FromSnapshot(local.Snapshot()).Members
 	copies := make([]*rest.DCSSnapshot, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {

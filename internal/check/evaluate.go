@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -54,7 +54,7 @@ type evaluation struct {
 
 // Evaluate returns the verdict for the facts. It reads no clock and performs no I/O.
 func Evaluate(facts Facts, options Options) Result {
-	e := &evaluation{Facts: facts, options: options, clusterState: dcsstate.Decode(facts.Snapshot)}
+	e := &evaluation{Facts: facts, options: options, clusterState: cluster.FromSnapshot(facts.Snapshot)}
 	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
 		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications}
 
@@ -150,7 +150,7 @@ func (e *evaluation) checkDCS() {
 // checkMissingMembers reports members that have left the DCS recently. The leader still retains their slots.
 func (e *evaluation) checkMissingMembers() {
 	for _, slot := range e.clusterState.Status.RetainSlots {
-		if !slices.ContainsFunc(e.Members, func(m Member) bool { return cluster.SlotName(m.Name) == slot }) {
+		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
 			e.addFinding(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
 				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove`")
 		}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // LostMajorityRemedy returns the remedy for an embedded DCS that the member survivor cannot read. snap is that member's
@@ -20,7 +20,7 @@ func LostMajorityRemedy(snap dcs.Snapshot, survivor string) string {
 		return restore + "; only if they are off for good, run `pgregent dcs recover` on a remaining member"
 	}
 	others := voters.Names
-	state := dcsstate.Decode(snap)
+	state := cluster.FromSnapshot(snap)
 	for _, m := range state.KnownMembers(true) {
 		others = append(others, m.Name)
 	}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -44,7 +44,7 @@ func collectObserved(ctx context.Context, client DiagnosticsClient, o api.Observ
 	defer cancel()
 	facts := Facts{Cluster: o.Scope, At: o.At, Snapshot: o.Snapshot, DCSErr: o.DCSErr, Members: make([]Member, len(o.Statuses))}
 	urls := map[string]string{}
-	state := dcsstate.Decode(o.Snapshot)
+	state := cluster.FromSnapshot(o.Snapshot)
 	for _, m := range state.KnownMembers(true) {
 		urls[m.Name] = m.APIURL
 	}

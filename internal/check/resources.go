@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -79,7 +79,7 @@ func (e *evaluation) inactiveSlotRemedy(slot string) string {
 	if _, permanent := e.clusterState.Config.Slots[slot]; permanent {
 		return fmt.Sprintf("start its consumer, or remove the slot with `pgregent edit-config -s slots.%s=null`", slot)
 	}
-	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return cluster.SlotName(m.Name) == slot })
+	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot })
 	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {
 		return "start or repair the member that the slot belongs to"
 	}

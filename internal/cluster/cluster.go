@@ -2,8 +2,8 @@
 // for byte, and the metadata in pgregent's lease record.
 //
 // Decoding is as tolerant as Patroni's and never panics. A malformed value yields an empty record with an error, so
-// that callers can distinguish an absent key from an unreadable one. The package performs no I/O, does not depend on a
-// DCS client and makes no HA decisions.
+// that callers can distinguish an absent key from an unreadable one. The package performs no I/O, imports no
+// DCS backend and makes no HA decisions.
 package cluster
 
 import (
@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -322,7 +323,7 @@ type LeaseMetadata struct {
 	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
 	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
 	Promotion Promotion `json:"promotion,omitzero"`
-	// Promotions holds at most MaxPromotions earlier promotions, oldest first.
+	// Promotions holds at most ancestry.MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
 	// End is the end of WAL if the holder knew it when it released the lease, usually after a clean shutdown.
 	End wal.Position `json:"end,omitzero"`
@@ -350,25 +351,6 @@ type LeaseMetadata struct {
 	Flushed FlushedWAL `json:"flushed,omitzero"`
 }
 
-// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions
-// whose outcome is unknown.
-const maxBeforeChainLength = 4
-
-// maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
-// may miss.
-const maxRemotePromotions = 8
-
-// MaxPromotions is the maximum number of earlier promotions in the lease metadata.
-const MaxPromotions = 32
-
-// Promotion is a timeline switch with a unique identity. Two promotions that chose the same timeline ID have different
-// values of ID.
-type Promotion struct {
-	Timeline wal.Timeline `json:"timeline"`
-	LSN      wal.LSN      `json:"lsn"` // where Timeline begins
-	ID       string       `json:"id"`
-}
-
 // Tags holds a member's configured tags. Values keep their YAML or JSON type.
 type Tags map[string]any
 
@@ -376,47 +358,7 @@ type Tags map[string]any
 type Config struct {
 	Key
 	Raw map[string]any
-	Dynamic
-}
-
-// Dynamic is the part of the dynamic configuration that the HA loop uses, with defaults and limits applied.
-type Dynamic struct {
-	TTL, LoopWait, RetryTimeout time.Duration
-	MaximumLagOnFailover        int64 // bytes
-	MaximumLagIsDefault         bool  // maximum_lag_on_failover is not set
-	MaxTimelinesHistory         int   // 0 means unlimited
-	PrimaryStartTimeout         time.Duration
-	PrimaryStopTimeout          time.Duration
-	SynchronousMode             string // "", "on", "quorum"
-	SynchronousModeStrict       bool
-	SynchronousNodeCount        int
-	SynchronousCrossSite        CrossSiteMode
-	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited
-	FailsafeMode                bool
-	EarlyFailover               bool
-	ManualFailover              bool // failover is manual: the leader changes only on request
-	PreferredSite               string
-	PreferredSiteDelay          time.Duration // 0 without PreferredSite
-	CrashFailoverThreshold      int64         // bytes; negative means that a crashed primary always recovers in place
-	Prewarm                     PrewarmMode
-	PrewarmTimeout              time.Duration
-	DeepCheckInterval           time.Duration // 0 disables the schedule
-	DeepCheckRate               int64         // bytes per second; 0 is unlimited
-	CheckTimeline               bool
-	Pause                       bool
-	MemberSlotsTTL              time.Duration
-	Slots                       map[string]PermanentSlot // by name
-	IgnoreSlots                 []SlotMatch
-	StandbyCluster              bool // standby_cluster is in effect: this cluster follows a remote one
-	Remote                      Remote
-	PostgreSQL                  map[string]any
-	// Warnings describes clamped values and ignored settings, one sentence each.
-	Warnings []string
-	// Unusable lists invalid values. Each is replaced by its default, or by the previous value; see [EffectiveConfig].
-	Unusable []InvalidValue
-	// Unsupported describes settings that affect safety but are not implemented, one sentence each, naming the key. A
-	// member does not acquire the lease while there are any.
-	Unsupported []string
+	dynconfig.Dynamic
 }
 
 // LeaderIsStarting reports whether the leader's member key says that its PostgreSQL is starting, which includes crash

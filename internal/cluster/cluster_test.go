@@ -2,13 +2,13 @@ package cluster
 
 import (
 	"encoding/json"
-	"fmt"
 	"math"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -132,10 +132,10 @@ func TestYAMLValues(t *testing.T) {
 		`"g":{"1":"x","null":1.5,"s":[],"true":null},"h":"\ufffd","j":null,"k":{"x":1}}`, string(got))
 	for _, v := range []any{int64(1), uint64(1), 1, 0.5, json.Number("1e999"), struct{}{}, map[string]any{"x": 1},
 		[]any{1}} {
-		require.True(t, truthy(v), "%#v", v)
+		require.True(t, pyvalue.Truthy(v), "%#v", v)
 	}
 	for _, v := range []any{int64(0), uint64(0), 0, 0.0, json.Number("-0"), "", nil, false, map[string]any{}, []any{}} {
-		require.False(t, truthy(v), "%#v", v)
+		require.False(t, pyvalue.Truthy(v), "%#v", v)
 	}
 	for _, v := range []any{"7", json.Number("7"), json.Number("7.2")} {
 		require.EqualValues(t, 7, asLSN(v), "%#v", v)
@@ -143,63 +143,4 @@ func TestYAMLValues(t *testing.T) {
 	for _, v := range []any{nil, true, "-7", "x", json.Number("-7.5"), json.Number("1e300"), json.Number("x")} {
 		require.EqualValues(t, 0, asLSN(v), "%#v", v)
 	}
-	for in, want := range map[float64]int64{math.Inf(1): math.MaxInt64, math.Inf(-1): math.MinInt64, math.NaN(): 0,
-		2.5: 2, 3.5: 4} {
-		require.Equal(t, want, roundInt(in), "%v", in)
-	}
-	require.Equal(t, "nan inf -inf", pythonStr(math.NaN())+" "+pythonStr(math.Inf(1))+" "+pythonStr(math.Inf(-1)))
-}
-
-// The lineage omits promotions on branches that a later promotion abandoned.
-func TestLineage(t *testing.T) {
-	a, b, c := Promotion{2, 100, "a"}, Promotion{3, 200, "b"}, Promotion{3, 150, "c"}
-	require.Empty(t, LeaseMetadata{}.Lineage())
-	require.Equal(t, []Promotion{a, b}, LeaseMetadata{Promotions: []Promotion{a}, Promotion: b}.Lineage())
-	require.Equal(t, []Promotion{a, c}, LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: c}.Lineage(),
-		"the same timeline ID again")
-	require.Equal(t, []Promotion{{4, 90, "d"}},
-		LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Lineage(), "a promotion that "+
-			"precedes all others")
-}
-
-// A member announces timeline 2, replays another member's timeline 2, and is promoted to timeline 3.
-func TestCorrectionKeepsReplayedTimelines(t *testing.T) {
-	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 10}}
-	announced := LeaseMetadata{Promotion: Promotion{2, 10, "2-b/s"}}.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
-	promoted := Branch{History: wal.History{Tip: 3, Switches: []wal.Switch{{Timeline: 1, LSN: 10}, {Timeline: 2, LSN: 50}}}}
-	corrected := announced.WithPromotion(Promotion{3, 50, "3-c/s"}, promoted)
-	require.Equal(t, []Promotion{{3, 50, "3-c/s"}}, corrected.Lineage(), "timeline 2 may come from any promotion")
-	require.Equal(t, []Promotion{{Timeline: 2, LSN: 10}}, corrected.RemotePromotions)
-}
-
-// The lease metadata keeps the lineage that an announcement replaced until the promotion is known to have happened.
-func TestReplacedLineageIsKept(t *testing.T) {
-	old := LeaseMetadata{Promotions: []Promotion{{2, 10, "1-a/s"}}, Promotion: Promotion{3, 50, "2-b/s"}}
-	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 9}}
-	announced := old.WithPromotion(Promotion{2, 9, "3-c/s"}, behind)
-	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, announced.Lineage())
-	require.Equal(t, old, announced.WithoutPromotion())
-
-	again := announced.WithPromotion(Promotion{2, 9, "4-d/s"}, behind)
-	require.Equal(t, announced, again.WithoutPromotion())
-	require.Equal(t, old, again.WithoutPromotion().WithoutPromotion())
-
-	made := announced.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
-	require.Nil(t, made.Before, "a corrected announcement was performed")
-	on := Branch{History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 9}}},
-		End: wal.Position{Timeline: 2, LSN: 90}, Promotions: []Promotion{{2, 9, "3-c/s"}}}
-	next := announced.WithPromotion(Promotion{3, 90, "4-d/s"}, on)
-	require.Nil(t, next.Before, "the next promotion continues the lineage")
-	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, next.WithoutPromotion().Lineage())
-	require.Equal(t, Promotion{2, 9, "3-c/s"}, next.WithoutPromotion().Promotion, "others are compared with it")
-
-	for i := range 20 {
-		again = again.WithPromotion(Promotion{2, 9, fmt.Sprintf("%d-c/s", i+5)}, behind)
-	}
-	depth := 0
-	for n := &again; n != nil; n = n.Before {
-		depth++
-	}
-	require.Equal(t, maxBeforeChainLength+1, depth)
-	require.Empty(t, LeaseMetadata{Promotion: Promotion{2, 9, "3-c/s"}}.WithoutPromotion().Lineage())
 }

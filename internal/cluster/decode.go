@@ -13,6 +13,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -24,30 +26,9 @@ type Item struct {
 	Session string
 }
 
-// parseJSON decodes a single JSON value, keeping numbers exact.
-func parseJSON[T any](value []byte) (v T, err error) {
-	d := json.NewDecoder(bytes.NewReader(value))
-	d.UseNumber()
-	if err = d.Decode(&v); err == nil && d.More() {
-		err = errors.New("more than one JSON value")
-	}
-	return v, err
-}
-
-func parseJSONObject(value []byte) (map[string]any, error) {
-	m, err := parseJSON[map[string]any](value)
-	if err == nil && m == nil {
-		err = errors.New("the value is null")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("not a JSON object: %w", err)
-	}
-	return m, nil
-}
-
 // decodeObject decodes value as a JSON object. On failure it sets k.Err and returns nil.
 func (k *Key) decodeObject(name string, value []byte) map[string]any {
-	m, err := parseJSONObject(value)
+	m, err := pyvalue.ParseJSONObject(value)
 	if err != nil {
 		*k = k.withParseError(name, err)
 	}
@@ -94,7 +75,7 @@ func asLSN(v any) wal.LSN {
 
 func decodeConfig(k Key, value []byte) Config {
 	m := k.decodeObject(KeyConfig, value)
-	return Config{Key: k, Raw: m, Dynamic: ParseDynamic(m)}
+	return Config{Key: k, Raw: m, Dynamic: dynconfig.Parse(m)}
 }
 
 // decodeFailover also accepts the legacy form leader:candidate. An empty value or null means no request. Any other
@@ -104,7 +85,7 @@ func decodeFailover(k Key, value []byte) Failover {
 	if text == "" || text == "null" {
 		return Failover{Key: k}
 	}
-	m, err := parseJSONObject(value)
+	m, err := pyvalue.ParseJSONObject(value)
 	if err != nil {
 		parts := strings.Split(text, ":")
 		if len(parts) < 2 || strings.ContainsAny(text, `{}[]"`) || !utf8.ValidString(text) {
@@ -194,7 +175,7 @@ func decodeEmbeddedJSON(v any) any {
 	if !ok {
 		return v
 	}
-	out, err := parseJSON[any]([]byte(s))
+	out, err := pyvalue.ParseJSON[any]([]byte(s))
 	if err != nil {
 		return nil
 	}
@@ -202,7 +183,7 @@ func decodeEmbeddedJSON(v any) any {
 }
 
 func decodeHistory(k Key, value []byte) History {
-	lines, err := parseJSON[[][]any](value)
+	lines, err := pyvalue.ParseJSON[[][]any](value)
 	if err == nil && lines == nil {
 		err = errors.New("expected a list, got null")
 	}

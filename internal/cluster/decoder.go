@@ -4,11 +4,17 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // Decode decodes the items into a Cluster. It ignores unknown keys. A malformed value yields an empty record with an
 // error. Decode does not panic on any input.
-func Decode(items []Item) Cluster { return new(Decoder).Decode(items) }
+func Decode(items []Item) Cluster { return new(Decoder).decodeItems(items) }
+
+// FromSnapshot is like [Decode] for the items of a DCS snapshot.
+func FromSnapshot(snap dcs.Snapshot) Cluster { return new(Decoder).Decode(snap) }
 
 // Decoder decodes successive DCS snapshots like [Decode], but reuses the records of unchanged items. The returned
 // clusters share those records and must not be modified. The zero value is ready to use. A Decoder is not safe for
@@ -21,8 +27,16 @@ type cachedItem struct {
 	storeInCluster func(*Cluster)
 }
 
-// Decode is like the function [Decode], but reuses records from the previous call.
-func (d *Decoder) Decode(items []Item) Cluster {
+// Decode is like [FromSnapshot], but reuses records from the previous call.
+func (d *Decoder) Decode(snap dcs.Snapshot) Cluster {
+	items := make([]Item, len(snap.Items))
+	for i, it := range snap.Items {
+		items[i] = Item{Key: it.Key, Value: it.Value, Version: uint64(it.Version), Session: it.Session}
+	}
+	return d.decodeItems(items)
+}
+
+func (d *Decoder) decodeItems(items []Item) Cluster {
 	var c Cluster
 	seen := make(map[string]cachedItem, len(items))
 	for _, it := range items {
@@ -37,7 +51,7 @@ func (d *Decoder) Decode(items []Item) Cluster {
 	}
 	d.cache = seen
 	if !c.Config.Present || c.Config.Err != nil {
-		c.Config.Dynamic = ParseDynamic(nil)
+		c.Config.Dynamic = dynconfig.Parse(nil)
 	}
 	slices.SortFunc(c.Members, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
 	return c

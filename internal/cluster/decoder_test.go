@@ -35,7 +35,7 @@ func TestDecoderMatchesDecode(t *testing.T) {
 					Session: []string{"", "s"}[r.IntN(2)]})
 			}
 		}
-		require.Equal(t, Decode(items), d.Decode(items))
+		require.Equal(t, Decode(items), d.decodeItems(items))
 	}
 }
 
@@ -44,8 +44,8 @@ func TestDecoderShares(t *testing.T) {
 	items := []Item{{Key: KeyConfig, Value: []byte(live(t, "config")), Version: 3},
 		{Key: "members/node-1", Value: []byte(live(t, "members-node-1")), Version: 4}}
 	var d Decoder
-	first := d.Decode(items)
-	require.Less(t, testing.AllocsPerRun(100, func() { d.Decode(items) }), 5.0)
+	first := d.decodeItems(items)
+	require.Less(t, testing.AllocsPerRun(100, func() { d.decodeItems(items) }), 5.0)
 	first.Config.Raw["mark"] = true
-	require.Contains(t, d.Decode(items).Config.Raw, "mark")
+	require.Contains(t, d.decodeItems(items).Config.Raw, "mark")
 }

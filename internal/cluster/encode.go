@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -69,7 +70,7 @@ func normalizeForPython(v any) any {
 		}
 		return list
 	case float64:
-		return normalizeForPython(json.Number(PythonFloat(v)))
+		return normalizeForPython(json.Number(pyvalue.FormatFloat(v)))
 	case json.Number:
 		if !json.Valid([]byte(v)) {
 			return nil
@@ -88,7 +89,7 @@ func pythonJSONKey(k any) string {
 	case bool:
 		return strconv.FormatBool(k)
 	}
-	return pythonStr(k)
+	return pyvalue.Str(k)
 }
 
 // ISOFormat formats t like Python's datetime.isoformat, with microseconds only if they are nonzero.

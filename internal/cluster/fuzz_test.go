@@ -6,7 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // FuzzDecode decodes arbitrary values for every key. Nothing may panic (hazard E3), the encoded form must be ASCII
@@ -53,99 +54,13 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// FuzzDynamic parses any object as dynamic configuration and patches it with another.
-func FuzzDynamic(f *testing.F) {
-	f.Add([]byte(live(f, "config")), []byte(`{"slots":{"x":null},"ttl":"0x1f"}`))
-	f.Add([]byte(`{"ttl":1e400,"loop_wait":-1,"member_slots_ttl":"5 d"}`), []byte(`{"ttl":null}`))
-	f.Fuzz(func(t *testing.T, config, patch []byte) {
-		base, err := parseJSONObject(config)
-		if err != nil {
-			return
-		}
-		d := ParseDynamic(base)
-		require.LessOrEqual(t, d.LoopWait+2*d.RetryTimeout, d.TTL)
-		require.Positive(t, d.LoopWait)
-		require.Positive(t, d.RetryTimeout)
-		p, err := parseJSONObject(patch)
-		if err != nil {
-			return
-		}
-		before := EncodeConfig(base)
-		if changed := ApplyPatch(base, p); !changed {
-			old, err := parseJSONObject(before)
-			require.NoError(t, err)
-			require.True(t, sameObject(old, base) || len(before) > len(EncodeConfig(base)), "%s and %s", before,
-				EncodeConfig(base))
-		}
-		require.False(t, ApplyPatch(base, p) && !hasNull(p), "a second application must change nothing: %s", patch)
-	})
-}
-
-// hasNull reports whether a patch has a nested null. Such a patch is not idempotent: the null is stored with a new key
-// the first time and deletes it the second time.
-func hasNull(v any) bool {
-	switch v := v.(type) {
-	case nil:
-		return true
-	case map[string]any:
-		for _, e := range v {
-			if hasNull(e) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// FuzzCompare compares arbitrary, possibly inconsistent branches. Nothing may panic, and a branch that is reported as
-// behind must end within the other's history.
-func FuzzCompare(f *testing.F) {
-	f.Add([]byte{2, 1, 1, 5, 2, 9, 2, 5}, []byte{3, 2, 1, 5, 2, 7, 3, 9, 2, 5})
-	f.Fuzz(func(t *testing.T, a, b []byte) {
-		local, remote := branchFrom(a), branchFrom(b)
-		rel, at := Compare(local, remote)
-		if rel == RelationBehind {
-			require.True(t, remote.History.Contains(local.End))
-			require.Equal(t, local.End, at)
-		}
-		if rel == RelationDiverged {
-			require.NotEqual(t, local.End, at)
-		}
-	})
-}
-
-// branchFrom builds a Branch from bytes: the current timeline, the number of switches, the timeline and LSN of each,
-// the end, and the promotions.
-func branchFrom(b []byte) Branch {
-	next := func() uint32 {
-		if len(b) == 0 {
-			return 0
-		}
-		v := b[0] % 16
-		b = b[1:]
-		return uint32(v)
-	}
-	out := Branch{History: wal.History{Tip: wal.Timeline(next())}}
-	for range next() {
-		out.History.Switches = append(out.History.Switches,
-			wal.Switch{Timeline: wal.Timeline(next()), LSN: wal.LSN(next())})
-	}
-	out.End = wal.Position{Timeline: wal.Timeline(next()), LSN: wal.LSN(next())}
-	for len(b) > 0 {
-		tl := wal.Timeline(next())
-		begin, _ := out.History.Begin(tl)
-		out.Promotions = append(out.Promotions, Promotion{Timeline: tl, LSN: begin, ID: string(rune('a' + next()%3))})
-	}
-	return out
-}
-
 // FuzzNames exercises slot names and tags.
 func FuzzNames(f *testing.F) {
 	f.Add("node-1", `{"nofailover":"false","failover_priority":"0x1"}`)
 	f.Fuzz(func(t *testing.T, name, tags string) {
-		slot := SlotName(name)
+		slot := slotname.ForMember(name)
 		require.Regexp(t, "^[a-z0-9_]{0,63}$", slot)
-		m, err := parseJSONObject([]byte(tags))
+		m, err := pyvalue.ParseJSONObject([]byte(tags))
 		if err != nil {
 			return
 		}

@@ -9,6 +9,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // vector is an input to one of Patroni's functions with its result, recorded from Patroni 4.1.5 by testdata/vectors.py.
@@ -42,13 +46,13 @@ func resultFor(t *testing.T, v vector) any {
 	pair, _ := v.In.([]any)
 	switch v.What {
 	case "int":
-		return orNil(parseInt(v.In))
+		return orNil(pyvalue.ParseInt(v.In))
 	case "seconds":
-		return orNil(ParseSeconds(v.In))
+		return orNil(pyvalue.ParseSeconds(v.In))
 	case "bool":
-		return orNil(ParseBoolStrict(v.In))
+		return orNil(pyvalue.ParseBoolStrict(v.In))
 	case "slot":
-		return SlotName(text)
+		return slotname.ForMember(text)
 	case "tags":
 		tags := convertJSONNumbers(object)
 		shown := orEmpty(tags.Published())
@@ -61,23 +65,23 @@ func resultFor(t *testing.T, v vector) any {
 			"clonefrom": tags.CloneFrom(),
 			"nostream":  tags.NoStream()}
 	case "same":
-		return sameObject(pair[0].(map[string]any), pair[1].(map[string]any))
+		return pyvalue.SameObject(pair[0].(map[string]any), pair[1].(map[string]any))
 	case "patch":
 		base := pair[0].(map[string]any)
-		changed := ApplyPatch(base, pair[1].(map[string]any))
+		changed := dynconfig.ApplyPatch(base, pair[1].(map[string]any))
 		return map[string]any{"changed": changed, "config": base}
 	case "timing":
-		d := ParseDynamic(object)
+		d := dynconfig.Parse(object)
 		return []any{d.TTL / time.Second, d.LoopWait / time.Second, d.RetryTimeout / time.Second}
 	case "dynamic":
-		return dynamicResult(ParseDynamic(object))
+		return dynamicResult(dynconfig.Parse(object))
 	case "json":
 		return string(encodePatroniJSON(normalizeForPython(v.In)))
 	}
 	return recordResult(t, v.What, text)
 }
 
-func dynamicResult(d Dynamic) any {
+func dynamicResult(d dynconfig.Dynamic) any {
 	return map[string]any{
 		"synchronous_mode": d.SynchronousMode, "strict": d.SynchronousModeStrict, "node_count": d.SynchronousNodeCount,
 		"standby_cluster": d.StandbyCluster,
@@ -135,7 +139,7 @@ func orEmpty(t Tags) Tags {
 
 // differs reports whether the result for v intentionally differs: numbers beyond int64 are clamped, unlike in Python.
 func differs(v vector) bool {
-	return (v.What == "int" || v.What == "seconds") && pythonStr(v.In) == "1e+20"
+	return (v.What == "int" || v.What == "seconds") && pyvalue.Str(v.In) == "1e+20"
 }
 
 // TestPatroniVectors compares this package's results with Patroni's. Every kind of vector must occur.

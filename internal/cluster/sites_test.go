@@ -23,22 +23,3 @@ func TestSitesInKeys(t *testing.T) {
 	require.Equal(t, failover, string(EncodeFailover(c.Failover)))
 	require.Empty(t, decodeFailover(Key{}, []byte(`{"leader":"a","member":"b","site":"dc2"}`)).Site)
 }
-
-func TestSiteSettings(t *testing.T) {
-	d := ParseDynamic(map[string]any{"synchronous_mode": true, "synchronous_cross_site": "Remote_Only", "failover": "manual"})
-	require.Equal(t, CrossSiteRemoteOnly, d.SynchronousCrossSite)
-	require.True(t, d.ManualFailover)
-	require.Empty(t, d.Unusable)
-	require.Len(t, ParseDynamic(map[string]any{"synchronous_cross_site": "remote", "failover": false}).Unusable, 2)
-}
-
-// A member's site may be written as a number, so preferred_site may be too.
-func TestNumericPreferredSite(t *testing.T) {
-	for _, raw := range []map[string]any{config(t, `{"preferred_site": 123}`), {"preferred_site": 123}} {
-		require.Empty(t, ValidateChange(nil, raw))
-		require.Equal(t, "123", ParseDynamic(raw).PreferredSite)
-	}
-	for _, text := range []string{`{"preferred_site": true}`, `{"preferred_site": 1.10}`, `{"preferred_site": ["a"]}`} {
-		require.NotEmpty(t, ValidateChange(nil, config(t, text)), text)
-	}
-}

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"strings"
-	"unicode"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/spelling"
 )
 
 // NoFailover reports whether the member must never become the leader: nofailover is true, or it is unset and
@@ -27,17 +30,17 @@ func (t Tags) SyncPriority() int { return t.priority("nosync", "sync_priority") 
 // isExcluded returns the flag, or whether the priority is 0 or less if the flag is missing or null.
 func (t Tags) isExcluded(flag, priority string) bool {
 	if v := t[flag]; v != nil {
-		return truthy(v)
+		return pyvalue.Truthy(v)
 	}
-	n, ok := parseInt(t[priority])
+	n, ok := pyvalue.ParseInt(t[priority])
 	return ok && n <= 0
 }
 
 func (t Tags) priority(flag, priority string) int {
-	if truthy(t[flag]) {
+	if pyvalue.Truthy(t[flag]) {
 		return 0
 	}
-	n, ok := parseInt(t[priority])
+	n, ok := pyvalue.ParseInt(t[priority])
 	if !ok {
 		return 1
 	}
@@ -48,23 +51,23 @@ func (t Tags) priority(flag, priority string) int {
 func (t Tags) Conflicts() (all []string) {
 	for _, names := range [][2]string{{"nofailover", "failover_priority"}, {"nosync", "sync_priority"}} {
 		flag, value := names[0], t[names[0]]
-		n, ok := parseInt(t[names[1]])
-		if ok && value != nil && truthy(value) == (n > 0) {
+		n, ok := pyvalue.ParseInt(t[names[1]])
+		if ok && value != nil && pyvalue.Truthy(value) == (n > 0) {
 			all = append(all, fmt.Sprintf("Conflicting configuration between %s: %s and %s: %d. Defaulting to %s: %s",
-				flag, pythonStr(value), names[1], n, flag, pythonStr(value)))
+				flag, pyvalue.Str(value), names[1], n, flag, pyvalue.Str(value)))
 		}
 	}
 	return all
 }
 
 // NoLoadBalance reports whether health checks for replicas fail on this member.
-func (t Tags) NoLoadBalance() bool { return truthy(t["noloadbalance"]) }
+func (t Tags) NoLoadBalance() bool { return pyvalue.Truthy(t["noloadbalance"]) }
 
 // CloneFrom reports whether new replicas prefer this member as their source.
-func (t Tags) CloneFrom() bool { return truthy(t["clonefrom"]) }
+func (t Tags) CloneFrom() bool { return pyvalue.Truthy(t["clonefrom"]) }
 
 // NoStream reports whether this member does not stream and needs no slot.
-func (t Tags) NoStream() bool { return ParseBool(t["nostream"]) }
+func (t Tags) NoStream() bool { return pyvalue.ParseBool(t["nostream"]) }
 
 // ReplicateFrom returns the member to cascade from, or "" for the leader.
 func (t Tags) ReplicateFrom() string { s, _ := t["replicatefrom"].(string); return s }
@@ -74,7 +77,7 @@ func (t Tags) Published() Tags {
 	out := maps.Clone(t)
 	for flag, priority := range map[string]string{"clonefrom": "", "noloadbalance": "", "nostream": "",
 		"nofailover": "failover_priority", "nosync": "sync_priority"} {
-		if _, keep := t[priority]; !keep && !truthy(t[flag]) {
+		if _, keep := t[priority]; !keep && !pyvalue.Truthy(t[flag]) {
 			delete(out, flag)
 		}
 	}
@@ -84,45 +87,33 @@ func (t Tags) Published() Tags {
 	return out
 }
 
-// SlotName returns the name of a member's physical replication slot, as in Patroni. The name is lowercased, - and .
-// become _, any other invalid character becomes u followed by its code point in at least four decimal digits, and the
-// result is truncated to 63 bytes. Different members can map to the same slot name.
-func SlotName(member string) string {
-	var b strings.Builder
-	name := []rune(member)
-	for i, r := range name {
-		switch r = unicode.ToLower(r); {
-		case r == '-' || r == '.':
-			b.WriteByte('_')
-		case name[i] == 'İ': // Python uses Unicode's full case mapping: i and a combining dot above
-			b.WriteString("iu0775")
-		case name[i] == 'Σ' && isFinalSigmaPosition(name, i):
-			b.WriteString("u0962") // ς
-		case r == '_' || (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9'):
-			b.WriteRune(r)
-		default:
-			fmt.Fprintf(&b, "u%04d", r)
+// Warnings returns a warning for each tag that is probably not read as intended, including those of Conflicts.
+func (t Tags) Warnings() []string {
+	warnings := t.Conflicts()
+	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
+	switches := []string{"nofailover", "noloadbalance", "clonefrom", "nosync"}
+	priorities := []string{"failover_priority", "sync_priority"}
+	known := slices.Concat(switches, priorities, []string{"nostream", "replicatefrom"})
+	for _, name := range slices.Sorted(maps.Keys(t)) {
+		value := t[name]
+		on, isSwitch := pyvalue.ParseBoolStrict(value)
+		_, isNumber := pyvalue.ParseInt(value)
+		_, isText := value.(string)
+		switch {
+		case value == nil:
+		case slices.Contains(switches, name) && pyvalue.Truthy(value) && !on:
+			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, redact.Printable(pyvalue.Str(value)))
+		case name == "nostream" && !isSwitch:
+			warn("tags.nostream is ignored: expected true or false")
+		case slices.Contains(priorities, name) && !isNumber:
+			warn("tags.%s is ignored: expected a whole number", name)
+		case name == "replicatefrom" && !isText:
+			warn("tags.replicatefrom is ignored: expected a member name in quotes")
+		case !slices.Contains(known, name):
+			if near := spelling.Suggest(name, known); near != "" {
+				warn("tags.%s is a custom tag and has no effect; did you mean %s?", redact.Printable(name), near)
+			}
 		}
 	}
-	return b.String()[:min(b.Len(), 63)]
-}
-
-// isFinalSigmaPosition implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows
-// it, skipping case-ignorable characters.
-func isFinalSigmaPosition(name []rune, i int) bool {
-	isCased := func(r rune) bool {
-		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
-	}
-	ignorable := func(r rune) bool {
-		return unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk) ||
-			strings.ContainsRune(".:'’·", r)
-	}
-	before, after := i-1, i+1
-	for before >= 0 && ignorable(name[before]) {
-		before--
-	}
-	for after < len(name) && ignorable(name[after]) {
-		after++
-	}
-	return before >= 0 && isCased(name[before]) && (after == len(name) || !isCased(name[after]))
+	return warnings
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -33,7 +32,7 @@ type State struct {
 
 // NewState decodes a snapshot of the DCS.
 func NewState(snapshot dcs.Snapshot) State {
-	return State{Cluster: dcsstate.Decode(snapshot), Snapshot: snapshot}
+	return State{Cluster: cluster.FromSnapshot(snapshot), Snapshot: snapshot}
 }
 
 // Read reads the DCS within [DCSTimeout]. The error wraps api.ErrUnavailable.

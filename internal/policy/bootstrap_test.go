@@ -7,11 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
 func TestPrimaryOfBootstrapMethod(t *testing.T) {
-	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 30 * time.Second, LoopWait: 10 * time.Second}}
+	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 30 * time.Second, LoopWait: 10 * time.Second}}
 	v := policy.View{
 		Self:   policy.Self{Name: "a", Session: "s1"},
 		Store:  policy.Store{Known: true},

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -45,10 +47,10 @@ func TestDataFromBeforeRestoreUsesBaseBackup(t *testing.T) {
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
 	v.Cluster.Leader.Name = "b"
 	v.Server = policy.Server{Data: policy.DataReady, Process: policy.ProcessNone, SystemID: v.Cluster.Initialize.SystemID,
-		Branch: cluster.Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 100}}}
+		Branch: ancestry.Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 100}}}
 	restored := wal.History{Tip: 2, Restored: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 200}}}
 	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID,
-		Branch: cluster.Branch{History: restored, End: wal.Position{Timeline: 2, LSN: 300}}}
+		Branch: ancestry.Branch{History: restored, End: wal.Position{Timeline: 2, LSN: 300}}}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 
@@ -59,7 +61,7 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 	v.Cluster.Initialize, v.Cluster.Leader = cluster.Initialize{}, cluster.Leader{}
 	v.Lease, v.Self.Bootstrap = policy.Lease{}, true
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
-	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, cluster.Remote{RestoreCommand: "cp /archive/%f %p"}
+	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, dynconfig.Remote{RestoreCommand: "cp /archive/%f %p"}
 	d := policy.Decide(v, c)
 	require.Empty(t, d.Actions, d.Detail)
 	require.GreaterOrEqual(t, d.Wake, time.Second)
@@ -74,14 +76,14 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 func TestRewindBehindAStandbyLeader(t *testing.T) {
 	v, c := leaderView()
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
-	remote := cluster.Remote{Host: "far"}
+	remote := dynconfig.Remote{Host: "far"}
 	v.Cluster.Config.StandbyCluster, v.Cluster.Config.Remote = true, remote
 	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, remote
 	v.Cluster.Leader.Name = "b"
 	v.Cluster.Members = []cluster.Member{{Name: "b", State: cluster.StateRunning}}
 	v.Self.CanRewind = true
-	at := func(tl wal.Timeline, lsn wal.LSN, switches ...wal.Switch) cluster.Branch {
-		return cluster.Branch{End: wal.Position{Timeline: tl, LSN: lsn},
+	at := func(tl wal.Timeline, lsn wal.LSN, switches ...wal.Switch) ancestry.Branch {
+		return ancestry.Branch{End: wal.Position{Timeline: tl, LSN: lsn},
 			History: wal.History{Tip: tl, Switches: switches}}
 	}
 	v.Server = policy.Server{Data: policy.DataReady, Process: policy.ProcessNone,

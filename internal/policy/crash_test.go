@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -22,11 +24,11 @@ func TestCrashHandoverNeedsFinalPositions(t *testing.T) {
 		v := View{
 			Self:    Self{Name: "a"},
 			Cluster: cluster.Cluster{Sync: cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},
-			Server: Server{Branch: cluster.Branch{End: end},
+			Server: Server{Branch: ancestry.Branch{End: end},
 				Crash: Crash{Redo: 0x1000000, LogicalSlots: []string{"cdc"}, Ago: 100 * time.Millisecond}},
 			Peers: []Peer{b, c},
 		}
-		_, whyNot := losslessRelease(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "quorum"}})
+		_, whyNot := losslessRelease(v, Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "quorum"}})
 		return whyNot == ""
 	}
 	require.True(t, handsOver(func(*Peer) {}))

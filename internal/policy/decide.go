@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // Config holds the inputs of a decision other than the View: the dynamic configuration in effect.
 type Config struct {
-	Dynamic cluster.Dynamic
+	Dynamic dynconfig.Dynamic
 }
 
 // The HA loop runs immediately when an event occurs. These intervals apply when none does.

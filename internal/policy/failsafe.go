@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // Failsafe is a node's view of failsafe mode. In this mode a leader that cannot reach the DCS keeps running on grants
@@ -63,7 +64,7 @@ func mayLackVotes(v View, member string) bool {
 // FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
 // from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
 // the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
-func FailsafeRemovalDelay(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
+func FailsafeRemovalDelay(d dynconfig.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
 
 // FailsafeListLeader describes the leader for which FailsafeList computes the list.
 type FailsafeListLeader struct {
@@ -82,7 +83,7 @@ type FailsafeListLeader struct {
 // So does a member whose disk has failed, because its agent could not start again.
 //
 // A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
-func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
+func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
 	if !d.FailsafeMode {
 		return nil, false
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -101,16 +102,16 @@ func keepStreaming(v View, c Config, name string) Decision {
 		return d
 	}
 	rel, fork := compareWithLeader(v)
-	if rel == cluster.RelationDiverged && mayEndAtFork(v.Server, fork) {
-		rel = cluster.RelationBehind
+	if rel == ancestry.RelationDiverged && mayEndAtFork(v.Server, fork) {
+		rel = ancestry.RelationBehind
 	}
 	switch rel {
-	case cluster.RelationBehind:
+	case ancestry.RelationBehind:
 		if v.Server.Upstream == want && v.Timeline.Age > d.Wake/2 {
 			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
 		}
 		d.Actions = []Action{Follow{Member: want, History: v.Timeline.HistoryFile}} // also cuts the WAL receiver's retry delay short
-	case cluster.RelationDiverged, cluster.RelationOtherPromotion, cluster.RelationRestored:
+	case ancestry.RelationDiverged, ancestry.RelationOtherPromotion, ancestry.RelationRestored:
 		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)+"; stopping PostgreSQL first"
 		d.Actions = []Action{Stop{}}
 	default:
@@ -128,7 +129,7 @@ func passOnLeaderHistory(v View, d Decision, leader string) Decision {
 	if ok, _ := leaderTimelineKnown(v, leader); !ok {
 		return probeLeader(v, d, leader, "")
 	}
-	if rel, _ := compareWithLeader(v); rel == cluster.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
+	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
 		d.Actions = []Action{Follow{History: v.Timeline.HistoryFile}}
 	}
 	return d
@@ -183,9 +184,9 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 	if d, ok := holdIfAheadOfPrimary(v, name); ok {
 		return d
 	}
-	if rel, fork := compareWithLeader(v); rel != cluster.RelationBehind {
+	if rel, fork := compareWithLeader(v); rel != ancestry.RelationBehind {
 		d.Detail = describeDivergence(v, name, rel, fork)
-		if rel != cluster.RelationUnknown {
+		if rel != ancestry.RelationUnknown {
 			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+"; stopping PostgreSQL first", []Action{Stop{}}
 			return d
 		}
@@ -296,15 +297,15 @@ func awaitLeaderHistory(v View, d Decision, name string) Decision {
 }
 
 // compareWithLeader compares the local WAL with the leader's.
-func compareWithLeader(v View) (cluster.Relation, wal.Position) {
+func compareWithLeader(v View) (ancestry.Relation, wal.Position) {
 	if mayHaveOtherTimelineVersion(v) {
-		return cluster.RelationRestored, wal.Position{}
+		return ancestry.RelationRestored, wal.Position{}
 	}
-	return cluster.Compare(localAndLeaderBranches(v))
+	return ancestry.Compare(localAndLeaderBranches(v))
 }
 
 // localAndLeaderBranches returns the local branch and the leader's, prepared for comparison.
-func localAndLeaderBranches(v View) (local, remote cluster.Branch) {
+func localAndLeaderBranches(v View) (local, remote ancestry.Branch) {
 	local, remote = v.Server.Branch, v.Timeline.Branch
 	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
 		begin, _ := remote.History.Begin(tl)
@@ -403,7 +404,7 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 	}
 	rel, fork := compareWithLeader(v)
 	switch rel {
-	case cluster.RelationBehind:
+	case ancestry.RelationBehind:
 		if v.Server.MissingWAL != "" {
 			return decideClone(v, c, name, v.Server.MissingWAL, false)
 		}
@@ -412,12 +413,12 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		}
 		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(chooseUpstream(v, name)), v.Server.Branch.End)
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{Member: chooseUpstream(v, name), History: v.Timeline.HistoryFile})
-	case cluster.RelationDiverged:
+	case ancestry.RelationDiverged:
 		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)
 		return rewindOrClone(v, c, d, name, Rewind{Member: name, Fork: fork})
-	case cluster.RelationOtherPromotion:
+	case ancestry.RelationOtherPromotion:
 		return decideClone(v, c, name, describeDivergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
-	case cluster.RelationRestored:
+	case ancestry.RelationRestored:
 		// The newest backup may predate the restore too. Replacing it would take a second clone, which deletes the data that
 		// the first one has preserved.
 		return decideClone(v, c, name, describeDivergence(v, name, rel, fork), true)
@@ -425,15 +426,15 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 	return awaitLeaderHistory(v, d, name)
 }
 
-func describeDivergence(v View, name string, rel cluster.Relation, fork any) string {
+func describeDivergence(v View, name string, rel ancestry.Relation, fork any) string {
 	if mayHaveOtherTimelineVersion(v) {
 		return fmt.Sprintf("timeline %d exists in two versions since a rollback, and %s may have the other one",
 			v.Server.Branch.End.Timeline, name)
 	}
 	switch rel {
-	case cluster.RelationRestored:
+	case ancestry.RelationRestored:
 		return fmt.Sprintf("%s was restored to a point in time, and the local data predates the restore", name)
-	case cluster.RelationOtherPromotion:
+	case ancestry.RelationOtherPromotion:
 		return fmt.Sprintf("this node and %s were promoted independently to the same timeline ID", name)
 	}
 	return fmt.Sprintf("the local WAL (ending at %v) diverged from the history of %s at %v", v.Server.Branch.End, name, fork)

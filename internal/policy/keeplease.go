@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -98,7 +99,7 @@ func promotionUnpublished(v View) bool {
 	if v.Server.Role != RolePrimary {
 		return false
 	}
-	return !v.Lease.Metadata.SameLineage(v.Lease.Metadata.ForPrimary(v.Server.Branch))
+	return !ancestry.SameLineage(v.Lease.Metadata, ancestry.ForPrimary(v.Lease.Metadata, v.Server.Branch))
 }
 
 // lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other
@@ -107,10 +108,10 @@ func promotionUnpublished(v View) bool {
 func lineageUnpublished(v View) bool {
 	meta := v.Lease.Metadata
 	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
-	now := meta.ForStandbyLeader(v.Server.Branch, receives)
+	now := ancestry.ForStandbyLeader(meta, v.Server.Branch, receives)
 	stillRemote := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
 	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || stillRemote) &&
-		(!meta.StandbyLeader || !meta.SameLineage(now))
+		(!meta.StandbyLeader || !ancestry.SameLineage(meta, now))
 }
 
 // primaryStartUnpublished reports whether the local server began to accept writes after the last renewal. An immediate

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -24,10 +26,10 @@ func leaderView() (policy.View, policy.Config) {
 			SinceRenewal: 2 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000001", Process: policy.ProcessRunning,
 			Responsive: true, Role: policy.RolePrimary,
-			StartedAs: policy.RolePrimary, Branch: cluster.Branch{End: end}},
+			StartedAs: policy.RolePrimary, Branch: ancestry.Branch{End: end}},
 		Peers: []policy.Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true, Connected: true,
 			End: end}},
-	}, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
+	}, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 }
 
 // Every decision of a holder includes a due renewal, exactly once and as the first action.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -172,7 +173,7 @@ func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) string {
 		if p.LSN <= v.Lease.Metadata.Promotion.LSN {
 			return ""
 		}
-		v.Lease.Metadata = v.Lease.Metadata.WithoutPromotion()
+		v.Lease.Metadata = ancestry.WithoutPromotion(v.Lease.Metadata)
 	}
 	return whyDiverged(v)
 }

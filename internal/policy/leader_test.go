@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -32,7 +33,7 @@ func TestStartInPlaceChecksPromotionID(t *testing.T) {
 		v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "2/a/s"}
 		v.Server.Process, v.Server.Responsive, v.Server.Role = policy.ProcessNone, false, policy.RoleUnknown
 		v.Server.WasPrimary = true
-		v.Server.Branch = cluster.Branch{
+		v.Server.Branch = ancestry.Branch{
 			End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: wal.History{Tip: 2},
 			Promotions: []cluster.Promotion{{Timeline: 2, LSN: 0x3000000, ID: id}},
 		}
@@ -48,7 +49,7 @@ func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.VerdictNone
 	v.Server.Process, v.Server.Responsive, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0
 	end := wal.Position{Timeline: 2, LSN: 0x3000000}
-	v.Server.Branch = cluster.Branch{End: end, History: wal.History{Tip: 2,
+	v.Server.Branch = ancestry.Branch{End: end, History: wal.History{Tip: 2,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 0x2000000}}}}
 	require.Equal(t, []policy.Action{policy.Release{End: end}}, policy.Decide(v, c).Actions)
 	v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: "2-a/s1"}
@@ -63,10 +64,10 @@ func TestDivergedAfterAnnouncement(t *testing.T) {
 		v.Peers = nil
 		v.Lease.SinceRenewal = 0
 		v.Server.Role, v.Server.StartedAs = policy.RoleReplica, startedAs
-		v.Server.Branch = cluster.Branch{End: wal.Position{Timeline: 1, LSN: 0x3000100}, History: wal.History{Tip: 1}}
+		v.Server.Branch = ancestry.Branch{End: wal.Position{Timeline: 1, LSN: 0x3000100}, History: wal.History{Tip: 1}}
 		last := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "1-x/s1"}}
 		id := cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
-		v.Lease.Metadata = last.WithPromotion(cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: id}, v.Server.Branch)
+		v.Lease.Metadata = ancestry.WithPromotion(last, cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: id}, v.Server.Branch)
 		d := policy.Decide(v, c)
 		require.Len(t, d.Actions, 1, d.Detail)
 		require.IsType(t, want, d.Actions[0], d.Detail)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -86,9 +87,9 @@ func effectiveMetadata(v View) cluster.LeaseMetadata {
 	n := v.Lease.Metadata
 	for n.Promotion.ID != "" && neverPromoted(v, n.Promotion) {
 		if n.Before == nil { // the earlier promotions did happen: the announcement continued their lineage
-			return n.WithoutPromotion()
+			return ancestry.WithoutPromotion(n)
 		}
-		n = n.WithoutPromotion()
+		n = ancestry.WithoutPromotion(n)
 	}
 	return n
 }
@@ -111,7 +112,7 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 			return false
 		}
 		end, primary, none = p.End, p.Running && !p.InRecovery, peerHasNoData(v, p)
-		branch = cluster.Branch{History: p.History, Promotions: p.Promotions}
+		branch = ancestry.Branch{History: p.History, Promotions: p.Promotions}
 		isReplica = p.Running && p.InRecovery
 		isStopped = !p.Running && !p.HoldsLease
 	}
@@ -121,7 +122,7 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 	// The history of a stopped server comes from pg_control, and is complete only if its WAL ends on the same timeline.
 	hasFullHistory := isReplica || isStopped && end.Timeline == branch.History.Tip
 	onOtherTimeline := hasFullHistory && !hasRunOnIt && branch.History.Tip >= announced.Timeline
-	lacksPromotion := !cluster.HasPromotion(branch.Promotions, announced.ID)
+	lacksPromotion := !ancestry.HasPromotion(branch.Promotions, announced.ID)
 	return none || lacksPromotion && (onEarlierTimeline || onOtherTimeline)
 }
 
@@ -152,7 +153,7 @@ func promotionWitnessed(v View, promotion cluster.Promotion) bool {
 }
 
 func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) string {
-	lineage, confirmed := meta.Lineage(), wal.Timeline(0)
+	lineage, confirmed := ancestry.Lineage(meta), wal.Timeline(0)
 	for _, p := range slices.Backward(lineage) {
 		// A replica can know a promotion from WAL that it has not replayed yet. The promotion counts only once the replica's
 		// position is on that timeline or a later one.
@@ -194,7 +195,7 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 		}
 		_, on := h.Begin(m.Timeline)
 		replayed := on && m.Timeline <= end.Timeline
-		listed := cluster.HasPromotion(lineage, m.ID) || cluster.HasPromotion(meta.RemotePromotions, m.ID)
+		listed := ancestry.HasPromotion(lineage, m.ID) || ancestry.HasPromotion(meta.RemotePromotions, m.ID)
 		if superseded && replayed && !listed {
 			return fmt.Sprintf("its timeline %d is not part of the cluster's history", m.Timeline)
 		}

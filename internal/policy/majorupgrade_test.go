@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -21,7 +23,7 @@ func afterUpgrade(name string, major int) View {
 		Lease: Lease{Present: true, Holder: "a", Acquirable: true, TTL: 8 * time.Second, VersionAge: time.Hour,
 			Metadata: cluster.LeaseMetadata{End: end, Flushed: cluster.FlushedWAL{SystemID: oldID, Major: 15}}},
 		Server: Server{Process: ProcessNone, Data: DataReady, Major: major, WasPrimary: major == 18, CleanStop: true,
-			SystemID: map[int]string{15: oldID, 18: newID}[major], Branch: cluster.Branch{End: end, History: wal.History{Tip: 1}}},
+			SystemID: map[int]string{15: oldID, 18: newID}[major], Branch: ancestry.Branch{End: end, History: wal.History{Tip: 1}}},
 	}
 }
 
@@ -72,7 +74,7 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 			for _, change := range tc.changes {
 				change(&v)
 			}
-			d := Decide(v, Config{Dynamic: cluster.ParseDynamic(nil)})
+			d := Decide(v, Config{Dynamic: dynconfig.Parse(nil)})
 			require.Equal(t, tc.acquires, d.Reason == ReasonAcquiring, d.String())
 			if tc.acquires {
 				require.Equal(t, tc.major == 18, d.Actions[0].(Acquire).NewSystem)

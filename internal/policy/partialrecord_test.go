@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -23,7 +23,7 @@ func TestMayEndAtFork(t *testing.T) {
 		"replay is paused":                     {func(s *Server) { s.ReplayPaused = true }, false},
 		"the replay position is unknown":       {func(s *Server) { s.Replayed = 0 }, false},
 	} {
-		s := Server{Branch: cluster.Branch{End: wal.Position{Timeline: 1, LSN: 0x4004000}}, Replayed: fork.LSN}
+		s := Server{Branch: ancestry.Branch{End: wal.Position{Timeline: 1, LSN: 0x4004000}}, Replayed: fork.LSN}
 		c.change(&s)
 		require.Equal(t, c.want, mayEndAtFork(s, fork), name)
 	}

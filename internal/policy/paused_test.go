@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -24,7 +25,7 @@ func TestPausedCandidatePollsPeers(t *testing.T) {
 		Lease: policy.Lease{Present: true, Acquirable: true},
 		Peers: []policy.Peer{{Name: "b"}},
 	}
-	d := policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{Pause: true, TTL: 30 * time.Second,
+	d := policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{Pause: true, TTL: 30 * time.Second,
 		LoopWait: 10 * time.Second}})
 	require.Equal(t, policy.ReasonNotEligible, d.Reason, d.Detail)
 	require.True(t, d.PollPeers)

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -37,7 +38,7 @@ func TestRestartOfAReplica(t *testing.T) {
 					Responsive: !test.unresponsive, Upstream: "a", Streaming: true, Reconnected: test.reconnected},
 				Restart: &policy.RestartRequest{}, Preparation: test.preparation,
 			}
-			d := policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{LoopWait: 2 * time.Second}})
+			d := policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{LoopWait: 2 * time.Second}})
 			require.Equal(t, []policy.Action{test.want}, d.Actions)
 		})
 	}

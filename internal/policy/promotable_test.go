@@ -8,7 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -21,7 +23,7 @@ func TestHandoverFollowsPriority(t *testing.T) {
 			End: wal.Position{Timeline: 1, LSN: at}}
 	}
 	v := View{Peers: []Peer{replica("b", "1", 0x3000100), replica("c", "2", 0x3000000), replica("d", "2", 0x3000080)}}
-	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
+	c := Config{Dynamic: dynconfig.Dynamic{MaximumLagOnFailover: 1 << 20}}
 	v.Server = Server{Process: ProcessRunning, Role: RolePrimary}
 	require.Equal(t, "d", EvaluateCandidates(v, c)[0].Name)
 
@@ -51,7 +53,7 @@ func TestPromotableGivesReasons(t *testing.T) {
 	}
 	v := View{
 		Server: Server{Process: ProcessRunning, Role: RolePrimary,
-			Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000000}}},
+			Branch: ancestry.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000000}}},
 		Peers: []Peer{
 			peer("b", func(p *Peer) { p.Reachable, p.Detail = false, "no route" }),
 			peer("c", func(p *Peer) { p.Tags = cluster.Tags{"nofailover": true} }),
@@ -66,7 +68,7 @@ func TestPromotableGivesReasons(t *testing.T) {
 		},
 	}
 	v.Cluster.Status.Optime = 0x3000000
-	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20, TTL: 8 * time.Second}}
+	c := Config{Dynamic: dynconfig.Dynamic{MaximumLagOnFailover: 1 << 20, TTL: 8 * time.Second}}
 	var got []string
 	for _, p := range EvaluateCandidates(v, c) {
 		got = append(got, fmt.Sprintf("%s %v %v %s", p.Name, p.Eligible, p.Transient, p.Why))
@@ -97,7 +99,7 @@ func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	v.Lease = Lease{Present: true, Holder: "b", Metadata: cluster.LeaseMetadata{End: wal.Position{Timeline: 2, LSN: 0x30007E0}}}
 	v.Server.Branch.End = v.Lease.Metadata.End
 	v.Peers = []Peer{{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 3, LSN: 0x30007C8}}}
-	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
+	c := Config{Dynamic: dynconfig.Dynamic{MaximumLagOnFailover: 1 << 20}}
 	a := EvaluateCandidates(v, c)[0]
 	require.False(t, a.Eligible)
 	require.Equal(t, "it lacks 24 bytes of the previous leader's WAL, which this node has", a.Why)
@@ -129,7 +131,7 @@ func TestCrashedStandbyStartsToReadItsHistory(t *testing.T) {
 	var v View
 	v.Cluster.History.Lines = []cluster.HistoryEntry{{Timeline: 1, LSN: 0x3000100}}
 	v.Peers = []Peer{{Name: "b", Reachable: true, End: end, History: history}}
-	v.Server = Server{Data: DataReady, Process: ProcessNone, Branch: cluster.Branch{History: wal.History{Tip: 1}, End: end}}
+	v.Server = Server{Data: DataReady, Process: ProcessNone, Branch: ancestry.Branch{History: wal.History{Tip: 1}, End: end}}
 	require.Equal(t, []Action{StartReplica{}}, decideWithoutLeader(v, Config{}).Actions)
 
 	v.Server.Branch.History = history
@@ -178,7 +180,7 @@ func TestLagOfSynchronousStandby(t *testing.T) {
 		v.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"b"}}
 		v.Cluster.Status.Optime = flushed.LSN + 100<<20
 		v.Lease.Metadata.Flushed = cluster.FlushedWAL{Primary: "a", CommitsWait: true, Members: map[string]wal.Position{"b": flushed}}
-		c := Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", MaximumLagOnFailover: 1 << 20, MaximumLagIsDefault: true}}
+		c := Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "on", MaximumLagOnFailover: 1 << 20, MaximumLagIsDefault: true}}
 		change(&v, &c)
 		if b := EvaluateCandidates(v, c)[0]; name == "" {
 			require.True(t, b.Eligible, b.Why)

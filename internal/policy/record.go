@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // View and Config are recorded as JSON for operators who investigate a decision, and for `pgregent replay`, which
@@ -25,9 +26,9 @@ func isFieldOmitted(of reflect.Type, field string) bool {
 	switch of {
 	case reflect.TypeFor[cluster.Config]():
 		return field == "Raw"
-	case reflect.TypeFor[cluster.Dynamic]():
+	case reflect.TypeFor[dynconfig.Dynamic]():
 		return field == "PostgreSQL" || field == "Warnings" || field == "Unusable"
-	case reflect.TypeFor[cluster.Remote]():
+	case reflect.TypeFor[dynconfig.Remote]():
 		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
 	case reflect.TypeFor[cluster.Member]():
 		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems" ||

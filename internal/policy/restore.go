@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // Restore describes data that was restored from a backup into this node's data directory.
@@ -78,12 +78,12 @@ func whyRestoredDataWaits(v View) string {
 // memberThatMayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there
 // is none.
 func memberThatMayHaveData(v View) string {
-	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
+	empty := []string{v.Self.Name, slotname.ForMember(v.Self.Name)}
 	for _, p := range v.Peers {
 		if !p.Reachable || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
 			return p.Name
 		}
-		empty = append(empty, p.Name, cluster.SlotName(p.Name))
+		empty = append(empty, p.Name, slotname.ForMember(p.Name))
 	}
 	// Members that are down have no member key. The status key lists those that were present within member_slots_ttl of
 	// the last leader's end.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // With synchronous replication, a leader that has not released its lease is replaced only after a quorum of its standbys
@@ -130,7 +131,7 @@ func IsIsolated(v View, c Config) bool {
 		if p, _ := peerByName(v, m.Name); p.Reachable {
 			return false
 		}
-		ignored := c.Dynamic.SynchronousCrossSite == cluster.CrossSiteRemoteOnly && cluster.SameSite(m.Site, leader.Site)
+		ignored := c.Dynamic.SynchronousCrossSite == dynconfig.CrossSiteRemoteOnly && cluster.SameSite(m.Site, leader.Site)
 		others = others || !ignored
 	}
 	return others

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 func TestFailedDisconnectIsReported(t *testing.T) {
@@ -17,7 +18,7 @@ func TestFailedDisconnectIsReported(t *testing.T) {
 		Server:   Server{Responsive: true, Role: RoleReplica},
 		LastTask: Outcome{Kind: TaskDisconnect, Failed: "the replay is paused"},
 	}
-	d, ok := decideEarlyFailover(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
+	d, ok := decideEarlyFailover(v, Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
 	require.True(t, ok)
 	require.Empty(t, d.Actions)
 	require.Contains(t, d.Detail, v.LastTask.Failed)
@@ -31,7 +32,7 @@ func TestIrrevocableLeaseIsReported(t *testing.T) {
 		Lease:   Lease{Held: true, Holder: "a", HolderUnreachableFor: time.Minute, AcquireDetail: "the lease does not expire"},
 		Server:  Server{Responsive: true, Role: RoleReplica, Disconnected: true},
 	}
-	d, ok := decideEarlyFailover(v, Config{Dynamic: cluster.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
+	d, ok := decideEarlyFailover(v, Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "on", EarlyFailover: true}})
 	require.True(t, ok)
 	require.Contains(t, d.Detail, v.Lease.AcquireDetail)
 }

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -209,7 +210,7 @@ func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {
 		return Decision{}, false
 	}
-	if relation, _ := compareWithLeader(v); relation != cluster.RelationBehind {
+	if relation, _ := compareWithLeader(v); relation != ancestry.RelationBehind {
 		return Decision{}, false // Another promotion to the same timeline number.
 	}
 	d := Decision{Reason: ReasonAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -23,7 +24,7 @@ func TestRestartForSlots(t *testing.T) {
 			Responsive: true, Role: policy.RoleReplica, StartedAs: policy.RoleReplica, Upstream: "a", Streaming: true,
 			Slots: "l"},
 	}
-	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
+	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonSlots, d.Reason, d.Detail)
 	require.Equal(t, []policy.Action{policy.Restart{Member: "a"}}, d.Actions)

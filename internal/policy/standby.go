@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -97,14 +98,14 @@ func followRemoteCluster(v View, c Config) Decision {
 // server is a replica that will catch up.
 func leaderBehind(v View) bool {
 	local, remote := localAndLeaderBranches(v)
-	rel, _ := cluster.Compare(remote, local)
-	return rel == cluster.RelationBehind && remote.End.Timeline < local.End.Timeline
+	rel, _ := ancestry.Compare(remote, local)
+	return rel == ancestry.RelationBehind && remote.End.Timeline < local.End.Timeline
 }
 
 // mustReplaceWAL reports whether following the probed server would require a rewind or a clone.
 func mustReplaceWAL(v View) bool {
 	rel, _ := compareWithLeader(v)
-	return rel == cluster.RelationDiverged || rel == cluster.RelationOtherPromotion || rel == cluster.RelationRestored
+	return rel == ancestry.RelationDiverged || rel == ancestry.RelationOtherPromotion || rel == ancestry.RelationRestored
 }
 
 // localWALAbandoned reports whether the standby leader will never receive the WAL that only this node has: its
@@ -131,7 +132,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 		return d, true
 	}
 	rel, _ := compareWithLeader(v)
-	if !l.Known || !l.Replica || rel != cluster.RelationBehind || l.Branch.End.LSN <= local.LSN ||
+	if !l.Known || !l.Replica || rel != ancestry.RelationBehind || l.Branch.End.LSN <= local.LSN ||
 		!v.Server.Streaming && l.Age > reconnectTimeout {
 		return d, false
 	}

@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -25,13 +27,13 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 			Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 			Role: policy.RolePrimary, StartedAs: policy.RolePrimary,
-			Branch: cluster.Branch{End: end}},
+			Branch: ancestry.Branch{End: end}},
 		Peers: []policy.Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true,
 			Connected: true, End: end}},
 		RequestedFor: time.Hour, ScheduledIn: -time.Second,
 		LastTask: policy.Outcome{Kind: policy.TaskDemote, Failed: "no", Ago: time.Minute},
 	}
-	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
+	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonSwitchover, d.Reason, d.Detail)
 	require.Equal(t, []policy.Action{policy.Prepare{Request: policy.RequestSwitchover, Member: "b"}}, d.Actions)
@@ -64,7 +66,7 @@ func TestSwitchoverDoesNotRunLater(t *testing.T) {
 			RequestedFor: time.Minute,
 		}
 		tc.change(&v)
-		d := policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}})
+		d := policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}})
 		require.Equal(t, tc.refused, d.Reason == policy.ReasonRequestRefused, "%s: %v", name, d)
 	}
 }

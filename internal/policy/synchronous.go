@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -163,7 +164,7 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || needsNone {
 		return false
 	}
-	branch := cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
+	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
 	self := Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End, Promotions: v.Server.Branch.Promotions}
 	for _, o := range append(slices.Clip(v.Peers), self) {
 		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
@@ -178,7 +179,7 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 // mayHaveNewerBranch reports whether a voter has left a candidate's branch and may have acknowledged commits since. The
 // lease record shows which of two branches was abandoned. Once the DCS has lost it, timeline IDs and LSNs prove nothing,
 // because a later leader may have continued the earlier timeline. Both members may also remember being the last leader.
-func mayHaveNewerBranch(v View, voter Peer, candidate cluster.Branch) bool {
+func mayHaveNewerBranch(v View, voter Peer, candidate ancestry.Branch) bool {
 	if v.Lease.Present || voter.Superseded || voter.End.LSN == 0 || voter.End.Timeline == 0 || !candidate.History.Known() {
 		return false
 	}

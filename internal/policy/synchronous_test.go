@@ -6,7 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -25,14 +27,14 @@ func TestVotesOfStandbys(t *testing.T) {
 				VersionAge: 20 * time.Second},
 			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
-				Branch: cluster.Branch{End: end, History: wal.History{Tip: 1}}},
+				Branch: ancestry.Branch{End: end, History: wal.History{Tip: 1}}},
 		}
 		c := policy.Peer{Name: "c", Polled: true, Reachable: true, Running: true, InRecovery: true,
 			End: wal.Position{Timeline: 1, LSN: 0x2000000}, History: wal.History{Tip: 1}}
 		v.Server.Disconnected, c.Disconnected = true, true
 		change(&v, &c)
 		v.Peers = []policy.Peer{{Name: "a", Polled: true}, c}
-		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+		return policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
 	}
 	require.Equal(t, policy.ReasonAcquiring, elect(func(*policy.View, *policy.Peer) {}))
@@ -89,11 +91,11 @@ func TestVoteOfDivergedMember(t *testing.T) {
 			Lease: lease,
 			Server: policy.Server{Data: policy.DataReady, SystemID: systemID, Process: policy.ProcessRunning, Responsive: true,
 				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
-				Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: promoted}},
+				Branch: ancestry.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: promoted}},
 			Peers: []policy.Peer{{Name: "c", Polled: true}, {Name: "b", Polled: true, Reachable: true,
 				End: wal.Position{Timeline: 1, LSN: otherEnd}, History: wal.History{Tip: 1}}},
 		}
-		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+		return policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
 	}
 	lost, current := policy.Lease{}, policy.Lease{Present: true, Holder: "a", VersionAge: time.Minute}
@@ -121,9 +123,9 @@ func TestVoterIsCopiedFromTheLeader(t *testing.T) {
 		Lease:  policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 8 * time.Second},
 		Server: policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone},
 		Timeline: policy.TimelineInfo{Member: "a", Known: true, SystemID: "7",
-			Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
+			Branch: ancestry.Branch{End: at, History: wal.History{Tip: 1}}},
 	}
-	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
+	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 		SynchronousMode: "on"}}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "c"}}, policy.Decide(v, c).Actions)
 	v.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"b"}}
@@ -144,14 +146,14 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 			Lease: policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 7 * time.Second,
 				HolderUnreachableFor: time.Second},
 			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
-				Role: policy.RoleReplica, Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
+				Role: policy.RoleReplica, Branch: ancestry.Branch{End: at, History: wal.History{Tip: 1}}},
 			Peers: []policy.Peer{{Name: "a", Polled: true}, c},
 		}
 		for _, name := range members {
 			v.Cluster.Members = append(v.Cluster.Members, cluster.Member{Name: name, APIURL: "http://" + name})
 		}
 		v.Cluster.Members[0].Role, v.Cluster.Members[0].AsyncCommit = role, unwaited
-		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
+		return policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "on", EarlyFailover: true}}).Actions
 	}
 	c := policy.Peer{Name: "c", Polled: true}
@@ -181,7 +183,7 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 				VersionAge: time.Minute, Metadata: cluster.LeaseMetadata{Promotion: ours}},
 			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
-				Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: history,
+				Branch: ancestry.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: history,
 					Promotions: []cluster.Promotion{ours}}},
 			Peers: []policy.Peer{
 				{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 2, LSN: 0x3000200}, History: history,
@@ -190,7 +192,7 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 			},
 		}
 		v.Server.Disconnected, v.Peers[0].Disconnected = true, true
-		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+		return policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
 	}
 	require.Equal(t, policy.ReasonAcquiring, elect("c", "6-a/s", true))

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // The functions in this file turn an operator's request into the next upgrade record. Their errors say why the state of
@@ -50,7 +51,7 @@ func BeginUpgrade(c cluster.Cluster, u cluster.Upgrade) (cluster.Upgrade, error)
 }
 
 // whyNotUpgradable returns why an upgrade may neither begin nor be committed, or "".
-func whyNotUpgradable(c cluster.Cluster, d cluster.Dynamic) string {
+func whyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
 	patroni := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return m.Pgregent == "" })
 	switch {
 	case patroni >= 0:

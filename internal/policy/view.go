@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -203,7 +204,7 @@ type Server struct {
 
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
-	Branch cluster.Branch
+	Branch ancestry.Branch
 	// EndFromTail indicates that Branch.End of a stopped server was found with FindWALEnd.TailOnly.
 	EndFromTail bool
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
@@ -285,7 +286,7 @@ type TimelineInfo struct {
 	Age      time.Duration
 	SystemID string
 	Replica  bool // the server is in recovery
-	Branch   cluster.Branch
+	Branch   ancestry.Branch
 	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
 	// reported.
 	Ahead               bool

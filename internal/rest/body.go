@@ -10,7 +10,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/spelling"
 )
 
 func badRequest(format string, args ...any) *textResponse {
@@ -93,7 +94,7 @@ func rejectMisspelledField(m map[string]any, known ...string) *textResponse {
 		if slices.Contains(known, k) {
 			continue
 		}
-		if near := cluster.SuggestName(k, known); near != "" {
+		if near := spelling.Suggest(k, known); near != "" {
 			return badRequest("%s: unknown field; did you mean %s?", quoteInput(k), near)
 		}
 	}
@@ -142,7 +143,7 @@ func (f *fieldReader) firstString(keys ...string) (found string) {
 // anyTrue reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
 func (f *fieldReader) anyTrue(keys ...string) (found bool) {
 	for _, k := range keys {
-		v, ok := cluster.ParseBoolStrict(f.values[k])
+		v, ok := pyvalue.ParseBoolStrict(f.values[k])
 		if !ok && f.values[k] != nil {
 			f.reject(k, "must be true or false")
 		}

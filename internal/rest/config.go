@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -27,7 +28,7 @@ func (a *API) getConfig(x *exchange) *textResponse {
 // PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
 // configuration; a nil value removes a setting. The change is attributed to api.Author(ctx). The error is a *Refusal.
 func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
-	body, err := json.Marshal(patch) // cluster.ApplyPatch expects the types of decoded JSON
+	body, err := json.Marshal(patch) // dynconfig.ApplyPatch expects the types of decoded JSON
 	if err == nil {
 		patch, err = parseObject(body)
 	}
@@ -65,7 +66,7 @@ func mergePatch(patch map[string]any) configChange {
 			return nil, &textResponse{http.StatusServiceUnavailable,
 				"there is no dynamic configuration: the cluster is not initialized or the config key was deleted; create it with PUT /config"}
 		}
-		cluster.ApplyPatch(current, patch)
+		dynconfig.ApplyPatch(current, patch)
 		return current, nil
 	}
 }
@@ -118,11 +119,11 @@ func updateConfig(ctx context.Context, n Node, change configChange,
 		if rejection != nil {
 			return nil, rejection
 		}
-		next, err := cluster.Unredact(next, old)
+		next, err := dynconfig.Unredact(next, old)
 		if err != nil {
 			return nil, badRequest("%v", err)
 		}
-		if faults := cluster.ValidateChange(old, next); len(faults) > 0 {
+		if faults := dynconfig.ValidateChange(old, next); len(faults) > 0 {
 			return nil, badRequest("%s", formatInvalidValues(faults))
 		}
 		if authorize != nil {
@@ -170,8 +171,8 @@ func (x *exchange) authorizeConfigChange(old, next map[string]any) *textResponse
 
 // rejectUnsupported rejects a configuration change that enables an unsupported setting.
 func rejectUnsupported(old, next map[string]any) *textResponse {
-	before := cluster.ParseDynamic(old).Unsupported
-	for _, u := range cluster.ParseDynamic(next).Unsupported {
+	before := dynconfig.Parse(old).Unsupported
+	for _, u := range dynconfig.Parse(next).Unsupported {
 		if !slices.Contains(before, u) {
 			return &textResponse{http.StatusUnprocessableEntity, stripSettingValue(u)}
 		}
@@ -180,7 +181,7 @@ func rejectUnsupported(old, next map[string]any) *textResponse {
 }
 
 // formatInvalidValues lists several invalid values at once, so that the user does not have to find them one by one.
-func formatInvalidValues(faults []cluster.InvalidValue) string {
+func formatInvalidValues(faults []dynconfig.InvalidValue) string {
 	const limit = 10
 	var all []string
 	for _, f := range faults[:min(limit, len(faults))] {

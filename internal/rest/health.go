@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -105,7 +106,7 @@ func exceedsMaxLag(r *Report, lag string) bool {
 	if lag == "" {
 		return false
 	}
-	limit, ok := cluster.ParseBytes(lag)
+	limit, ok := pyvalue.ParseBytes(lag)
 	end := leaderLSN(r)
 	return ok && end > 0 && bytesBehind(end, r.Server.Replayed) > limit
 }
@@ -145,7 +146,7 @@ func formatTagValue(v any) string {
 	case bool:
 		return strconv.FormatBool(v)
 	case float64:
-		return cluster.PythonFloat(v)
+		return pyvalue.FormatFloat(v)
 	}
 	return strings.ToLower(fmt.Sprint(v))
 }
@@ -173,7 +174,7 @@ func readinessStatus(r *Report, query url.Values, now time.Time) int {
 	if !r.ClusterFresh && end == 0 {
 		return okOrUnavailable(r.FailsafeActive)
 	}
-	limit, ok := cluster.ParseBytes(query.Get("lag"))
+	limit, ok := pyvalue.ParseBytes(query.Get("lag"))
 	if !ok {
 		limit = r.MaxLag
 	}

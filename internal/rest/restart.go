@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // postRestart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
@@ -86,7 +87,7 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection 
 		}
 	}
 	if v := m["timeout"]; v != nil {
-		s, ok := cluster.ParseSeconds(v)
+		s, ok := pyvalue.ParseSeconds(v)
 		if !ok || s <= 0 || s > math.MaxInt32 {
 			return r, badRequest("Timeout should be a positive number of seconds")
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // RollingRestartPath is the path of the endpoints for rolling restarts.
@@ -80,7 +80,7 @@ func parseRollingRestart(m map[string]any, now time.Time) (q api.RollingRestartR
 		return q, in.rejection
 	}
 	if v := m["timeout"]; v != nil {
-		seconds, ok := cluster.ParseSeconds(v)
+		seconds, ok := pyvalue.ParseSeconds(v)
 		if !ok || seconds <= 0 || seconds > math.MaxInt32 {
 			return q, badRequest("timeout: must be a positive number of seconds")
 		}

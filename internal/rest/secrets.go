@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // maySeeSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
@@ -14,7 +15,7 @@ func (x *exchange) maySeeSecrets() bool { return x.caller.role >= RoleAdmin && x
 // visibleConfig encodes the dynamic configuration as the caller may see it.
 func (x *exchange) visibleConfig(raw map[string]any) []byte {
 	if !x.maySeeSecrets() {
-		raw = cluster.Redact(raw)
+		raw = dynconfig.Redact(raw)
 	}
 	return cluster.EncodeConfig(raw)
 }
@@ -29,11 +30,11 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDif
 			fmt.Sprintf("%s: requires role admin because %s; you have role %s", quoteInput(setting), reason, x.caller.role)}
 	}
 	for _, c := range changes {
-		if cluster.RequiresAdmin(c.path) {
+		if dynconfig.RequiresAdmin(c.path) {
 			return refuse(c.key(), "it can run commands or affects security")
 		}
 	}
-	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(next)
+	before, after := dynconfig.Parse(old), dynconfig.Parse(next)
 	// Removing the host promotes a standby cluster, which an operator may do.
 	moved := after.Remote.Host != before.Remote.Host || after.Remote.Port != before.Remote.Port
 	if moved && after.Remote.Host != "" {

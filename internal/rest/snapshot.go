@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // DCSSnapshot is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
@@ -68,12 +69,12 @@ func serveSnapshot(a *API, x *exchange) *textResponse {
 		case it.Key == cluster.KeyConfigAuthor: // user names, and digests of the unredacted configuration
 			continue
 		case it.Key == cluster.KeyConfig:
-			value = []byte(cluster.Redacted) // secrets cannot be located in invalid JSON
+			value = []byte(redact.Placeholder) // secrets cannot be located in invalid JSON
 			if raw, err := parseObject(it.Value); err == nil {
 				value = x.visibleConfig(raw)
 			}
 		default:
-			value = []byte(cluster.RedactURLs(string(value)))
+			value = []byte(redact.URLs(string(value)))
 		}
 		s.Keys = append(s.Keys, DCSKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
@@ -169,7 +169,7 @@ func (p *profile) drawInitCluster(r *rand.Rand) {
 	if p.hasWitness = r.IntN(3) == 0; p.hasWitness {
 		members, p.nodeNames = "a b "+witnessHost+":witness", p.nodeNames[:2]
 	}
-	p.ttl, p.hasFailsafe = cluster.DefaultDynamic()["ttl"].(int), true
+	p.ttl, p.hasFailsafe = dynconfig.Default()["ttl"].(int), true
 	p.clusterCommand = "cluster " + members + " embedded pki synchronous_mode=quorum early=on failsafe=on"
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // Standby is a member that streams from the leader and may be made synchronous.
@@ -18,13 +19,13 @@ type Standby struct {
 // Placement is the rule by which sites provide synchronous standbys. It restricts nothing if LeaderSite is empty, as in
 // Patroni.
 type Placement struct {
-	Mode       cluster.CrossSiteMode
+	Mode       dynconfig.CrossSiteMode
 	LeaderSite string
 }
 
 // Allows reports whether a member of the given site may be a synchronous standby.
 func (p Placement) Allows(site string) bool {
-	restricted := p.Mode == cluster.CrossSiteLocalOnly || p.Mode == cluster.CrossSiteRemoteOnly
+	restricted := p.Mode == dynconfig.CrossSiteLocalOnly || p.Mode == dynconfig.CrossSiteRemoteOnly
 	return !restricted || !p.applies() || p.prefers(site)
 }
 
@@ -52,14 +53,14 @@ func (p Placement) Select(standbys []Standby, count int, all bool) Names {
 	return NewNames(names...)
 }
 
-func (p Placement) applies() bool { return p.Mode != cluster.CrossSiteAny && p.LeaderSite != "" }
+func (p Placement) applies() bool { return p.Mode != dynconfig.CrossSiteAny && p.LeaderSite != "" }
 
 // prefers reports whether the mode asks for members of the given site. It never asks for members without a site.
 func (p Placement) prefers(site string) bool {
 	switch p.Mode {
-	case cluster.CrossSiteLocalOnly, cluster.CrossSitePreferLocal:
+	case dynconfig.CrossSiteLocalOnly, dynconfig.CrossSitePreferLocal:
 		return site == p.LeaderSite
-	case cluster.CrossSiteRemoteOnly, cluster.CrossSitePreferRemote:
+	case dynconfig.CrossSiteRemoteOnly, dynconfig.CrossSitePreferRemote:
 		return site != p.LeaderSite && site != ""
 	}
 	return site != ""
@@ -68,7 +69,7 @@ func (p Placement) prefers(site string) bool {
 // IsFallback reports whether a standby is chosen only if there are too few preferred ones. A stalled standby is not
 // preferred, or it would block commits that a standby in another site could acknowledge.
 func (p Placement) IsFallback(s Standby) bool {
-	hasFallback := p.Mode == cluster.CrossSitePreferLocal || p.Mode == cluster.CrossSitePreferRemote
+	hasFallback := p.Mode == dynconfig.CrossSitePreferLocal || p.Mode == dynconfig.CrossSitePreferRemote
 	return hasFallback && p.applies() && (s.Stalled || !p.prefers(s.Site))
 }
 
@@ -86,7 +87,7 @@ func (p Placement) order(standbys []Standby) []Standby {
 			rank[s.Name] = last + 1
 		case !p.prefers(s.Site):
 			rank[s.Name] = last
-		case p.Mode == cluster.CrossSiteBalanced:
+		case p.Mode == dynconfig.CrossSiteBalanced:
 			rank[s.Name] = 2 * rounds[s.Site]
 			if s.Site == p.LeaderSite {
 				rank[s.Name]++

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // parseStandbys parses names whose first letter is the site, except that x means none. The suffix ! marks a stalled
@@ -26,7 +27,7 @@ func parseStandbys(text string) (all []Standby) {
 func TestCrossSiteModes(t *testing.T) {
 	const everySite = "a2 a3 b1 b2 c1 x1"
 	for _, c := range []struct {
-		mode       cluster.CrossSiteMode
+		mode       dynconfig.CrossSiteMode
 		standbys   string // in order of preference
 		count      int
 		on, quorum string

@@ -17,7 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -43,7 +43,7 @@ func (n *libNode) configure(t *testing.T, patch map[string]any) {
 		if err := json.Unmarshal(current, &config); err != nil {
 			return nil, err
 		}
-		cluster.ApplyPatch(config, patch)
+		dynconfig.ApplyPatch(config, patch)
 		return json.Marshal(config)
 	})
 	require.NoError(t, err)

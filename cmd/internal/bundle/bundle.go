@@ -30,7 +30,9 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -69,7 +71,7 @@ func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []st
 		name, value, _ := strings.Cut(variable, "=")
 		if name != "PWD" && !strings.HasSuffix(name, "_COMMAND") { // the shell's, although their names look secret
 			original := map[string]any{name: value}
-			b.scrubber.addRedactedValues(original, cluster.Redact(original))
+			b.scrubber.addRedactedValues(original, dynconfig.Redact(original))
 		}
 	}
 	keys := b.redactKeys(in.Facts.Snapshot) // the scrubber now knows all secrets
@@ -115,14 +117,14 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 		switch {
 		case item.Key == cluster.KeyConfigAuthor: // digests of the unredacted configuration
 		case isObject:
-			redacted := cluster.Redact(object)
+			redacted := dynconfig.Redact(object)
 			if item.Key == lease.KeyLease {
-				redacted["nonce"] = cluster.Redacted
+				redacted["nonce"] = redact.Placeholder
 			}
 			b.scrubber.addRedactedValues(object, redacted)
 			keys[item.Key] = redacted
 		case item.Key == cluster.KeyConfig: // secrets cannot be located in invalid JSON
-			keys[item.Key] = cluster.Redacted
+			keys[item.Key] = redact.Placeholder
 		case item.Key == cluster.KeyHistory && decoded != nil:
 			keys[item.Key] = decoded
 		default:
@@ -181,9 +183,9 @@ func redactByName(value any) any {
 		}
 	case map[string]any:
 		for name, inner := range v {
-			secret := cluster.Redact(map[string]any{name: "value"})[name] == cluster.Redacted
+			secret := dynconfig.Redact(map[string]any{name: "value"})[name] == redact.Placeholder
 			if secret && name != "Key" { // a cluster.Key in a decision holds the version of a DCS key
-				v[name] = cluster.Redact(map[string]any{name: inner})[name]
+				v[name] = dynconfig.Redact(map[string]any{name: inner})[name]
 			} else {
 				v[name] = redactByName(inner)
 			}

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // maxLogBytes is how much of the end of each log a bundle contains.
@@ -58,10 +58,10 @@ func filterServerLog(log string) string {
 		switch label {
 		case "LOG":
 			if start := statementMessagePattern.FindString(message); start != "" {
-				message = start + cluster.Redacted
+				message = start + redact.Placeholder
 			}
 		case "ERROR", "WARNING": // these quote the input of clients
-			message = quotedTextPattern.ReplaceAllString(message, cluster.Redacted)
+			message = quotedTextPattern.ReplaceAllString(message, redact.Placeholder)
 		case "FATAL", "PANIC", "HINT":
 		default:
 			continue

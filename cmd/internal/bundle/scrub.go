@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // scrubber removes secrets from text. It recognizes the values that it has been given, wherever they appear, and
@@ -72,10 +72,10 @@ func (s *scrubber) addRedactedValues(original, redacted any) {
 			s.addRedactedValues(o[i], r[i])
 		}
 	case string:
-		if !strings.Contains(r, cluster.Redacted) {
+		if !strings.Contains(r, redact.Placeholder) {
 			return
 		}
-		removed := regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(r, "")), cluster.Redacted, "(.*)") + "$")
+		removed := regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(r, "")), redact.Placeholder, "(.*)") + "$")
 		if parts := removed.FindStringSubmatch(fmt.Sprint(original)); parts != nil {
 			for _, part := range parts[1:] {
 				s.addWithWords(strings.Trim(part, `"'`))
@@ -132,7 +132,7 @@ func (s *scrubber) scrubText(text string) string {
 		case !secret[i]:
 			b.WriteByte(text[i])
 		case i == 0 || !secret[i-1]:
-			b.WriteString(cluster.Redacted)
+			b.WriteString(redact.Placeholder)
 		}
 	}
 	return b.String()

@@ -23,6 +23,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -149,7 +150,7 @@ func readFile(path string, text []byte, environ []string, all bool, custom []Cus
 		c.insecureSettings = c.findInsecureSettings(path)
 	}
 	if all {
-		d := cluster.ParseDynamic((&reader{Section: tree}).mapping("bootstrap.dcs"))
+		d := dynconfig.Parse((&reader{Section: tree}).mapping("bootstrap.dcs"))
 		for _, w := range d.Warnings {
 			warnings = append(warnings, "bootstrap.dcs."+w)
 		}
@@ -343,7 +344,7 @@ func rejectUnsupported(tree map[string]any) []error {
 	if r.valueAt("raft") != nil {
 		no("raft", "use one of "+strings.Join(DCSSectionNames(), ", "))
 	}
-	for _, w := range cluster.ParseDynamic(r.mapping("bootstrap.dcs")).Unsupported {
+	for _, w := range dynconfig.Parse(r.mapping("bootstrap.dcs")).Unsupported {
 		r.errorf("bootstrap.dcs: %s", w)
 	}
 	return r.errs

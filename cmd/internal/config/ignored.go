@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -68,8 +68,8 @@ func checkSiteName(r *reader) {
 
 // checkParameters checks the PostgreSQL parameters of the local file.
 func checkParameters(r *reader) {
-	r.warnings = append(r.warnings, cluster.IgnoredParameterWarnings(r.mapping("postgresql"))...)
-	for _, section := range cluster.ParameterSections() {
+	r.warnings = append(r.warnings, dynconfig.IgnoredParameterWarnings(r.mapping("postgresql"))...)
+	for _, section := range dynconfig.ParameterSections() {
 		parameters := r.mapping("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -31,7 +31,7 @@ func bootstrapMethod(r *reader) postgres.Method {
 // replicaMethods returns the methods that create a replica.
 func replicaMethods(r *reader) postgres.Methods {
 	pg := r.mapping("postgresql")
-	all := postgres.Methods{Order: cluster.ReplicaMethods(pg), Sections: cluster.ReplicaMethodSections(pg)}
+	all := postgres.Methods{Order: dynconfig.ReplicaMethods(pg), Sections: dynconfig.ReplicaMethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
 		if err := local.CheckMethod(m); err != nil && m.Section != nil {
@@ -51,7 +51,7 @@ func replicaMethods(r *reader) postgres.Methods {
 // describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
 func describesMethod(tree map[string]any, path string) bool {
 	r := &reader{Section: tree}
-	for _, name := range cluster.ReplicaMethods(r.mapping("postgresql")) {
+	for _, name := range dynconfig.ReplicaMethods(r.mapping("postgresql")) {
 		if path == "postgresql."+name {
 			return true
 		}

@@ -5,7 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // Section is a type-checked mapping from the configuration. Its methods take dotted paths and return the zero value for
@@ -66,7 +67,7 @@ func (s Section) Text(path string) string {
 }
 
 // Bool reports whether a boolean setting is true.
-func (s Section) Bool(path string) bool { return cluster.ParseBool(s.valueAt(path)) }
+func (s Section) Bool(path string) bool { return pyvalue.ParseBool(s.valueAt(path)) }
 
 // IsFalse reports whether a boolean setting is explicitly set to false.
 func (s Section) IsFalse(path string) bool { return s.valueAt(path) != nil && !s.Bool(path) }
@@ -114,7 +115,7 @@ func (r *reader) stringMap(path string) map[string]string {
 	out := map[string]string{}
 	for k, v := range m {
 		out[k] = scalarText(v)
-		if command, ok := cluster.BooleanCommand(k, v); ok {
+		if command, ok := dynconfig.BooleanCommand(k, v); ok {
 			out[k] = command
 		}
 	}

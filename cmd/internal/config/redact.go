@@ -4,7 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // Tree returns the merged configuration, including its secrets. The caller must not modify it.
@@ -21,7 +22,7 @@ func (c *Config) FileSecrets() (secrets []string) {
 	return secrets
 }
 
-// Redacted returns a copy of Tree in which everything that may be a secret is replaced by cluster.Redacted. It shows a
+// Redacted returns a copy of Tree in which everything that may be a secret is replaced by redact.Placeholder. It shows a
 // value only if the setting is known to be harmless, so a misspelled key or a custom section cannot leak a password.
 func (c *Config) Redacted() map[string]any { return redactSection("", c.tree) }
 
@@ -38,7 +39,7 @@ func redactSetting(path string, value any) any {
 	_, known := schema()[path]
 	switch {
 	case isTable && path == "bootstrap.dcs":
-		return cluster.Redact(table)
+		return dynconfig.Redact(table)
 	case isTable && hasChildren(path):
 		return redactSection(path+".", table)
 	case !known, slices.Contains(secretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
@@ -48,9 +49,9 @@ func redactSetting(path string, value any) any {
 	case path == "restapi.access.credentials":
 		return redactCredentials(value)
 	}
-	// cluster.Redact knows the names of commands and secrets, and finds passwords inside strings.
+	// dynconfig.Redact knows the names of commands and secrets, and finds passwords inside strings.
 	name := path[strings.LastIndexByte(path, '.')+1:]
-	return cluster.Redact(map[string]any{name: value})[name]
+	return dynconfig.Redact(map[string]any{name: value})[name]
 }
 
 // keysIdentifySecrets reports whether the keys of a free-form mapping tell which of its values are secrets.
@@ -91,5 +92,5 @@ func redactAll(value any) any {
 		}
 		return out
 	}
-	return cluster.Redacted
+	return redact.Placeholder
 }

@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/spelling"
 )
 
 // Setting types, worded as they appear in error messages.
@@ -46,7 +47,7 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			case table != nil && describesMethod(tree, path):
 			default:
 				w := fmt.Sprintf("%s is not a known setting and is ignored", path)
-				if near := cluster.SuggestName(path, slices.Sorted(maps.Keys(schema()))); near != "" {
+				if near := spelling.Suggest(path, slices.Sorted(maps.Keys(schema()))); near != "" {
 					w += "; did you mean " + near + "?"
 				}
 				warnings = append(warnings, w)
@@ -86,7 +87,7 @@ func matchesType(k string, v any) bool {
 			n, err := strconv.Atoi(v)
 			return err == nil && strconv.Itoa(n) == v // A leading zero could mean octal or decimal.
 		case kindBool:
-			_, ok := cluster.ParseBoolStrict(v)
+			_, ok := pyvalue.ParseBoolStrict(v)
 			return ok
 		}
 		return k == kindText || k == kindTextOrList || k == kindAny

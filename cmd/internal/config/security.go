@@ -11,7 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -153,7 +154,7 @@ func containsSecret(tree Section) bool {
 		m, _ := item.(map[string]any)
 		return m["password"] != nil
 	}
-	hasURLPassword := func(url string) bool { return cluster.RedactURLs(url) != url }
+	hasURLPassword := func(url string) bool { return redact.URLs(url) != url }
 	return slices.ContainsFunc(credentials, hasPassword) ||
 		slices.ContainsFunc(tree.List("pgbouncer.consoles"), hasURLPassword)
 }
@@ -166,7 +167,7 @@ func (c *Config) trustWarnings() (warnings []string) {
 			"set ctl.cacert and remove ctl.insecure")
 	}
 	if c.ForbidDCSCommands {
-		_, removed := cluster.ParseDynamic(c.BootstrapDCS).WithoutExecutableSettings(slices.Collect(maps.Keys(c.LocalSettings.Methods.Sections)))
+		_, removed := dynconfig.Parse(c.BootstrapDCS).WithoutExecutableSettings(slices.Collect(maps.Keys(c.LocalSettings.Methods.Sections)))
 		for _, name := range removed {
 			warnings = append(warnings, "bootstrap.dcs."+name+" is ignored because of pgregent.forbid_dcs_commands; "+
 				"move it out of bootstrap.dcs")

@@ -15,7 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -72,7 +72,7 @@ func template(ctx context.Context, environ []string) (File, error) {
 		"noloadbalance": false, "nostream": false} {
 		f.setDefault("tags", name, value)
 	}
-	for name, value := range cluster.DefaultDynamic() {
+	for name, value := range dynconfig.Default() {
 		f.setDefault("bootstrap.dcs", name, value)
 	}
 	f.setDefault("bootstrap.dcs.postgresql", "use_slots", true)

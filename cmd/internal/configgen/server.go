@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -176,8 +176,8 @@ func (f File) setParameters(parameters map[string]string) {
 	standbyLists := []string{"synchronous_standby_names", "synchronized_standby_slots"}
 	for name, value := range parameters {
 		_, isForced := postgres.ForcedParameter(name)
-		isManaged := len(cluster.IgnoredParameterWarnings(map[string]any{"parameters": map[string]any{name: value}})) > 0
-		isForbidden := cluster.WhyParameterForbidden(name) != ""
+		isManaged := len(dynconfig.IgnoredParameterWarnings(map[string]any{"parameters": map[string]any{name: value}})) > 0
+		isForbidden := dynconfig.WhyParameterForbidden(name) != ""
 		protected, isProtected := postgres.ProtectedParameter(name)
 		switch {
 		case isForced, isManaged, isForbidden, slices.Contains(paths, name), slices.Contains(standbyLists, name):

@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // errNoConfig returns the error for a cluster without a dynamic configuration.
@@ -72,7 +73,7 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 		if err != nil {
 			return nil, err
 		}
-		cluster.ApplyPatch(after, m)
+		dynconfig.ApplyPatch(after, m)
 	}
 	pairs := append([]string{}, o.assignments...)
 	for _, p := range o.pgAssignments {
@@ -201,7 +202,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 		return err
 	}
 	// The input may come from GET /config or from show-config during a DCS outage.
-	if after, err = cluster.Unredact(after, before); err != nil {
+	if after, err = dynconfig.Unredact(after, before); err != nil {
 		return err
 	}
 	if reflect.DeepEqual(before, after) {
@@ -262,11 +263,11 @@ func (a *app) changeAuthor() string {
 // no member could be the leader.
 func validateChange(before, after map[string]any) error {
 	var errs []error
-	for _, f := range cluster.ValidateChange(before, after) {
+	for _, f := range dynconfig.ValidateChange(before, after) {
 		errs = append(errs, errors.New(f.Text))
 	}
-	old := cluster.ParseDynamic(before).Unsupported
-	for _, text := range cluster.ParseDynamic(after).Unsupported {
+	old := dynconfig.Parse(before).Unsupported
+	for _, text := range dynconfig.Parse(after).Unsupported {
 		if !slices.Contains(old, text) {
 			errs = append(errs, errors.New(text))
 		}
@@ -276,8 +277,8 @@ func validateChange(before, after map[string]any) error {
 
 // printConfigWarnings prints a warning for each newly introduced setting that is clamped or has no effect.
 func (a *app) printConfigWarnings(before, after map[string]any) {
-	old := cluster.ParseDynamic(before).Warnings
-	for _, w := range cluster.ParseDynamic(after).Warnings {
+	old := dynconfig.Parse(before).Warnings
+	for _, w := range dynconfig.Parse(after).Warnings {
 		if !slices.Contains(old, w) {
 			fmt.Fprintln(a.Err, "warning:", w)
 		}

@@ -24,7 +24,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -313,7 +312,7 @@ func (s *session) readCluster(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the DCS: %w", err)
 	}
-	s.snap, s.clusterState = snap, dcsstate.Decode(snap)
+	s.snap, s.clusterState = snap, cluster.FromSnapshot(snap)
 	return nil
 }
 

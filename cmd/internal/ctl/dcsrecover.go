@@ -166,7 +166,7 @@ func (s *session) lastKnownPeers(ctx context.Context) []cluster.Member {
 		saved, _ := os.ReadFile(filepath.Join(s.config.StateDir(), dcsstate.KnownStateFile))
 		snap = dcsstate.SavedSnapshot(saved)
 	}
-	state := dcsstate.Decode(snap)
+	state := cluster.FromSnapshot(snap)
 	return slices.DeleteFunc(state.KnownMembers(true), func(m cluster.Member) bool { return m.Name == s.config.Name })
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -82,7 +83,7 @@ func (s *session) fetchImpact(ctx context.Context, m cluster.Member, how interru
 func describeLostSlots(c cluster.Cluster, member string, slots []postgres.DependentSlot, how interruption) (texts []string) {
 	onLeader := member == c.Leader.Name
 	for _, slot := range slots {
-		declaration := cluster.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
+		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		switch {
 		case c.DeclaresSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
@@ -101,7 +102,7 @@ func keepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
 	if d.Plugin != "" {
 		slot.Type = "logical"
 	}
-	ignores := func(m cluster.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+	ignores := func(m dynconfig.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
 	return !d.Active || slices.ContainsFunc(c.Config.IgnoreSlots, ignores)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -45,7 +46,7 @@ The member's data directory is not touched.`,
 
 // removeMember asks the leader to stop retaining the slot of an absent member, and waits until it has done so.
 func (s *session) removeMember(ctx context.Context, name string, o actionOptions) error {
-	a, slot := s.app, cluster.SlotName(name)
+	a, slot := s.app, slotname.ForMember(name)
 	// The key of a member outlives its agent by up to ttl, even after a graceful stop.
 	if m, present := s.clusterState.Member(name); present && name != s.clusterState.Leader.Name && !isListening(ctx, m.APIURL) {
 		a.printLine("Waiting for the DCS key of %s to expire", name)
@@ -83,9 +84,9 @@ func (s *session) removeMember(ctx context.Context, name string, o actionOptions
 
 // checkRemovable returns the reason why a member cannot be removed now, or nil.
 func (s *session) checkRemovable(ctx context.Context, name string) error {
-	c, slot := s.clusterState, cluster.SlotName(name)
+	c, slot := s.clusterState, slotname.ForMember(name)
 	leader, _ := c.Member(c.Leader.Name)
-	owner := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot })
+	owner := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
 	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
 	switch other := string(pending.Value); {
 	case c.Leader.Name == name:
@@ -121,7 +122,7 @@ func (s *session) checkNotStreaming(ctx context.Context, name string) error {
 func (s *session) retainsMember(name string) bool {
 	_, listed := s.clusterState.Failsafe.Members[name]
 	return listed && s.clusterState.Config.FailsafeMode || slices.Contains(s.clusterState.Status.RetainSlots,
-		cluster.SlotName(name))
+		slotname.ForMember(name))
 }
 
 // requestRemoval writes the request, unless the member has returned or another request was made since the last read.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // newClusterCommand returns a command of the form "NAME [CLUSTER]".
@@ -120,7 +120,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 			}
 		}()
 		s.cachedSnapshot, s.snap = &cached, cached.Snapshot()
-		s.clusterState = dcsstate.Decode(s.snap)
+		s.clusterState = cluster.FromSnapshot(s.snap)
 		fmt.Fprintf(s.app.Err, "warning: the DCS is unreachable; showing the state that %s read from it at %s\n", cached.By,
 			formatTime(cached.At))
 		if cached.Error != "" {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // demoteClusterCommand returns the command that turns a cluster into a standby cluster.
@@ -115,7 +116,7 @@ func (s *session) changeClusterRole(ctx context.Context, o actionOptions, sectio
 
 // pointsToOwnMember reports whether the section points to a member of this cluster.
 func (s *session) pointsToOwnMember(section map[string]any) bool {
-	to := cluster.ParseDynamic(map[string]any{"standby_cluster": section}).Remote
+	to := dynconfig.Parse(map[string]any{"standby_cluster": section}).Remote
 	return slices.ContainsFunc(s.clusterState.Members, func(m cluster.Member) bool {
 		host, port := m.HostPort()
 		return port == to.Port && slices.Contains(strings.Split(to.Host, ","), host)

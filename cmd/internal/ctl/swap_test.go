@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // TestWhyCannotTakeOver checks that a standby cluster that is not ready is rejected before the primary cluster stops
@@ -27,7 +28,7 @@ func TestWhyCannotTakeOver(t *testing.T) {
 	} {
 		next := session{clusterState: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
 			Members: []cluster.Member{{Name: "a", Role: cluster.RoleStandbyLeader, State: cluster.StateRunning}},
-			Config:  cluster.Config{Dynamic: cluster.Dynamic{StandbyCluster: true}}}}
+			Config:  cluster.Config{Dynamic: dynconfig.Dynamic{StandbyCluster: true}}}}
 		c.change(&next.clusterState)
 		if why := next.whyCannotTakeOver(from); c.why == "" {
 			require.Empty(t, why, name)

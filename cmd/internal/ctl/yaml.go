@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // This file writes YAML exactly as Python's safe_dump does (PyYAML 6, allow_unicode, width 200), because users and
@@ -253,7 +253,7 @@ func yamlScalar(v any) string {
 	case err != nil:
 		return ".inf"
 	}
-	text := cluster.PythonFloat(f)
+	text := pyvalue.FormatFloat(f)
 	if !strings.Contains(text, ".") {
 		text = strings.Replace(text, "e", ".0e", 1)
 	}

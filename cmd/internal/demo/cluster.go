@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
+	clusterstate "github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -181,7 +181,7 @@ func (c *cluster) awaitHealthy(ctx context.Context) error {
 			}
 			cached, err := c.dcsSnapshot(ctx, m)
 			voters := forecast.Voters(cached.Snapshot())
-			state := dcsstate.Decode(cached.Snapshot())
+			state := clusterstate.FromSnapshot(cached.Snapshot())
 			allVote := len(voters.Names) == len(c.members) && len(voters.Unreachable) == 0
 			if err != nil || !allVote || state.Sync.Leader != state.Leader.Name || len(state.Sync.Standbys) != len(c.members)-1 {
 				return false, nil

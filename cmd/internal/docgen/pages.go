@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -77,7 +77,7 @@ func settingsPage() string {
 		"immediately; PostgreSQL parameters that require a restart are shown as pending. A setting marked *Refused* is not\n" +
 		"supported and affects safety: while it is set, a member runs only as a replica and reports the reason.\n\n")
 	p.writeTableHeader("setting", "type", "default", "description")
-	for _, s := range cluster.Settings() {
+	for _, s := range dynconfig.Settings() {
 		what := s.Description
 		if s.Unsupported {
 			what = "*Refused.* " + what

@@ -15,7 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // registryKey is the DCS key that holds the registry.
@@ -148,7 +148,7 @@ func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self s
 
 // apiAddresses returns the host:port addresses of the running data members.
 func apiAddresses(snap dcs.Snapshot) (addresses []string) {
-	for _, m := range dcsstate.Decode(snap).Members {
+	for _, m := range cluster.FromSnapshot(snap).Members {
 		if u, err := url.Parse(m.APIURL); err == nil && u.Host != "" {
 			addresses = append(addresses, u.Host)
 		}

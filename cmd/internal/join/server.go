@@ -19,8 +19,8 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 const (
@@ -126,7 +126,7 @@ func (s *server) review(ctx context.Context, r *http.Request, ca *pki.Authority)
 	if a.cluster, err = s.Describe(ctx); err != nil {
 		return nil, err
 	}
-	if a.state = dcsstate.Decode(snap); !a.state.Initialize.Valid() {
+	if a.state = cluster.FromSnapshot(snap); !a.state.Initialize.Valid() {
 		return nil, errors.New("the cluster is not initialized yet")
 	}
 	a.cluster.SystemID = a.state.Initialize.SystemID
@@ -153,7 +153,7 @@ func (s *server) readDCS(ctx context.Context) (dcs.Snapshot, error) {
 // conflict if they map to the same replication slot.
 func (a *application) checkUnique(reg *registry) error {
 	c := a.Candidate
-	conflicts := func(name string) bool { return cluster.SlotName(name) == cluster.SlotName(c.Name) }
+	conflicts := func(name string) bool { return slotname.ForMember(name) == slotname.ForMember(c.Name) }
 	names := slices.Clone(a.state.Status.RetainSlots)
 	names = slices.AppendSeq(names, maps.Keys(a.state.Failsafe.Members))
 	for _, m := range a.state.Members {
@@ -253,7 +253,7 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 		if err := reg.authenticate(ca, a.request); err != nil {
 			return err
 		}
-		a.state = dcsstate.Decode(snap)
+		a.state = cluster.FromSnapshot(snap)
 		if err := a.checkUnique(reg); err != nil {
 			return err
 		}

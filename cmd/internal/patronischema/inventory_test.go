@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/barman"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -134,8 +134,8 @@ func TestInventory(t *testing.T) {
 			}
 		}
 		for item, status := range dynamic {
-			isRead := func(s cluster.Setting) bool { return s.Name == strings.TrimSuffix(item, ".*") }
-			assert.True(t, status != "Supported" || slices.ContainsFunc(cluster.Settings(), isRead), item)
+			isRead := func(s dynconfig.Setting) bool { return s.Name == strings.TrimSuffix(item, ".*") }
+			assert.True(t, status != "Supported" || slices.ContainsFunc(dynconfig.Settings(), isRead), item)
 		}
 	})
 

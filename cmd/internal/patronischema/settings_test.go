@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -70,7 +70,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 			know("bootstrap.dcs." + s.Path)
 		}
 	}
-	for _, s := range cluster.Settings() {
+	for _, s := range dynconfig.Settings() {
 		know("bootstrap.dcs." + s.Name)
 	}
 	isKnown := func(path string) bool {

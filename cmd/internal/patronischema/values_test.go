@@ -13,7 +13,8 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // readings is a Python script that prints how Patroni reads each of many ways to write a value.
@@ -150,7 +151,7 @@ func localValue(tree config.Section, s config.Setting) (any, error) {
 // TestNoDynamicValueIsMisread is TestNoLocalValueIsMisread for the dynamic configuration.
 func TestNoDynamicValueIsMisread(t *testing.T) {
 	all := forms(t)
-	for _, s := range cluster.Settings() {
+	for _, s := range dynconfig.Settings() {
 		var misread []string
 		for _, f := range all {
 			document, warnings, err := yaml11.Read(f.document(s.Name), true)
@@ -161,15 +162,15 @@ func TestNoDynamicValueIsMisread(t *testing.T) {
 			if s.Name == "preferred_site_delay" {
 				raw["preferred_site"] = "east"
 			}
-			d := cluster.ParseDynamic(raw)
+			d := dynconfig.Parse(raw)
 			if len(d.Unusable) > 0 || mentions(append(warnings, d.Warnings...), s.Name) {
 				continue
 			}
-			if s.Type == cluster.TypeDuration {
+			if s.Type == dynconfig.TypeDuration {
 				f.Int = f.Seconds
 				f.PythonInt = ""
 			}
-			if s.Type == cluster.TypeMappings {
+			if s.Type == dynconfig.TypeMappings {
 				f.IsMapping = f.Source == "[a: b]"
 			}
 			if got := dynamicValue(raw, d, s); !f.means(got) {
@@ -183,16 +184,16 @@ func TestNoDynamicValueIsMisread(t *testing.T) {
 }
 
 // dynamicValue returns the value of a setting. It returns nil for a mapping.
-func dynamicValue(raw config.Section, d cluster.Dynamic, s cluster.Setting) any {
+func dynamicValue(raw config.Section, d dynconfig.Dynamic, s dynconfig.Setting) any {
 	switch s.Name {
 	case "synchronous_mode":
 		return d.SynchronousMode != ""
 	case "prewarm":
-		return d.Prewarm != cluster.PrewarmOff
+		return d.Prewarm != dynconfig.PrewarmOff
 	case "standby_cluster.port":
 		return d.Remote.Port
 	case "standby_cluster.recovery_min_apply_delay": // PostgreSQL parses it.
-		seconds, _ := cluster.ParseSeconds(raw.Text(s.Name))
+		seconds, _ := pyvalue.ParseSeconds(raw.Text(s.Name))
 		return seconds
 	}
 	field := reflect.ValueOf(d).FieldByNameFunc(func(name string) bool {
@@ -202,11 +203,11 @@ func dynamicValue(raw config.Section, d cluster.Dynamic, s cluster.Setting) any 
 		return field.Interface()
 	}
 	switch s.Type {
-	case cluster.TypeBool:
+	case dynconfig.TypeBool:
 		return raw.Bool(s.Name)
-	case cluster.TypeText:
+	case dynconfig.TypeText:
 		return raw.Text(s.Name)
-	case cluster.TypeList, cluster.TypeReplicaMethods:
+	case dynconfig.TypeList, dynconfig.TypeReplicaMethods:
 		return raw.List(s.Name)
 	}
 	return nil

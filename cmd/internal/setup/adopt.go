@@ -23,7 +23,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -304,7 +304,7 @@ func (s *standaloneServer) adjust(f *configFile, port int) {
 		"hostssl replication " + adoptedReplicator + " all scram-sha-256",
 	}, s.hba...)
 	if len(s.parameters) > 0 {
-		cluster.ApplyPatch(f.Bootstrap, map[string]any{"postgresql": map[string]any{"parameters": s.parameters}})
+		dynconfig.ApplyPatch(f.Bootstrap, map[string]any{"postgresql": map[string]any{"parameters": s.parameters}})
 	}
 	var ignored []any
 	for _, name := range s.slots { // the agent drops slots that it does not know

@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -117,7 +116,7 @@ func readyRole(ctx context.Context, store dcs.Store, c *config.Config) (string, 
 	if err != nil {
 		return "", err
 	}
-	state := dcsstate.Decode(snap)
+	state := cluster.FromSnapshot(snap)
 	self, registered := state.Member(c.Name)
 	var role string
 	switch {

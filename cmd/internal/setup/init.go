@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/join"
 	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // DefaultClusterName is the name of a cluster unless --cluster is given.
@@ -208,7 +208,7 @@ func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster, self join
 	if err != nil {
 		return err
 	}
-	if _, initialized := snap.Item(cluster.KeyInitialize); initialized || len(dcsstate.Decode(snap).Members) > 0 {
+	if _, initialized := snap.Item(cluster.KeyInitialize); initialized || len(cluster.FromSnapshot(snap).Members) > 0 {
 		return fmt.Errorf("the DCS already has a cluster named %s; use pgregent join, or choose another name with --cluster",
 			cl.Scope)
 	}
@@ -218,7 +218,7 @@ func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster, self join
 // defaultDynamicConfig returns the initial dynamic configuration. Quorum commit is not strict, so the first member accepts
 // writes until it has a standby.
 func defaultDynamicConfig() map[string]any {
-	c := cluster.DefaultDynamic()
+	c := dynconfig.Default()
 	maps.Copy(c, map[string]any{
 		"synchronous_mode": "quorum",
 		"early_failover":   true,
@@ -239,11 +239,11 @@ func applySettings(dynamic map[string]any, settings []string) error {
 		for _, key := range slices.Backward(keys[1:]) {
 			value = map[string]any{key: value}
 		}
-		cluster.ApplyPatch(dynamic, map[string]any{keys[0]: value})
+		dynconfig.ApplyPatch(dynamic, map[string]any{keys[0]: value})
 	}
-	parsed := cluster.ParseDynamic(dynamic)
+	parsed := dynconfig.Parse(dynamic)
 	problems := slices.Clone(parsed.Unsupported)
-	for _, invalid := range cluster.ValidateChange(defaultDynamicConfig(), dynamic) {
+	for _, invalid := range dynconfig.ValidateChange(defaultDynamicConfig(), dynamic) {
 		problems = append(problems, invalid.Text)
 	}
 	if _, ignored := parsed.WithoutExecutableSettings(nil); len(ignored) > 0 {

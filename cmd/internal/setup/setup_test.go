@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/join"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // newTestFile returns the configuration that init would write, and creates the secrets that it names. The directory's
@@ -57,7 +57,7 @@ func TestConfigurationOfInit(t *testing.T) {
 	require.Equal(t, "verify-full", c.PostgreSQL.Replication.SSLMode)
 	require.NotEqual(t, c.PostgreSQL.Superuser.Password, c.PostgreSQL.Replication.Password)
 	require.Equal(t, "quorum", c.BootstrapDCS["synchronous_mode"])
-	require.Equal(t, 20*time.Second, cluster.ParseDynamic(c.BootstrapDCS).TTL)
+	require.Equal(t, 20*time.Second, dynconfig.Parse(c.BootstrapDCS).TTL)
 	require.Equal(t, map[string]any{"use_pg_rewind": true, "parameters": map[string]any{"auto_explain.log_min_duration": "1s"}},
 		c.BootstrapDCS["postgresql"])
 }

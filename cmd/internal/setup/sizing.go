@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 const megabyte = 1 << 20
@@ -32,7 +32,7 @@ var memTotalPattern = regexp.MustCompile(`(?m)^MemTotal: +(\d+) kB`)
 // container if that is lower.
 func availableMemory(option string) (int64, error) {
 	if option != "" {
-		memory, ok := cluster.ParseBytes(option)
+		memory, ok := pyvalue.ParseBytes(option)
 		if !ok || memory < minMemory {
 			return 0, fmt.Errorf("--memory is %q, expected a size of at least 64MB, such as 512MB or 16GB", option)
 		}

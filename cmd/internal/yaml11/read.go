@@ -13,7 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // Read parses one document into JSON-compatible values, with numbers as json.Number. Empty input yields nil. warnings
@@ -197,7 +197,7 @@ func (r *reader) convertFloat(n *yaml.Node) (any, error) {
 		strings.Contains(text, "inf") || strings.Contains(text, "nan") {
 		return r.convertNonJSONScalar(n, "number")
 	}
-	return json.Number(cluster.PythonFloat(f)), nil
+	return json.Number(pyvalue.FormatFloat(f)), nil
 }
 
 // convertNonJSONScalar handles a scalar that JSON cannot represent.

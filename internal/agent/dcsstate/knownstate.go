@@ -14,7 +14,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -183,7 +185,7 @@ func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 	// A second rewind to the same remote timeline leaves RemoteData as it was, but removes the promotion from the
 	// lineage.
 	abandoned := before.Promotion.ID != "" &&
-		!slices.ContainsFunc(after.Lineage(), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
+		!slices.ContainsFunc(ancestry.Lineage(after), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
 	return followed || abandoned || skippedEpoch
 }
 
@@ -216,8 +218,8 @@ func (t *Tracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bo
 
 // warnIfAsynchronous logs that a new configuration ends synchronous replication. This also covers a restore that the
 // lease record does not reveal, such as one under a Patroni leader.
-func (t *Tracker) warnIfAsynchronous(next cluster.Dynamic) {
-	previous := cluster.ParseDynamic(jsonObject(t.Keys[cluster.KeyConfig])).SynchronousMode
+func (t *Tracker) warnIfAsynchronous(next dynconfig.Dynamic) {
+	previous := dynconfig.Parse(jsonObject(t.Keys[cluster.KeyConfig])).SynchronousMode
 	if previous != "" && next.SynchronousMode == "" && !next.StandbyCluster {
 		t.log.Warn("synchronous_mode was turned off in the DCS: a failover can now lose commits", "was", previous)
 	}

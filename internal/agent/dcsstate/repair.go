@@ -57,7 +57,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 	if record, err := storedRecord(snap); err == nil {
 		return t.Lease.Revision().Supersedes(record.Revision())
 	}
-	switch c := Decode(snap); {
+	switch c := cluster.FromSnapshot(snap); {
 	case c.HasPatroniLeader(), t.PatroniLed: // Patroni needs no record, and may have created the cluster again.
 		return false
 	case c.Initialize.Valid():
@@ -97,13 +97,13 @@ func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 
 // isRequest reports whether the copy of a key is something that an operator can withdraw.
 func (t *Tracker) isRequest(key string) bool {
-	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && Decode(t.snapshot()).Upgrade.Cancelable()
+	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.snapshot()).Upgrade.Cancelable()
 }
 
 // outdatedKeyOps returns the changes to the keys in snap, which are as old as its lease record, stored.
 func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []dcs.Op) {
 	const cause = "the DCS was restored from a backup"
-	c := Decode(snap)
+	c := cluster.FromSnapshot(snap)
 	for _, key := range trackedKeys {
 		switch known, found := t.Keys[key], keyValue(snap, key); {
 		case found == "", found == known, t.isRequest(key):

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // The keys of a new cluster look the same as those of a cluster that has lost them, and a member without saved state
@@ -16,7 +17,7 @@ type RosterFunc func(context.Context) ([]string, error)
 
 // needsRoster reports whether snap could make this member take the cluster for a new one, and a roster can say otherwise.
 func (s *Store) needsRoster(snap dcs.Snapshot) bool {
-	return s.readRoster != nil && !s.Tracker.MembersComplete && !Decode(snap).Initialize.Valid()
+	return s.readRoster != nil && !s.Tracker.MembersComplete && !cluster.FromSnapshot(snap).Initialize.Valid()
 }
 
 // refreshRoster updates Roster if snap needs it. After an error, snap must not be used.

@@ -1,6 +1,9 @@
 package dcsstate
 
-import "github.com/pgregent/pgregent/internal/cluster"
+import (
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+)
 
 // A member can be restarted under another scope. Its saved state then describes other keys than the ones that it reads.
 // docs/safety.md explains what happens to each saved file, and why.
@@ -23,7 +26,7 @@ func (t *Tracker) FormerScope() string {
 // The state is kept while this member could initialize the new scope from its own data and accept writes. The scope may
 // be mistyped, or the members may be moving one at a time, so the old cluster may have another leader or newer commits.
 // The state then causes the same checks as after the DCS has lost its keys.
-func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local cluster.Dynamic) {
+func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local dynconfig.Dynamic) {
 	if !t.isFromAnotherScope() {
 		return
 	}
@@ -33,7 +36,7 @@ func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local cluster.Dynamic) 
 	}
 	// A standby_cluster section that the old cluster had too is no sign of an operator's intent. That cluster may have been
 	// promoted while this member was down, and its primary would be demoted when it joins the new scope.
-	wasStandbyCluster := cluster.ParseDynamic(jsonObject(t.Keys[cluster.KeyConfig])).StandbyCluster
+	wasStandbyCluster := dynconfig.Parse(jsonObject(t.Keys[cluster.KeyConfig])).StandbyCluster
 	startsStandbyCluster := config.StandbyCluster && !wasStandbyCluster
 	if c.Initialize.Valid() || startsStandbyCluster {
 		t.log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)

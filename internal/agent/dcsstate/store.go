@@ -66,10 +66,10 @@ type Store struct {
 	outdated bool
 }
 
-// New returns a Store that has not read the DCS yet. decode may be nil; see Decoder. roster may be nil too.
+// New returns a Store that has not read the DCS yet. decode may be nil; see cluster.Decoder. roster may be nil too.
 func New(env component.Env, client Client, roster RosterFunc, decode func(dcs.Snapshot) cluster.Cluster) *Store {
 	if decode == nil {
-		decode = new(Decoder).Decode
+		decode = new(cluster.Decoder).Decode
 	}
 	return &Store{
 		self:    env.Self,
@@ -232,32 +232,13 @@ func (s *Store) MarkAcquired() { s.JustAcquired = true }
 // ForceRead records that there are events other than the echo of this node's own renewal.
 func (s *Store) ForceRead() { s.onlyOwnRenewalSeen = false }
 
-// Decode decodes the cluster state from a DCS snapshot.
-func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }
-
-// Decoder decodes successive DCS snapshots with a cluster.Decoder.
-type Decoder struct{ cluster.Decoder }
-
-// Decode is like the function Decode, but faster if little has changed since the previous call.
-func (d *Decoder) Decode(snap dcs.Snapshot) cluster.Cluster {
-	return d.Decoder.Decode(snapshotItems(snap))
-}
-
-func snapshotItems(snap dcs.Snapshot) []cluster.Item {
-	items := make([]cluster.Item, len(snap.Items))
-	for i, it := range snap.Items {
-		items[i] = cluster.Item{Key: it.Key, Value: it.Value, Version: uint64(it.Version), Session: it.Session}
-	}
-	return items
-}
-
 // ReadCluster reads and decodes the current content of the DCS. It does not change the result of the last read.
 func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	snap, err := s.Read(ctx)
 	if err != nil {
 		return cluster.Cluster{}, err
 	}
-	return Decode(snap), nil
+	return cluster.FromSnapshot(snap), nil
 }
 
 // InitializeTxn returns a transaction that changes the initialize key, provided that it is unchanged.

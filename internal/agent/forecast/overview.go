@@ -12,10 +12,10 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -37,7 +37,7 @@ type clusterView struct {
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // statuses holds the members' status and events. Forecasts are computed as in WhatIf.
 func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) api.Overview {
-	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses}
+	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses}
 	var all []events.Event
 	for _, a := range statuses {
 		all = append(all, a.Events...)
@@ -51,7 +51,7 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool,
 	history *journal.Report,
 	now time.Time) api.Overview {
-	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
+	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
 	o := s.buildOverview(self.Scope, *history, now)
 	history.Outages = o.Outages
 	o.By = self.Name
@@ -238,7 +238,7 @@ func (s *clusterView) displayRole(m cluster.Member) string {
 // describeDepartedMembers describes the members that have left the DCS and whose slots the leader still retains.
 func (s *clusterView) describeDepartedMembers() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
-		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
+		of := func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot }
 		return slices.ContainsFunc(s.KnownMembers(true), of)
 	})
 	if len(names) == 0 {

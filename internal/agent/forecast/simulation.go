@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -58,7 +58,7 @@ type simMember struct {
 }
 
 func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
-	w := &simulation{beforeFailure: dcsstate.Decode(snap), statuses: statuses, failedMembers: lost}
+	w := &simulation{beforeFailure: cluster.FromSnapshot(snap), statuses: statuses, failedMembers: lost}
 	w.policyConfig.Dynamic = w.beforeFailure.Config.Dynamic
 	_, member := w.beforeFailure.Member(LostDCS)
 	w.dcsDown = slices.Contains(lost, LostDCS) && !member
@@ -74,7 +74,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 		name, member := strings.CutPrefix(i.Key, cluster.MembersPrefix)
 		return member && !isPresent(name) || i.Key == cluster.KeyLeader && !isPresent(string(i.Value))
 	})
-	w.afterFailure = dcsstate.Decode(w.snap)
+	w.afterFailure = cluster.FromSnapshot(w.snap)
 	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
@@ -270,7 +270,7 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 func (s *simMember) serverView(leader string) policy.Server {
 	p, own := s.peer, s.Status.Pgregent
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
-		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
+		Branch: ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
 	v.Replayed, v.ReadySlots = p.Replayed, p.ReadySlots
 	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
 	v.Rollback.Verified = !p.RolledBack

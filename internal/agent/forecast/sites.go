@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // SiteForecast describes a cluster after the loss of whole sites; see WhatIfSitesLost.
@@ -32,7 +32,7 @@ type SiteForecast struct {
 // WhatIfSitesLost is like WhatIf for all members of the given sites. LostDCS adds a DCS outage, unless a site has that
 // name.
 func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...string) (SiteForecast, error) {
-	c := dcsstate.Decode(snap)
+	c := cluster.FromSnapshot(snap)
 	var f SiteForecast
 	var lost []string
 	for _, site := range sites {
@@ -69,7 +69,7 @@ func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...stri
 // ForecastEachSite returns a forecast for the loss of each site. It returns nil unless the cluster has a leader and
 // spans at least two sites.
 func ForecastEachSite(snap dcs.Snapshot, statuses []api.PollResult) (all []SiteForecast) {
-	c := dcsstate.Decode(snap)
+	c := cluster.FromSnapshot(snap)
 	if c.Leader.Name == "" || len(c.Sites()) < 2 {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (w *simulation) commitsSurvive() bool {
 func (w *simulation) adviseOnCommits() string {
 	d := w.policyConfig.Dynamic
 	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
-	remote := d.SynchronousCrossSite == cluster.CrossSiteRemoteOnly || d.SynchronousCrossSite == cluster.CrossSitePreferRemote
+	remote := d.SynchronousCrossSite == dynconfig.CrossSiteRemoteOnly || d.SynchronousCrossSite == dynconfig.CrossSitePreferRemote
 	switch {
 	case len(w.survivors) == 0:
 		return "add a replica in another site"

@@ -5,14 +5,14 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // Machines returns the names of the members and of the voters of an embedded DCS, in ascending order.
 func Machines(snap dcs.Snapshot) []string {
 	names := Voters(snap).Names
-	for _, m := range dcsstate.Decode(snap).Members {
+	for _, m := range cluster.FromSnapshot(snap).Members {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)
@@ -24,7 +24,7 @@ func Machines(snap dcs.Snapshot) []string {
 // which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf does not model,
 // and while the leader's PostgreSQL is starting.
 func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
-	voters, c := Voters(snap), dcsstate.Decode(snap)
+	voters, c := Voters(snap), cluster.FromSnapshot(snap)
 	if !voters.Embedded() || c.Leader.Name == "" || c.InCutover() {
 		return ""
 	}

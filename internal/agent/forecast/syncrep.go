@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/problem"
@@ -201,7 +202,7 @@ func ReleaseReplayRemedy(m cluster.Member) string {
 }
 
 // syncTarget is the simulated counterpart of replication.Sync.targetState.
-func (w *simulation) syncTarget(leader string, mode cluster.CrossSiteMode) syncrep.Target {
+func (w *simulation) syncTarget(leader string, mode dynconfig.CrossSiteMode) syncrep.Target {
 	d := w.policyConfig.Dynamic
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}

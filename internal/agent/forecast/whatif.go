@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/problem"
@@ -56,7 +55,7 @@ const LostDCS = "dcs"
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
 // pgregent, although they may be slightly faster than a member with the same WAL.
 func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forecast, error) {
-	now := dcsstate.Decode(snap)
+	now := cluster.FromSnapshot(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
 		if name != LostDCS && !Voters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -387,7 +388,7 @@ func (r *recorder) recordDecision(m Cycle) {
 // timelineAfter returns the timeline that began with an entry of the history key. The entry does not name it, and a
 // promotion can skip numbers.
 func timelineAfter(m Cycle, ended cluster.HistoryEntry) wal.Timeline {
-	for _, p := range m.Lease.Metadata.Lineage() {
+	for _, p := range ancestry.Lineage(m.Lease.Metadata) {
 		if p.LSN == ended.LSN && p.Timeline > ended.Timeline {
 			return p.Timeline
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -62,7 +63,7 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, guar
 }
 
 // Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
-const _ = -uint64(lease.MaxTTL ^ cluster.MaxTTL)
+const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 
 // Reset creates the lease state under the guard's nonce. A new guard is a new identity (rule R11).
 func (l *Holder) Reset() {

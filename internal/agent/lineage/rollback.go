@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -347,7 +348,7 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 			continue
 		}
 		streamed := recorded.Members[s.name].Timeline == end.Timeline
-		if relation, _ := cluster.Compare(s.branch, own); !streamed && relation != cluster.RelationBehind {
+		if relation, _ := ancestry.Compare(s.branch, own); !streamed && relation != ancestry.RelationBehind {
 			unconfirmed = append(unconfirmed, s.name) // It may be on another promotion to the same timeline number.
 		} else if s.branch.End.Compare(r.knownFlushedPosition) > 0 {
 			r.knownFlushedPosition = s.branch.End
@@ -370,8 +371,8 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 // standbyPosition is where the WAL of another member ends.
 type standbyPosition struct {
 	name         string
-	branch       cluster.Branch // End is a lower bound unless justReported is set
-	justReported bool           // its PostgreSQL has just reported the end of its WAL
+	branch       ancestry.Branch // End is a lower bound unless justReported is set
+	justReported bool            // its PostgreSQL has just reported the end of its WAL
 }
 
 // standbyPositions asks every member that may have received WAL from this node for its position. It takes at most
@@ -421,7 +422,7 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	for i, name := range names {
 		info, agent := infos[i], agents[name]
 		p := standbyPosition{name: name, justReported: info.Position.LSN != 0 && !agent.ReplayingLocalWAL}
-		p.branch = cluster.Branch{History: info.History, End: info.Position, Promotions: agent.Promotions}
+		p.branch = ancestry.Branch{History: info.History, End: info.Position, Promotions: agent.Promotions}
 		if agent.End.Compare(info.Position) > 0 {
 			p.branch.History = agent.History
 			p.branch.End = agent.End

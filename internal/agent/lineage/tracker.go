@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -175,7 +176,7 @@ func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 	if !p.DataFromRemoteCluster || metadata.StandbyLeader {
 		return
 	}
-	if cluster.HasPromotion(p.LocalBranch().Promotions, metadata.Promotion.ID) {
+	if ancestry.HasPromotion(p.LocalBranch().Promotions, metadata.Promotion.ID) {
 		p.DataFromRemoteCluster = false
 		p.persist()
 	}
@@ -238,7 +239,7 @@ func (p *Tracker) RestoreView() policy.Restore {
 }
 
 // LocalBranch describes the local WAL for comparison with other members.
-func (p *Tracker) LocalBranch() cluster.Branch {
+func (p *Tracker) LocalBranch() ancestry.Branch {
 	b := p.historyAndEnd()
 	newest := b.History
 	if received := p.server.Control.ReceivedHistory; received.Tip > newest.Tip {
@@ -247,11 +248,11 @@ func (p *Tracker) LocalBranch() cluster.Branch {
 	if b.End.Timeline == newest.Tip {
 		b.History = newest
 	}
-	b.Promotions = cluster.PromotionsIn(newest)
+	b.Promotions = ancestry.PromotionsIn(newest)
 	return b
 }
 
-func (p *Tracker) historyAndEnd() (b cluster.Branch) {
+func (p *Tracker) historyAndEnd() (b ancestry.Branch) {
 	s := p.server
 	if s.Responding {
 		b.History, b.End = s.History, s.Position()

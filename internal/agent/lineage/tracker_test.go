@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -60,6 +61,6 @@ func TestReceivedTimelineIsIdentified(t *testing.T) {
 	p.guard.Postmaster.Running = false
 	end := wal.Position{Timeline: 2, LSN: 60}
 	p.SetWALEnd(end)
-	want := cluster.Branch{History: received, End: end, Promotions: []cluster.Promotion{{Timeline: 2, LSN: 50, ID: "2-b/s"}}}
+	want := ancestry.Branch{History: received, End: end, Promotions: []cluster.Promotion{{Timeline: 2, LSN: 50, ID: "2-b/s"}}}
 	require.Equal(t, want, p.LocalBranch())
 }

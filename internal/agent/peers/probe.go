@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -133,7 +134,7 @@ func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
 	v.HistoryFile = l.timelineInfo.HistoryFile
 	v.Ahead = l.localAheadOfPrimary
 	v.SystemID, v.Replica = l.timelineInfo.SystemID, l.timelineInfo.Replica
-	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.timelineInfo.History, End: l.timelineInfo.Position}, l.timelineInfo.ConflictingTimeline
-	v.Branch.Promotions = cluster.PromotionsIn(v.Branch.History)
+	v.Branch, v.ConflictingTimeline = ancestry.Branch{History: l.timelineInfo.History, End: l.timelineInfo.Position}, l.timelineInfo.ConflictingTimeline
+	v.Branch.Promotions = ancestry.PromotionsIn(v.Branch.History)
 	return v
 }

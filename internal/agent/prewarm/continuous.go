@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -62,7 +63,7 @@ func (s *Sender) Cancel() {
 }
 
 func (s *Sender) isContinuous() bool {
-	return s.isEnabled() && s.config.Prewarm == cluster.PrewarmContinuous && !s.config.Pause
+	return s.isEnabled() && s.config.Prewarm == dynconfig.PrewarmContinuous && !s.config.Pause
 }
 
 func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -65,7 +65,7 @@ func NewLoader(env component.Env, store *dcsstate.Store, config *settings.Config
 // of that leader.
 func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
 	switch {
-	case l.config.Prewarm == cluster.PrewarmOff:
+	case l.config.Prewarm == dynconfig.PrewarmOff:
 		return postgres.Warmth{}, errors.New("prewarm is off")
 	case q.Scope != l.self.Scope || !l.isStandbyOf(q.Leader):
 		return postgres.Warmth{}, fmt.Errorf("%s is not a running standby of the sender", l.self.Name)

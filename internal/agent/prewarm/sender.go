@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -97,7 +98,7 @@ func explainEnd(ctx context.Context, err error) error {
 
 // isEnabled reports whether prewarming is on and the local server is a primary that responds.
 func (s *Sender) isEnabled() bool {
-	return s.config.Prewarm != cluster.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
+	return s.config.Prewarm != dynconfig.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
 }
 
 // warm lists the hot pages and has one member load them at full speed. The result is zero if there are none.

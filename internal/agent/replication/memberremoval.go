@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // An operator removes an absent member by writing its name to cluster.KeyRemoveMember. The leader then ends the
@@ -24,12 +25,12 @@ func (s *Slots) memberRemovalRequest() (request dcs.Item, slot string, ok bool) 
 	if !ok {
 		return dcs.Item{}, "", false
 	}
-	return request, cluster.SlotName(string(request.Value)), true
+	return request, slotname.ForMember(string(request.Value)), true
 }
 
 // hasOwner reports whether a slot belongs to a member that is present.
 func (s *Slots) hasOwner(slot string) bool {
-	return slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot })
+	return slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
 }
 
 // slotToRemove returns the slot whose retention an operator has ended, or "". A request waits during a pause.

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -118,7 +119,7 @@ func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 			st.Slots[name] = at
 		}
 	}
-	add(cluster.SlotName(s.self.Name), seen.Position().LSN)
+	add(slotname.ForMember(s.self.Name), seen.Position().LSN)
 	for _, slot := range seen.Slots {
 		switch w, ok := wanted[slot.Name]; {
 		case !ok || w.Logical() != (slot.Type == "logical"):
@@ -145,10 +146,10 @@ func (s *Slots) retainedMemberSlots() []string {
 	}
 	for _, m := range s.store.Members {
 		if !m.Tags.NoStream() {
-			s.memberLastSeenAt[cluster.SlotName(m.Name)] = now
+			s.memberLastSeenAt[slotname.ForMember(m.Name)] = now
 		}
 		if isKeptOnOldVersion(m) {
-			delete(s.memberLastSeenAt, cluster.SlotName(m.Name))
+			delete(s.memberLastSeenAt, slotname.ForMember(m.Name))
 		}
 	}
 	delete(s.memberLastSeenAt, s.slotToRemove())
@@ -413,7 +414,7 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 		return out
 	}
 	for _, m := range s.store.Members {
-		slot := cluster.SlotName(m.Name)
+		slot := slotname.ForMember(m.Name)
 		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.IsVoter(m.Name)
 		if !m.Tags.NoFailover() && votes && s.server.IsStreamingTo(m.Name) &&
 			slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
@@ -426,7 +427,7 @@ func (c *Sync) excludedMembers() syncrep.Names {
 
 // describeMissingSite returns the cause of problem.SiteMissing for this leader, or "".
 func (c *Sync) describeMissingSite() string {
-	if c.config.SynchronousCrossSite == cluster.CrossSiteAny || c.self.Site != "" {
+	if c.config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.self.Site != "" {
 		return ""
 	}
 	return "synchronous_cross_site is " + string(c.config.SynchronousCrossSite) + ", but the leader has no site, so its " +

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -44,11 +44,11 @@ func (s *Slots) reportUndeclaredSlots() {
 	var found []problem.Problem
 	managesSlots := s.lease.HoldsLease() && s.config.Settings.UseSlots
 	for _, slot := range s.undeclaredSlots() {
-		ignores := func(m cluster.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+		ignores := func(m dynconfig.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
 		if !managesSlots || slices.ContainsFunc(s.config.IgnoreSlots, ignores) {
 			continue
 		}
-		declaration := cluster.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
+		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		found = append(found, problem.Problem{
 			Code:    problem.SlotUndeclared,
 			Subject: slot.Name,

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -24,11 +26,11 @@ type slotOwner struct {
 	leaderStatus   cluster.LeaderStatus
 	reportedLSNs   map[string]wal.LSN // positions that members reported directly, bypassing the DCS
 	// permanentSlots holds the configured slots. standby is true in a standby cluster.
-	permanentSlots map[string]cluster.PermanentSlot
+	permanentSlots map[string]dynconfig.PermanentSlot
 	standby        bool
 }
 
-func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags, isLeader bool) slotOwner {
+func newSlotOwner(c cluster.Cluster, d dynconfig.Dynamic, name string, tags cluster.Tags, isLeader bool) slotOwner {
 	return slotOwner{name: name, tags: tags, selfIsLeader: isLeader, memberSlotsTTL: d.MemberSlotsTTL, members: c.Members,
 		leader: c.Leader.Name, leaderStatus: c.Status, permanentSlots: d.Slots, standby: d.StandbyCluster}
 }
@@ -46,14 +48,14 @@ func (o slotOwner) desiredSlots() (wanted map[string]postgres.DesiredSlot, fault
 		case o.memberSlotsTTL <= 0 && !used, o.cannotBeLeader() && m.Tags.ReplicateFrom() != o.name:
 			continue
 		}
-		slot := cluster.SlotName(m.Name)
+		slot := slotname.ForMember(m.Name)
 		if other := owners[slot]; other != "" {
 			faults = append(faults, fmt.Sprintf("members %s and %s share the replication slot %s", other, m.Name, slot))
 		}
 		owners[slot] = m.Name
 		wanted[slot] = postgres.DesiredSlot{At: o.positionOf(slot, m), Used: used}
 	}
-	own := cluster.SlotName(o.name)
+	own := slotname.ForMember(o.name)
 	if o.cannotBeLeader() {
 		return wanted, faults // It needs slots only for the members that stream from it.
 	}
@@ -90,7 +92,7 @@ func (o slotOwner) isLeader() bool { return o.selfIsLeader || o.name == o.leader
 // wherever it streams from.
 func (o slotOwner) permanentPhysicalSlot(name string) postgres.DesiredSlot {
 	for _, m := range o.members {
-		if cluster.SlotName(m.Name) == name {
+		if slotname.ForMember(m.Name) == name {
 			return postgres.DesiredSlot{At: o.positionOf(name, m), Used: o.isUpstreamOf(m)}
 		}
 	}
@@ -129,7 +131,7 @@ func (o slotOwner) positionOf(slot string, m cluster.Member) wal.LSN {
 }
 
 // shouldHaveSlot reports whether a permanent slot belongs on this member.
-func (o slotOwner) shouldHaveSlot(slot cluster.PermanentSlot) bool {
+func (o slotOwner) shouldHaveSlot(slot dynconfig.PermanentSlot) bool {
 	other := "standby"
 	if o.standby {
 		other = cluster.RolePrimary
@@ -162,7 +164,7 @@ func (o slotOwner) replicationChain() (names []string) {
 // leaderSlotName returns the slot on the leader that retains what this member needs, or "".
 func (o slotOwner) leaderSlotName() string {
 	if path := o.replicationChain(); len(path) > 0 {
-		return cluster.SlotName(path[len(path)-1])
+		return slotname.ForMember(path[len(path)-1])
 	}
 	return ""
 }

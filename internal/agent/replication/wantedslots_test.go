@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -16,7 +17,7 @@ type slotCase struct {
 	tags      map[string]cluster.Tags
 	away      []string // members that are present but stopped
 	ttl       time.Duration
-	permanent map[string]cluster.PermanentSlot
+	permanent map[string]dynconfig.PermanentSlot
 	standby   bool
 	retained  []string
 	want      map[string]map[string]postgres.DesiredSlot // by member
@@ -28,7 +29,7 @@ type slotCase struct {
 func TestWantedSlots(t *testing.T) {
 	at := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn} }
 	used := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn, Used: true} }
-	logical := cluster.PermanentSlot{Database: "db", Plugin: "p"}
+	logical := dynconfig.PermanentSlot{Database: "db", Plugin: "p"}
 	desired := postgres.DesiredSlot{Database: "db", Plugin: "p", At: 7}
 	desiredUsed := desired
 	desiredUsed.Used = true
@@ -51,38 +52,38 @@ func TestWantedSlots(t *testing.T) {
 			want: of{"a": {"b": used(2), "c": used(30), "d": used(4)}}},
 		"nostream and nofailover": {ttl: time.Minute, retained: []string{"gone"},
 			tags:      map[string]cluster.Tags{"b": {"nostream": true}, "c": {"nofailover": true}, "d": from("c")},
-			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"c", "d"},
+			permanent: map[string]dynconfig.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"c", "d"},
 			want: of{"a": {"c": used(3), "d": at(40), "gone": used(9), "p": used(6), "l": desiredUsed},
 				"b": {"a": at(1), "c": at(3), "d": at(40), "gone": at(9), "p": at(6)},
 				"c": {"d": used(40)},
 				"d": {"a": at(1), "c": at(3), "gone": at(9), "p": at(6), "l": desired}}},
 		"leader tagged nofailover": {ttl: time.Minute, tags: map[string]cluster.Tags{"a": {"nofailover": true}},
-			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
+			permanent: map[string]dynconfig.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
 			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": desiredUsed}}},
 		"leader tagged nostream": {ttl: time.Minute, tags: map[string]cluster.Tags{"a": {"nostream": true}},
-			permanent: map[string]cluster.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
+			permanent: map[string]dynconfig.PermanentSlot{"p": {}, "l": logical}, feedback: []string{"b", "c", "d"},
 			want: of{"a": {"b": used(2), "c": used(3), "d": used(4), "p": used(6), "l": desiredUsed}}},
 		"cascade behind nostream, with a cycle": {ttl: time.Minute,
 			tags: map[string]cluster.Tags{"b": {"nostream": true, "replicatefrom": "a"}, "c": from("b"),
 				"d": from("d")},
-			permanent: map[string]cluster.PermanentSlot{"l": logical}, feedback: []string{"d"},
+			permanent: map[string]dynconfig.PermanentSlot{"l": logical}, feedback: []string{"d"},
 			want: of{"c": {"a": at(1), "d": at(40)}, "d": {"a": at(1), "c": at(30), "l": desired}}},
 		"replicatefrom cycle": {ttl: time.Minute, tags: map[string]cluster.Tags{"b": from("c"), "c": from("b")},
-			permanent: map[string]cluster.PermanentSlot{"l": logical}, feedback: []string{"b", "c", "d"},
+			permanent: map[string]dynconfig.PermanentSlot{"l": logical}, feedback: []string{"b", "c", "d"},
 			want: of{"a": {"b": used(20), "c": used(30), "d": used(4), "l": desiredUsed},
 				"b": {"a": at(1), "c": at(30), "d": at(4), "l": desired}}},
-		"permanent, of members": {permanent: map[string]cluster.PermanentSlot{"a": {}, "c": {}, "p": {}},
+		"permanent, of members": {permanent: map[string]dynconfig.PermanentSlot{"a": {}, "c": {}, "p": {}},
 			tags: map[string]cluster.Tags{"c": from("b")},
 			want: of{"a": {"b": used(2), "d": used(4), "c": at(30), "p": used(6)},
 				"b": {"a": at(1), "c": used(30), "p": at(6)},
 				"c": {"a": at(1), "p": at(6)}}},
-		"conflicting names": {ttl: time.Minute, permanent: map[string]cluster.PermanentSlot{"b": logical}, faults: 1,
+		"conflicting names": {ttl: time.Minute, permanent: map[string]dynconfig.PermanentSlot{"b": logical}, faults: 1,
 			want: of{"a": {"b": used(2), "c": used(3), "d": used(4)}}},
-		"cluster_type": {permanent: map[string]cluster.PermanentSlot{"p": {ClusterType: "primary"},
+		"cluster_type": {permanent: map[string]dynconfig.PermanentSlot{"p": {ClusterType: "primary"},
 			"s": {ClusterType: "standby"}, "l": logical, "gone": {ClusterType: "primry"}},
 			feedback: []string{"b", "c", "d"},
 			want:     of{"b": {"p": at(6), "l": desired, "gone": at(9)}}},
-		"a standby cluster": {standby: true, permanent: map[string]cluster.PermanentSlot{"p": {ClusterType: "primary"},
+		"a standby cluster": {standby: true, permanent: map[string]dynconfig.PermanentSlot{"p": {ClusterType: "primary"},
 			"s": {ClusterType: "standby"}, "l": logical}, want: of{"b": slots{"s": at(0)}}},
 	} {
 		t.Run(name, func(t *testing.T) { c.check(t) })
@@ -103,7 +104,7 @@ func (c slotCase) check(t *testing.T) {
 		}
 		members = append(members, m)
 	}
-	config := cluster.Dynamic{MemberSlotsTTL: c.ttl, Slots: c.permanent, StandbyCluster: c.standby}
+	config := dynconfig.Dynamic{MemberSlotsTTL: c.ttl, Slots: c.permanent, StandbyCluster: c.standby}
 	store := cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Members: members, Status: status}
 	var feedback []string
 	for _, m := range members {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // configAudit logs every change of the dynamic configuration in the DCS, whichever tool made it. Every member does so,
@@ -43,7 +44,7 @@ func (a *configAudit) logChanges(log *slog.Logger, snap dcs.Snapshot, stored clu
 	case stored.Err != nil:
 		changes = []string{"(key is not a JSON object)"}
 	default:
-		changes = cluster.DiffConfig(a.lastValidConfig, stored.Raw)
+		changes = dynconfig.Diff(a.lastValidConfig, stored.Raw)
 		a.lastValidConfig = stored.Raw
 	}
 	if len(changes) == 0 {

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -27,7 +26,7 @@ func TestConfigAudit(t *testing.T) {
 			}
 		}
 		var out bytes.Buffer
-		audit.logChanges(slog.New(slog.NewJSONHandler(&out, nil)), snap, dcsstate.Decode(snap).Config, saved)
+		audit.logChanges(slog.New(slog.NewJSONHandler(&out, nil)), snap, cluster.FromSnapshot(snap).Config, saved)
 		if out.Len() > 0 {
 			require.NoError(t, json.Unmarshal(out.Bytes(), &logged))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -27,7 +28,7 @@ func (r requirement) String() string {
 }
 
 // UnmetRequirements returns the settings of the merged configuration that need a missing capability.
-func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d cluster.Dynamic) (unmet []requirement) {
+func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d dynconfig.Dynamic) (unmet []requirement) {
 	s := mergeSettings(local, d.PostgreSQL).For(cluster.RolePrimary)
 	if d.SynchronousMode != "" && caps.SyncReplication == nil {
 		unmet = append(unmet, requirement{"synchronous_mode", "SyncReplication", true})
@@ -67,7 +68,7 @@ func checkChangeSupported(caps postgres.Capabilities, current, next json.RawMess
 		if json.Unmarshal(text, &raw) != nil {
 			return nil
 		}
-		return UnmetRequirements(caps, postgres.Settings{}, cluster.ParseDynamic(raw))
+		return UnmetRequirements(caps, postgres.Settings{}, dynconfig.Parse(raw))
 	}
 	before := unmet(current)
 	added := slices.DeleteFunc(unmet(next), func(r requirement) bool { return slices.Contains(before, r) })

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // UpdateDynamicConfig updates the config key by compare-and-swap and wakes the loop. Unless once is set, it retries
@@ -69,7 +70,7 @@ func validateConfigChange(current, next json.RawMessage) error {
 		return errors.New("ha: the dynamic configuration must be a JSON object")
 	}
 	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
-	if faults := cluster.ValidateChange(before, after); len(faults) > 0 {
+	if faults := dynconfig.ValidateChange(before, after); len(faults) > 0 {
 		return fmt.Errorf("ha: invalid dynamic configuration: %s", describeInvalid(faults))
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -53,7 +54,7 @@ type Config struct {
 	store    *dcsstate.Store
 	options  Options
 
-	cluster.Dynamic
+	dynconfig.Dynamic
 	Settings       postgres.Settings
 	ResumedAt      time.Duration  // when the cluster was last resumed; 0 if never
 	dynamicApplied bool           // the configuration from the DCS has been applied
@@ -87,8 +88,8 @@ func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 		problems:       env.Problems,
 		store:          store,
 		options:        options,
-		Dynamic:        cluster.ParseDynamic(BootstrapConfig(options.Bootstrap)),
-		BootstrapError: describeInvalid(cluster.ValidateChange(nil, options.Bootstrap)),
+		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
+		BootstrapError: describeInvalid(dynconfig.ValidateChange(nil, options.Bootstrap)),
 		Settings:       mergeSettings(options.Local, nil),
 	}
 }
@@ -118,24 +119,24 @@ func (c *Config) Load() {
 		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 		return
 	}
-	c.applyDynamic(c.usableDynamic(cluster.Config{Raw: raw, Dynamic: cluster.ParseDynamic(raw)}))
+	c.applyDynamic(c.usableDynamic(cluster.Config{Raw: raw, Dynamic: dynconfig.Parse(raw)}))
 	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicConfigFileName)
 }
 
 // usableDynamic returns the valid and permitted part of a configuration.
-func (c *Config) usableDynamic(stored cluster.Config) cluster.Dynamic {
+func (c *Config) usableDynamic(stored cluster.Config) dynconfig.Dynamic {
 	if len(stored.Dynamic.Unusable) == 0 {
 		c.rawDynamic = stored.Raw
 		return c.withoutForbiddenSettings(stored.Dynamic)
 	}
-	c.rawDynamic = cluster.EffectiveConfig(stored.Raw, c.rawDynamic)
-	return c.withoutForbiddenSettings(cluster.ParseDynamic(c.rawDynamic))
+	c.rawDynamic = dynconfig.Effective(stored.Raw, c.rawDynamic)
+	return c.withoutForbiddenSettings(dynconfig.Parse(c.rawDynamic))
 }
 
 // RawDynamic returns the configuration in effect in the form of the config key, or nil if none has been read.
 func (c *Config) RawDynamic() map[string]any { return c.rawDynamic }
 
-func (c *Config) applyDynamic(d cluster.Dynamic) {
+func (c *Config) applyDynamic(d dynconfig.Dynamic) {
 	c.Dynamic, c.Settings = d, mergeSettings(standbySettings(c.options.Local, d.Remote), d.PostgreSQL)
 	c.Settings.Slots = c.slotSettings
 	c.reportUnsupported()
@@ -217,7 +218,7 @@ func (c *Config) reportProblems() {
 	c.problems.Set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
-func describeInvalid(faults []cluster.InvalidValue) string {
+func describeInvalid(faults []dynconfig.InvalidValue) string {
 	var all []string
 	for _, f := range faults {
 		all = append(all, f.Text)
@@ -333,7 +334,7 @@ type Reloaded struct {
 // BootstrapConfig returns the dynamic configuration for a new cluster: the file's settings merged with pgregent's
 // defaults.
 func BootstrapConfig(file map[string]any) map[string]any {
-	merged := cluster.DefaultDynamic()
+	merged := dynconfig.Default()
 	if file["ttl"] != nil || file["loop_wait"] != nil || file["retry_timeout"] != nil {
 		// A file that sets one of these three assumes Patroni's defaults for the others.
 		delete(merged, "ttl")
@@ -342,5 +343,5 @@ func BootstrapConfig(file map[string]any) map[string]any {
 	}
 	extended := maps.Clone(merged)
 	maps.Copy(merged, file)
-	return cluster.EffectiveConfig(merged, extended)
+	return dynconfig.Effective(merged, extended)
 }

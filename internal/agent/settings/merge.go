@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -26,7 +28,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	if rc := configSection(dynamic, "recovery_conf"); len(rc) > 0 {
 		merged := map[string]string{}
 		for k, v := range rc {
-			if command, ok := cluster.BooleanCommand(k, v); ok {
+			if command, ok := dynconfig.BooleanCommand(k, v); ok {
 				merged[k] = command
 			} else if v != nil {
 				merged[k] = formatParameterValue(v)
@@ -43,13 +45,13 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	s.Methods = mergeMethods(local.Methods, dynamic)
 	s.UseSlots = true
 	if v, ok := dynamic["use_slots"]; ok {
-		s.UseSlots = cluster.ParseBool(v)
+		s.UseSlots = pyvalue.ParseBool(v)
 	}
 	if v, ok := dynamic["use_pg_rewind"]; ok && !local.UseRewind && !local.NoRewind {
-		s.UseRewind = cluster.ParseBool(v)
+		s.UseRewind = pyvalue.ParseBool(v)
 	}
 	for _, name := range [...]string{"remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"} {
-		if v := dynamic[name]; v != nil && !cluster.ParseBool(v) {
+		if v := dynamic[name]; v != nil && !pyvalue.ParseBool(v) {
 			s.RewindInPlace = true
 		}
 	}
@@ -57,7 +59,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 }
 
 // standbySettings merges the recovery settings of standby_cluster over a member's own settings.
-func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
+func standbySettings(s postgres.Settings, r dynconfig.Remote) postgres.Settings {
 	with := func(base map[string]string, name, value string) map[string]string {
 		if value == "" {
 			return base
@@ -86,7 +88,7 @@ func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
 	merged := map[string]string{}
 	for k, v := range dynamic {
-		if command, ok := cluster.BooleanCommand(k, v); ok {
+		if command, ok := dynconfig.BooleanCommand(k, v); ok {
 			merged[strings.ToLower(k)] = command
 		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
 			merged[strings.ToLower(k)] = formatParameterValue(v)
@@ -103,9 +105,9 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 // mergeMethods merges the replica creation methods. A local order takes precedence, and so does each local method
 // section as a whole.
 func mergeMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
-	m := postgres.Methods{Order: local.Order, Sections: cluster.ReplicaMethodSections(dynamic)}
+	m := postgres.Methods{Order: local.Order, Sections: dynconfig.ReplicaMethodSections(dynamic)}
 	if len(m.Order) == 0 {
-		m.Order = cluster.ReplicaMethods(dynamic)
+		m.Order = dynconfig.ReplicaMethods(dynamic)
 	}
 	if len(m.Sections) == 0 {
 		m.Sections = local.Sections

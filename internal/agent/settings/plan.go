@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -71,12 +71,12 @@ type Plan struct {
 // passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
 func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
 	var p Plan
-	for _, f := range cluster.ValidateChange(old, new) {
+	for _, f := range dynconfig.ValidateChange(old, new) {
 		p.InvalidValues = append(p.InvalidValues, f.Text)
 	}
-	old = cluster.EffectiveConfig(old, nil)
-	new = cluster.EffectiveConfig(new, old)
-	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(new)
+	old = dynconfig.Effective(old, nil)
+	new = dynconfig.Effective(new, old)
+	before, after := dynconfig.Parse(old), dynconfig.Parse(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
 	was := mergeSettings(local, before.PostgreSQL).For(role)
 	next := mergeSettings(local, after.PostgreSQL).For(role)
@@ -197,7 +197,7 @@ func formatKeyValues(m map[string]string) []string {
 }
 
 // addOverriddenParameters adds the changed parameters that have no effect because the local file overrides them.
-func (p *Plan) addOverriddenParameters(local postgres.Settings, before, after cluster.Dynamic) {
+func (p *Plan) addOverriddenParameters(local postgres.Settings, before, after dynconfig.Dynamic) {
 	a, b := configSection(before.PostgreSQL, "parameters"), configSection(after.PostgreSQL, "parameters")
 	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
 		_, existed := a[name]

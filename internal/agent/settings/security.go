@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -16,7 +16,7 @@ const maxForbiddenShown = 10
 
 // withoutForbiddenSettings returns the part of a configuration from the DCS that this node may apply
 // (Options.ForbidDCSCommands), and reports the rest as a problem.
-func (c *Config) withoutForbiddenSettings(d cluster.Dynamic) cluster.Dynamic {
+func (c *Config) withoutForbiddenSettings(d dynconfig.Dynamic) dynconfig.Dynamic {
 	if !c.options.ForbidDCSCommands {
 		return d
 	}

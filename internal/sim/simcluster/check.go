@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 )
@@ -312,7 +311,7 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 		w.checkLeaseRecord(old, was, is)
 	}
 	if w.store.item(cluster.KeyUpgrade).Version == w.store.revision {
-		if u := dcsstate.Decode(w.store.snapshot()).Upgrade; u.Committed() {
+		if u := cluster.FromSnapshot(w.store.snapshot()).Upgrade; u.Committed() {
 			w.oracle.supersededSystemID = u.OldSystemID
 		}
 	}
@@ -469,7 +468,7 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 	if old.State != lease.StateReleased || last == nil || last == n || n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
 		return
 	}
-	c := dcsstate.Decode(before)
+	c := cluster.FromSnapshot(before)
 	key, hasKey := c.Member(old.Holder)
 	lastTip := last.disk.walTip
 	lastLacksWAL := lastTip == nil || lastTip.lsn < end.LSN

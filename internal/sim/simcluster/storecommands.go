@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -77,7 +78,7 @@ func (w *World) applyOperatorWrite(op dcs.Op) {
 	if op.Key != cluster.KeyConfig || json.Unmarshal(op.Value, &conf) != nil || conf == nil {
 		return
 	}
-	d := cluster.ParseDynamic(conf)
+	d := dynconfig.Parse(conf)
 	w.oracle.synchronousModeWasOff = w.oracle.synchronousModeWasOff || d.SynchronousMode == ""
 	w.oracle.isStrictModeApplied = w.oracle.isStrictModeApplied && d.SynchronousModeStrict
 	if !d.StandbyCluster {
@@ -118,7 +119,7 @@ func (w *World) patchConfig(settings map[string]any) {
 
 // bootstrapConfig returns the configuration that a bootstrap writes.
 func (w *World) bootstrapConfig() map[string]any {
-	conf := cluster.DefaultDynamic()
+	conf := dynconfig.Default()
 	conf["failsafe_mode"] = false // scenarios enable it explicitly
 	if w.configOverrides["synchronous_mode"] != nil {
 		conf["early_failover"] = false // likewise
@@ -128,7 +129,7 @@ func (w *World) bootstrapConfig() map[string]any {
 }
 
 // defaultConfig returns the configuration that a node uses until it has read one.
-func (w *World) defaultConfig() cluster.Dynamic { return cluster.ParseDynamic(w.bootstrapConfig()) }
+func (w *World) defaultConfig() dynconfig.Dynamic { return dynconfig.Parse(w.bootstrapConfig()) }
 
 func (s *Scenario) showStore(*arguments) {
 	for _, it := range s.w.store.items {

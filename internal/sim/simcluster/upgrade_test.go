@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -34,7 +33,7 @@ func upgradeWithFault(t *testing.T, seed int, settings string, after time.Durati
 	script := strings.Join(commands, "\n")
 	require.Empty(t, w.Violations(), script)
 
-	u := dcsstate.Decode(w.store.snapshot()).Upgrade
+	u := cluster.FromSnapshot(w.store.snapshot()).Upgrade
 	require.False(t, u.Active(), script)
 	for _, n := range w.nodes {
 		if u.State == cluster.UpgradeDone {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 )
@@ -77,9 +77,9 @@ type World struct {
 	queue      eventQueue
 	store      *store
 	raft       raft
-	nodeCount  int              // including retired nodes
-	decoder    dcsstate.Decoder // shared, because all members read the same DCS
-	nodes      []*Node          // in creation order; a slice, for determinism
+	nodeCount  int             // including retired nodes
+	decoder    cluster.Decoder // shared, because all members read the same DCS
+	nodes      []*Node         // in creation order; a slice, for determinism
 	eventHash  uint64
 	eventCount uint64
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // outcome holds the observed effects of a configuration file, by name.
@@ -143,7 +143,7 @@ func (m *member) outcome(r testCase) outcome {
 	m.query(out, append(slices.Clone(commonQueries), r.queries...))
 	for _, other := range testCases() { // which other members exist depends on timing
 		if other.joins && other.name != r.name {
-			delete(out, "slot "+cluster.SlotName(other.member()))
+			delete(out, "slot "+slotname.ForMember(other.member()))
 		}
 	}
 	return out

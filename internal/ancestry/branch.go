@@ -1,0 +1,56 @@
+// Package ancestry determines how the WAL of two servers is related, and maintains the list of promotions that the
+// leader publishes in the lease metadata.
+//
+// Timeline IDs alone cannot do this, because two servers that are promoted independently choose the same ID. Every
+// promotion by pgregent therefore has a unique ID. The package performs no I/O.
+package ancestry
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Branch describes a server's WAL for comparison with another's: its timeline history, its end, and the known
+// identities of the promotions in that history.
+type Branch struct {
+	History    wal.History
+	End        wal.Position // the LSN is 0 if unknown
+	Promotions []cluster.Promotion
+}
+
+// Relation is the result of comparing two branches; see [Compare].
+type Relation int
+
+// Results of Compare(mine, theirs).
+const (
+	RelationUnknown        Relation = iota // not enough information
+	RelationBehind                         // theirs contains all of mine: streaming is possible
+	RelationDiverged                       // mine has WAL past the fork point: rewind
+	RelationOtherPromotion                 // same timeline ID, different promotion: pg_rewind cannot detect it; re-clone
+	// RelationRestored means that a restore separates the branches. Neither streaming nor pg_rewind is safe: re-clone.
+	RelationRestored
+)
+
+// PromotionsIn returns the promotions in h that have an ID, oldest first.
+func PromotionsIn(h wal.History) []cluster.Promotion {
+	return slices.DeleteFunc(allPromotions(h), func(p cluster.Promotion) bool { return p.ID == "" })
+}
+
+// allPromotions returns a Promotion for every timeline switch in h.
+func allPromotions(h wal.History) (all []cluster.Promotion) {
+	for i, s := range h.Switches {
+		next := h.Tip
+		if i+1 < len(h.Switches) {
+			next = h.Switches[i+1].Timeline
+		}
+		all = append(all, cluster.Promotion{Timeline: next, LSN: s.LSN, ID: s.PromotionID})
+	}
+	return all
+}
+
+// HasPromotion reports whether one of promotions has the given ID.
+func HasPromotion(promotions []cluster.Promotion, id string) bool {
+	return slices.ContainsFunc(promotions, func(p cluster.Promotion) bool { return p.ID == id })
+}

@@ -1,0 +1,164 @@
+package ancestry
+
+import (
+	"math"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions
+// whose outcome is unknown.
+const maxBeforeChainLength = 4
+
+// maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
+// may miss.
+const maxRemotePromotions = 8
+
+// MaxPromotions is the maximum number of earlier promotions in the lease metadata.
+const MaxPromotions = 32
+
+// Lineage returns the promotions in the cluster's WAL lineage, sorted by timeline. It omits promotions on abandoned
+// branches, that is, those followed by a promotion from WAL that does not contain them.
+func Lineage(n cluster.LeaseMetadata) []cluster.Promotion {
+	var line []cluster.Promotion
+	for _, p := range append(slices.Clip(n.Promotions), n.Promotion) {
+		if p.ID == "" || p.Timeline == 0 {
+			continue
+		}
+		for len(line) > 0 && (line[len(line)-1].Timeline >= p.Timeline || line[len(line)-1].LSN > p.LSN) {
+			line = line[:len(line)-1]
+		}
+		line = append(line, p)
+	}
+	return line
+}
+
+// WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion
+// becomes p, and Promotions becomes the earlier promotions in the history of local. All other
+// promotions in n are on an abandoned branch, which is kept
+// in Before in case p is announced but never happens.
+func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) cluster.LeaseMetadata {
+	line := slices.DeleteFunc(slices.Clone(local.Promotions), func(old cluster.Promotion) bool {
+		_, on := local.History.Begin(old.Timeline)
+		return !on || old.Timeline >= p.Timeline
+	})
+	if k := len(line); k > MaxPromotions {
+		line = line[k-MaxPromotions:]
+	}
+	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && !slices.Contains(line, n.Promotion)
+	before := truncateBeforeChain(n.Before, maxBeforeChainLength-1)
+	if n.Before = nil; replaced {
+		n.Before = &cluster.LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
+			Discarded: n.Discarded, Before: before}
+	}
+	// A promotion can end on a later timeline than announced, after replaying others from the archive or the old upstream.
+	// They may have no IDs, but members must not be promoted past their switch points (invariant I12).
+	skippedTimelines := n.Promotion.ID == p.ID && n.Promotion.Timeline < p.Timeline
+	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
+		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
+	}
+	n.Discarded = discardedBy(n, append(slices.Clip(local.Promotions), p))
+	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false
+	return n
+}
+
+// discardedBy returns the value of Discarded once the leader's WAL has the promotions kept.
+func discardedBy(n cluster.LeaseMetadata, kept []cluster.Promotion) (ids []string) {
+	candidates := slices.Clone(n.Discarded)
+	for _, p := range Lineage(n) {
+		candidates = append(candidates, p.ID)
+	}
+	for _, id := range candidates {
+		if !HasPromotion(kept, id) && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids[max(0, len(ids)-maxRemotePromotions):]
+}
+
+// ForPrimary returns the metadata for a leader whose server runs as primary with the WAL local.
+func ForPrimary(n cluster.LeaseMetadata, local Branch) cluster.LeaseMetadata {
+	for _, p := range local.Promotions {
+		if p.Timeline != local.History.Tip {
+			continue
+		}
+		if p == n.Promotion {
+			return n
+		}
+		return WithPromotion(n, p, local)
+	}
+	if len(local.History.Switches) == 0 || n.Promotion.ID == "" {
+		return n
+	}
+	// Another tool has promoted the server, so the recorded promotion is no longer the latest.
+	n = ForStandbyLeader(n, local, true)
+	n.StandbyLeader = false
+	return n
+}
+
+// remotePromotions returns the latest promotions in h that are not in own.
+func remotePromotions(h wal.History, own []cluster.Promotion) []cluster.Promotion {
+	all := slices.DeleteFunc(allPromotions(h), func(remote cluster.Promotion) bool {
+		return slices.ContainsFunc(own, func(p cluster.Promotion) bool { return p.Timeline == remote.Timeline })
+	})
+	return all[max(0, len(all)-maxRemotePromotions):]
+}
+
+// SameLineage reports whether n and other describe the same WAL lineage.
+func SameLineage(n cluster.LeaseMetadata, other cluster.LeaseMetadata) bool {
+	return slices.Equal(Lineage(n), Lineage(other)) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
+}
+
+// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's
+// promotions that are in the history of local, and all others as remote promotions. The argument receives
+// reports whether the server receives WAL from the remote cluster. Until it does, local may still be the server's
+// previous WAL, so the list of remote promotions is left unchanged.
+func ForStandbyLeader(n cluster.LeaseMetadata, local Branch, receives bool) cluster.LeaseMetadata {
+	if n.StandbyLeader = true; !local.History.Known() {
+		return n
+	}
+	remotePromotions := n.RemotePromotions
+	lineage := Lineage(n)
+	local.Promotions = slices.DeleteFunc(slices.Clone(local.Promotions), func(p cluster.Promotion) bool {
+		return !HasPromotion(lineage, p.ID) && !slices.Contains(n.Discarded, p.ID)
+	})
+	n = WithPromotion(n, cluster.Promotion{Timeline: math.MaxUint32}, local)
+	n.StandbyLeader = true
+	n.Before = nil
+	if !receives {
+		n.RemotePromotions = remotePromotions
+	}
+	return popPromotion(n)
+}
+
+// popPromotion returns n with Promotion replaced by the last element of Promotions. Members are compared with Promotion
+// first.
+func popPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
+	n.Promotion = cluster.Promotion{}
+	if k := len(n.Promotions); k > 0 {
+		n.Promotion, n.Promotions = n.Promotions[k-1], slices.Clip(n.Promotions[:k-1])
+	}
+	return n
+}
+
+// truncateBeforeChain returns a copy of n whose Before chain has at most the given length, including n itself.
+func truncateBeforeChain(n *cluster.LeaseMetadata, maximum int) *cluster.LeaseMetadata {
+	if n == nil || maximum <= 0 {
+		return nil
+	}
+	return &cluster.LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
+		Discarded: n.Discarded, Before: truncateBeforeChain(n.Before, maximum-1)}
+}
+
+// WithoutPromotion returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
+func WithoutPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
+	if n.Before == nil { // the promotion continued the current lineage
+		return popPromotion(n)
+	}
+	n.Discarded = n.Before.Discarded
+	n.Promotion, n.Promotions, n.StandbyLeader, n.RemotePromotions, n.Before = n.Before.Promotion, n.Before.Promotions,
+		n.Before.StandbyLeader, n.Before.RemotePromotions, n.Before.Before
+	return n
+}

@@ -1,0 +1,44 @@
+package cluster
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Promotion is a timeline switch with a unique identity. Two promotions that chose the same timeline ID have different
+// values of ID.
+type Promotion struct {
+	Timeline wal.Timeline `json:"timeline"`
+	LSN      wal.LSN      `json:"lsn"` // where Timeline begins
+	ID       string       `json:"id"`
+}
+
+// Member returns the name of the promoted member, or "" if the ID does not contain it.
+func (p Promotion) Member() string {
+	_, rest, _ := strings.Cut(p.ID, "-")
+	name, _, ok := strings.Cut(rest, "/")
+	if !ok {
+		return ""
+	}
+	return name
+}
+
+// Epoch returns the lease epoch of the promotion, or 0 if the ID does not contain it.
+func (p Promotion) Epoch() uint64 {
+	epoch, _, _ := strings.Cut(p.ID, "-")
+	n, _ := strconv.ParseUint(epoch, 10, 64)
+	return n
+}
+
+// AnnouncedBy reports whether member announced the promotion in the given epoch.
+func (p Promotion) AnnouncedBy(epoch uint64, member string) bool {
+	return strings.HasPrefix(p.ID, PromotionID(epoch, member, ""))
+}
+
+// PromotionID returns the ID of the promotion that member makes in epoch. The session keeps the ID unique even if
+// epochs restart because an operator deleted the lease record. Member names contain no slash.
+func PromotionID(epoch uint64, member, session string) string {
+	return strconv.FormatUint(epoch, 10) + "-" + member + "/" + session
+}

@@ -1,0 +1,30 @@
+package dynconfig
+
+import "github.com/pgregent/pgregent/internal/pyvalue"
+
+// ApplyPatch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an
+// existing key, mappings are merged, and other values are replaced if they differ as strings. A key that base lacks is
+// stored unmodified, including nested nulls, which is how {"slots":{"x":null}} creates a permanent slot. Afterward base
+// shares such values with patch. A nil base is left unchanged.
+func ApplyPatch(base, patch map[string]any) (changed bool) {
+	if base == nil {
+		return false
+	}
+	for k, v := range patch {
+		old, exists := base[k]
+		if v == nil {
+			delete(base, k)
+			changed = changed || old != nil
+			continue
+		}
+		sub, isMap := v.(map[string]any)
+		into, intoMap := old.(map[string]any)
+		switch {
+		case exists && isMap && intoMap:
+			changed = ApplyPatch(into, sub) || changed
+		case !exists || !pyvalue.Same(old, v):
+			base[k], changed = v, true
+		}
+	}
+	return changed
+}

@@ -1,0 +1,30 @@
+package pyvalue
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+)
+
+// ParseJSON decodes a single JSON value, keeping numbers exact.
+func ParseJSON[T any](value []byte) (v T, err error) {
+	d := json.NewDecoder(bytes.NewReader(value))
+	d.UseNumber()
+	if err = d.Decode(&v); err == nil && d.More() {
+		err = errors.New("more than one JSON value")
+	}
+	return v, err
+}
+
+// ParseJSONObject is like [ParseJSON] for an object. A null is an error.
+func ParseJSONObject(value []byte) (map[string]any, error) {
+	m, err := ParseJSON[map[string]any](value)
+	if err == nil && m == nil {
+		err = errors.New("the value is null")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("not a JSON object: %w", err)
+	}
+	return m, nil
+}

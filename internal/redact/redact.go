@@ -1,0 +1,48 @@
+// Package redact makes text safe to show in logs, errors and reports.
+package redact
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// Placeholder replaces a value, or a part of one, that may be a secret.
+const Placeholder = "<redacted>"
+
+var (
+	// secretNamePattern matches names of settings whose value is a secret.
+	secretNamePattern = regexp.MustCompile(`(?i)pass(wd|word|phrase)|secret|token|credential|(^|[._-])(key|apikey|salt|pass|pwd|dsn|auth_data)$`)
+	// passwordAssignmentPattern matches password=value in a connection string or a pg_hba.conf line.
+	passwordAssignmentPattern = regexp.MustCompile(`(?i)([\w.-]*(?:passwd|password|secrets?|token)\s*=\s*)(?:"(?:[^"]|"")*"|'(?:[^'\\]|\\.)*'|\\.|\S)+`)
+	// urlPasswordPattern matches the password in scheme://user:password@host.
+	urlPasswordPattern = regexp.MustCompile(`(://[^/:@\s"]*:)[^/\s"]+@`)
+)
+
+// IsSecretName reports whether a setting with this name holds a secret.
+func IsSecretName(name string) bool {
+	return secretNamePattern.MatchString(name) && !strings.EqualFold(name, "password_encryption")
+}
+
+// URLs replaces the passwords of all URLs in text.
+func URLs(text string) string {
+	return urlPasswordPattern.ReplaceAllString(text, "${1}"+Placeholder+"@")
+}
+
+// Passwords replaces the passwords in the URLs, connection strings and pg_hba.conf options in text.
+func Passwords(text string) string {
+	return URLs(passwordAssignmentPattern.ReplaceAllString(text, "${1}"+Placeholder))
+}
+
+// Printable truncates untrusted text and replaces unprintable characters, so that it stays on one line.
+func Printable(s string) string {
+	if r := []rune(s); len(r) > 60 {
+		s = string(r[:60]) + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if strconv.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, s)
+}

@@ -1,0 +1,56 @@
+// Package slotname validates the names of replication slots and derives them from member names.
+package slotname
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+)
+
+// Valid reports whether name is a valid replication slot name in PostgreSQL.
+func Valid(name string) bool {
+	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
+}
+
+// ForMember returns the name of a member's physical replication slot, as in Patroni. The name is lowercased, - and .
+// become _, any other invalid character becomes u followed by its code point in at least four decimal digits, and the
+// result is truncated to 63 bytes. Different members can map to the same slot name.
+func ForMember(member string) string {
+	var b strings.Builder
+	name := []rune(member)
+	for i, r := range name {
+		switch r = unicode.ToLower(r); {
+		case r == '-' || r == '.':
+			b.WriteByte('_')
+		case name[i] == 'İ': // Python uses Unicode's full case mapping: i and a combining dot above
+			b.WriteString("iu0775")
+		case name[i] == 'Σ' && isFinalSigmaPosition(name, i):
+			b.WriteString("u0962") // ς
+		case r == '_' || (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9'):
+			b.WriteRune(r)
+		default:
+			fmt.Fprintf(&b, "u%04d", r)
+		}
+	}
+	return b.String()[:min(b.Len(), 63)]
+}
+
+// isFinalSigmaPosition implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows
+// it, skipping case-ignorable characters.
+func isFinalSigmaPosition(name []rune, i int) bool {
+	isCased := func(r rune) bool {
+		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
+	}
+	ignorable := func(r rune) bool {
+		return unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk) ||
+			strings.ContainsRune(".:'’·", r)
+	}
+	before, after := i-1, i+1
+	for before >= 0 && ignorable(name[before]) {
+		before--
+	}
+	for after < len(name) && ignorable(name[after]) {
+		after++
+	}
+	return before >= 0 && isCased(name[before]) && (after == len(name) || !isCased(name[after]))
+}

@@ -1,0 +1,53 @@
+// Package spelling suggests corrections for misspelled names of settings, tags and commands.
+package spelling
+
+import "strings"
+
+// Suggest suggests a correction for a misspelled name. It returns the known name with the smallest edit distance,
+// or "" if no distance is small relative to the name's length.
+func Suggest(name string, known []string) string {
+	name = strings.ToLower(name)
+	if len(name) > 200 {
+		return ""
+	}
+	// Scale the threshold, because a very short name is close to almost anything.
+	last := name[strings.LastIndexByte(name, '.')+1:]
+	best, at := "", 1+min(len(last)/2, max(2, len(last)/4))
+	for _, k := range known {
+		if d := editDistance(name, k); d < at {
+			best, at = k, d
+		}
+	}
+	if best != "" {
+		return best
+	}
+	for _, k := range known { // the setting may be in the wrong section
+		if strings.HasSuffix(k, "."+last) && len(last) > 3 {
+			if best != "" {
+				return "" // ambiguous
+			}
+			best = k
+		}
+	}
+	return best
+}
+
+// editDistance returns the Levenshtein distance between a and b.
+func editDistance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		last := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			cost := 1
+			if a[i] == b[j] {
+				cost = 0
+			}
+			last, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, last+cost)
+		}
+	}
+	return row[len(b)]
+}
