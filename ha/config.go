@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -119,15 +118,12 @@ type Config struct {
 
 	// Guard and Clock replace the guard process and the system's boot-time clock in tests. Package hatest sets them.
 	// Leave them nil in production.
-	Guard Guard
+	Guard fence.Client
 	Clock dcs.Clock
 }
 
 // Tags are a member's Patroni tags by name, such as Tags{"nofailover": true}.
-type Tags = cluster.Tags
-
-// Guard is the part of [fence.Guard] that a node uses.
-type Guard = fencing.Client
+type Tags map[string]any
 
 // Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
 // return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
@@ -187,7 +183,7 @@ func (c Config) agentConfig() agent.Config {
 		Peers:                 c.Peers,
 		StateDir:              c.StateDir,
 		Site:                  c.Site,
-		Tags:                  c.Tags,
+		Tags:                  cluster.Tags(c.Tags),
 		Local:                 c.Local,
 		ForbidDCSCommands:     c.ForbidDCSCommands,
 		Bootstrap:             c.Bootstrap,
@@ -215,7 +211,14 @@ func (c Config) agentConfig() agent.Config {
 	if c.OnReload != nil {
 		a.OnReload = func(ctx context.Context) (settings.Reloaded, error) {
 			r, err := c.OnReload(ctx)
-			return settings.Reloaded(r), err
+			return settings.Reloaded{
+				Tags:              cluster.Tags(r.Tags),
+				Local:             r.Local,
+				Waiting:           r.Waiting,
+				Messages:          r.Messages,
+				Warnings:          r.Warnings,
+				CertificateExpiry: r.CertificateExpiry,
+			}, err
 		}
 	}
 	return a

@@ -198,7 +198,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Postgres:     d.postgres,
 		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,
-		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: c.Tags,
+		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: ha.Tags(c.Tags),
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
 		Roster:              d.roster(),

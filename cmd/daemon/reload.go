@@ -10,7 +10,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -22,7 +21,7 @@ type reloadableSettings struct {
 	ctl              config.Ctl
 	api              config.RestAPI
 	scripts          config.Scripts
-	tags             cluster.Tags
+	tags             ha.Tags
 	postgresSettings postgres.Settings
 	users            local.Accounts
 	dcsSettings      any
@@ -33,7 +32,7 @@ func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error)
 	ctl := c.Ctl
 	ctl.RequireTLS = started.Ctl.RequireTLS // TLS is turned on or off only by a restart
 	return reloadableSettings{
-		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, postgresSettings: c.LocalSettings,
+		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: ha.Tags(c.Tags), postgresSettings: c.LocalSettings,
 		dcsSettings: store,
 		users: local.Accounts{Superuser: c.PostgreSQL.Superuser, Replication: c.PostgreSQL.Replication,
 			Rewind: c.PostgreSQL.Rewind},

@@ -117,4 +117,10 @@ type Divergence struct {
 }
 
 // Seconds is a duration that is encoded in JSON as a number of seconds. Convert it with time.Duration(s).
-type Seconds = lease.Seconds
+type Seconds time.Duration
+
+// MarshalJSON writes seconds, with as many decimals as needed.
+func (s Seconds) MarshalJSON() ([]byte, error) { return lease.Seconds(s).MarshalJSON() }
+
+// UnmarshalJSON reads a number of seconds.
+func (s *Seconds) UnmarshalJSON(b []byte) error { return (*lease.Seconds)(s).UnmarshalJSON(b) }

@@ -32,42 +32,43 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/fence/guardapi"
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// Aliases of the types in package fencerules.
+// Aliases of the types in package guardapi.
 type (
 	// Mode is how a postmaster is stopped.
-	Mode = fencerules.Mode
+	Mode = guardapi.Mode
 	// Term is an epoch with its deadline.
-	Term = fencerules.Term
+	Term = guardapi.Term
 	// Postmaster describes the guarded postmaster.
-	Postmaster = fencerules.Postmaster
+	Postmaster = guardapi.Postmaster
 	// Exit is the exit status of a postmaster.
-	Exit = fencerules.Exit
+	Exit = guardapi.Exit
 	// Proof is the evidence that no write of an epoch can be acknowledged any more.
-	Proof = fencerules.Proof
+	Proof = guardapi.Proof
 	// Event is an asynchronous notification from the guard.
-	Event = fencerules.Event
+	Event = guardapi.Event
 	// EventKind is the type of an Event.
-	EventKind = fencerules.EventKind
+	EventKind = guardapi.EventKind
 )
 
 // Modes, proofs and events.
 const (
-	ModeFast      = fencerules.ModeFast
-	ModeImmediate = fencerules.ModeImmediate
-	ModeKill      = fencerules.ModeKill
+	ModeFast      = guardapi.ModeFast
+	ModeImmediate = guardapi.ModeImmediate
+	ModeKill      = guardapi.ModeKill
 
-	ProofEmpty    = fencerules.ProofEmpty
-	ProofShutdown = fencerules.ProofShutdown
+	ProofEmpty    = guardapi.ProofEmpty
+	ProofShutdown = guardapi.ProofShutdown
 
-	EventExit      = fencerules.EventExit
-	EventEmpty     = fencerules.EventEmpty
-	EventFenced    = fencerules.EventFenced
-	EventPrimary   = fencerules.EventPrimary
-	EventClockJump = fencerules.EventJump
-	EventGuardLost = fencerules.EventGuardLost
+	EventExit      = guardapi.EventExit
+	EventEmpty     = guardapi.EventEmpty
+	EventFenced    = guardapi.EventFenced
+	EventPrimary   = guardapi.EventPrimary
+	EventClockJump = guardapi.EventClockJump
+	EventGuardLost = guardapi.EventGuardLost
 )
 
 // signalOf returns the signal for a stop mode.

@@ -160,15 +160,15 @@ type machineAdapter struct {
 	host    sched.Host
 }
 
-func (m machineAdapter) OpenGuard(ctx context.Context) (fencing.Client, error) {
-	guard, err := sched.Call(m.host, func() (fencing.Client, error) { return m.machine.OpenGuard(ctx) })
+func (m machineAdapter) OpenGuard(ctx context.Context) (fence.Client, error) {
+	guard, err := sched.Call(m.host, func() (fence.Client, error) { return m.machine.OpenGuard(ctx) })
 	if err != nil {
 		return nil, err
 	}
 	return guardAdapter{guard, m.host}, nil
 }
 
-func (m machineAdapter) Listen(ctx context.Context, g fencing.Client, onEvent func(fence.Event)) {
+func (m machineAdapter) Listen(ctx context.Context, g fence.Client, onEvent func(fence.Event)) {
 	m.machine.Listen(ctx, g, onEvent)
 }
 
@@ -182,7 +182,7 @@ func (m machineAdapter) FindPostmaster() (pid int, ok bool) {
 func (m machineAdapter) KillAll() error { return sched.CallErr(m.host, m.machine.KillAll) }
 
 type guardAdapter struct {
-	guard fencing.Client
+	guard fence.Client
 	host  sched.Host
 }
 

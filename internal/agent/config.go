@@ -35,7 +35,6 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
@@ -77,7 +76,7 @@ type Config struct {
 	// deadline.
 	FenceRequired bool
 	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
-	Guard fencing.Client
+	Guard fence.Client
 
 	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
 	Peers peers.Client

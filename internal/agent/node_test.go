@@ -29,7 +29,6 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -89,7 +88,7 @@ type bubbleNode struct {
 	stateDir  string
 	control   postgres.Controller // defaults to fake
 	through   dcs.Store           // defaults to store
-	guarded   fencing.Client      // defaults to guard
+	guarded   fence.Client        // defaults to guard
 	prepare   func(*agent.Node)   // if not nil, called before Run
 	tags      cluster.Tags
 	local     postgres.Settings
@@ -456,7 +455,7 @@ func TestGuardReceivesAddresses(t *testing.T) {
 
 // watched is a guard that signals when the agent disconnects.
 type watched struct {
-	fencing.Client
+	fence.Client
 	left chan struct{}
 }
 

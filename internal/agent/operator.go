@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -214,7 +214,7 @@ func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []api.Pol
 // Run makes the same check but does not wait for the DCS. Call CheckName before Run if a delayed start is acceptable.
 func (n *Node) CheckName(ctx context.Context) (err error) {
 	n.host.Do(func() {
-		var given fencing.Client
+		var given fence.Client
 		if n.cfg.Guard != nil {
 			given = guardAdapter{n.cfg.Guard, n.host}
 		}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
@@ -74,7 +73,7 @@ type machine struct {
 	guardInUse atomic.Bool // Config.Guard has been handed out, and cannot be replaced
 }
 
-func (m *machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
+func (m *machine) OpenGuard(ctx context.Context) (fence.Client, error) {
 	if g := m.cfg.Guard; g != nil {
 		if m.guardInUse.Swap(true) {
 			return nil, fence.ErrGuardLost
@@ -94,7 +93,7 @@ func (m *machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	return g, nil
 }
 
-func (m *machine) Listen(ctx context.Context, g fencing.Client, onEvent func(fence.Event)) {
+func (m *machine) Listen(ctx context.Context, g fence.Client, onEvent func(fence.Event)) {
 	events := g.Events()
 	go func() {
 		for {

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Operation is a node's transition from one stable state to the next, divided into phases. It shows where the time of a
@@ -23,12 +22,12 @@ type Operation struct {
 	//	rejoin      a replica's PostgreSQL was started, rewound or re-cloned
 	//	repoint     a replica switched to another leader
 	//	stop        the agent shut down gracefully
-	Kind   string        `json:"kind"`
-	Began  time.Time     `json:"began"`
-	Result string        `json:"result"` // the final reason code: leader, follower, ...
-	Epoch  uint64        `json:"epoch,omitempty"`
-	Phases []Phase       `json:"phases"`
-	Took   lease.Seconds `json:"seconds"`
+	Kind   string         `json:"kind"`
+	Began  time.Time      `json:"began"`
+	Result string         `json:"result"` // the final reason code: leader, follower, ...
+	Epoch  uint64         `json:"epoch,omitempty"`
+	Phases []Phase        `json:"phases"`
+	Took   events.Seconds `json:"seconds"`
 }
 
 // Phase is a part of an Operation.

@@ -1,6 +1,10 @@
 package fencerules
 
-import "time"
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence/guardapi"
+)
 
 // agentLoss tracks the loss of the agent. A killed agent leaves a primary whose lease is not renewed: it would serve
 // until the deadline, and no other member could take over for some time after that. The guard therefore waits briefly
@@ -47,13 +51,13 @@ func (m *Machine) retireWithoutAgent(now time.Duration, children int) {
 		return
 	}
 	m.agentLoss.graceExpired = true
-	m.stopAndCloseEpoch(now, children, ModeFast, stopWaiter{epochToClose: m.state.Epoch, acceptShutdownProof: true, noRequester: true})
+	m.stopAndCloseEpoch(now, children, guardapi.ModeFast, stopWaiter{epochToClose: m.state.Epoch, acceptShutdownProof: true, noRequester: true})
 }
 
 // respond responds to a request that waited for the server to exit or the epoch to close.
 func (m *Machine) respond(w stopWaiter, by Proof) {
 	if w.noRequester {
-		m.emit(PushEvent{Event{Kind: EventFenced, Epoch: w.epochToClose}}) // an agent may have connected meanwhile
+		m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: w.epochToClose}}) // an agent may have connected meanwhile
 		return
 	}
 	m.emit(Respond{To: w.requester, Proof: by})

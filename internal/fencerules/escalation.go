@@ -1,6 +1,10 @@
 package fencerules
 
-import "time"
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence/guardapi"
+)
 
 // escalation is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started it runs
 // to completion, because a server that is shutting down no longer serves clients (hazard A5). If the deadline is
@@ -37,7 +41,7 @@ func (m *Machine) ShuttingDown() bool { return m.escalation.stage != stageNone }
 
 // HasNoDeadline reports whether there is no deadline because the cluster is paused.
 func (m *Machine) HasNoDeadline(now time.Duration) bool {
-	return m.state.Deadline-now > noDeadlineThreshold
+	return Term{Deadline: m.state.Deadline}.Paused(now)
 }
 
 // ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was
@@ -132,15 +136,15 @@ func (m *Machine) step(now time.Duration, children int) {
 			return
 		}
 		m.escalation.stage = stageImmediate
-		m.emit(SignalPostmaster{ModeImmediate})
+		m.emit(SignalPostmaster{guardapi.ModeImmediate})
 	case stageNone:
 		if now < m.fencingStartsAt() {
 			m.retireWithoutAgent(now, children)
 			return
 		}
 		if !m.hasPrimary() {
-			m.closeEpoch(ProofEmpty) // no primary runs in this epoch
-			m.emit(PushEvent{Event{Kind: EventFenced, Epoch: m.state.Epoch}})
+			m.closeEpoch(guardapi.ProofEmpty) // no primary runs in this epoch
+			m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
 			return
 		}
 		if left := m.state.Deadline - now; left > 0 && m.tooManyToStopGracefully(children, left) {
@@ -149,7 +153,7 @@ func (m *Machine) step(now time.Duration, children int) {
 			return
 		}
 		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: m.state.Deadline})
-		m.emit(SignalPostmaster{ModeFast})
+		m.emit(SignalPostmaster{guardapi.ModeFast})
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/pgregent/pgregent/ha/fence/guardapi"
 )
 
 // Machine is the state machine of one guard. It is not safe for concurrent use.
@@ -38,7 +40,7 @@ type stopWaiter struct {
 type clockJump struct{ at, amount time.Duration }
 
 // New returns the Machine of a newly started guard. cpus is the number of CPUs available to PostgreSQL.
-func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: ProofEmpty} }
+func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: guardapi.ProofEmpty} }
 
 // State returns the current state.
 func (m *Machine) State() State { return m.state }
@@ -265,6 +267,6 @@ func (m *Machine) ClockJumped(now, by time.Duration) []Effect {
 		return nil
 	}
 	m.setDeadline(now, m.state.Deadline-by)
-	m.emit(PushEvent{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
+	m.emit(PushEvent{Event{Kind: guardapi.EventClockJump, Epoch: m.state.Epoch, By: by}})
 	return m.takeEffects()
 }

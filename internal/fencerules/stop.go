@@ -1,6 +1,10 @@
 package fencerules
 
-import "time"
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence/guardapi"
+)
 
 // StopServer signals the server and emits Respond to requester once all its processes have exited. children is the
 // number of the postmaster's children; it is needed only if Counts returns true.
@@ -11,14 +15,14 @@ func (m *Machine) StopServer(now time.Duration, children int, mode Mode, request
 
 func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopWaiter) {
 	if !m.HasLiveProcesses() {
-		m.respond(w, ProofEmpty)
+		m.respond(w, guardapi.ProofEmpty)
 		return
 	}
 	// Run any due step first: the agent requests a fast shutdown at the very moment when a large number of sessions
 	// should be frozen instead.
 	m.step(now, children)
 	switch {
-	case mode == ModeKill:
+	case mode == guardapi.ModeKill:
 		m.kill(now)
 	case m.escalation.stage != stageFrozen && m.escalation.stage != stageKill:
 		m.emit(SignalPostmaster{mode})
@@ -30,14 +34,14 @@ func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopW
 // CloseEpoch kills the epoch's primary, if any, and then closes the epoch permanently. The arguments are as for
 // StopServer.
 func (m *Machine) CloseEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
-	m.stopAndCloseEpoch(now, children, ModeKill, stopWaiter{requester: requester, epochToClose: epoch})
+	m.stopAndCloseEpoch(now, children, guardapi.ModeKill, stopWaiter{requester: requester, epochToClose: epoch})
 	return m.takeEffects()
 }
 
 // RetireEpoch performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server
 // has exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
 func (m *Machine) RetireEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
-	m.stopAndCloseEpoch(now, children, ModeFast, stopWaiter{requester: requester, epochToClose: epoch, acceptShutdownProof: true})
+	m.stopAndCloseEpoch(now, children, guardapi.ModeFast, stopWaiter{requester: requester, epochToClose: epoch, acceptShutdownProof: true})
 	return m.takeEffects()
 }
 
@@ -46,8 +50,8 @@ func (m *Machine) stopAndCloseEpoch(now time.Duration, children int, mode Mode, 
 	case !m.state.Open || w.epochToClose != m.state.Epoch:
 		m.respond(w, m.closeProof) // already closed
 	case !m.hasPrimary():
-		m.closeEpoch(ProofEmpty)
-		m.respond(w, ProofEmpty)
+		m.closeEpoch(guardapi.ProofEmpty)
+		m.respond(w, guardapi.ProofEmpty)
 	default:
 		if w.acceptShutdownProof {
 			m.watchForCleanShutdown()
@@ -95,9 +99,9 @@ func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 			continue
 		}
 		if w.epochToClose == m.state.Epoch {
-			m.closeEpoch(ProofShutdown)
+			m.closeEpoch(guardapi.ProofShutdown)
 		}
-		m.respond(w, ProofShutdown)
+		m.respond(w, guardapi.ProofShutdown)
 	}
 	m.stopWaiters = rest
 	if !m.state.Open {
@@ -113,7 +117,7 @@ func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 func (m *Machine) PostmasterExited(e Exit) []Effect {
 	m.state.Postmaster.Running = false
 	m.state.LastExit = e
-	m.emit(PushEvent{Event{Kind: EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal}})
+	m.emit(PushEvent{Event{Kind: guardapi.EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal}})
 	return m.takeEffects()
 }
 
@@ -139,16 +143,16 @@ func (m *Machine) onAllProcessesExited(now time.Duration) {
 	m.watchingControlFile = false
 	m.state.Postmaster = Postmaster{PID: m.state.Postmaster.PID, StandbySignalWritten: m.state.Postmaster.StandbySignalWritten}
 	m.emit(AdmitAllClients{})
-	m.emit(PushEvent{Event{Kind: EventEmpty}})
+	m.emit(PushEvent{Event{Kind: guardapi.EventEmpty}})
 	for _, w := range m.stopWaiters {
 		if w.epochToClose != 0 && w.epochToClose == m.state.Epoch {
-			m.closeEpoch(ProofEmpty)
+			m.closeEpoch(guardapi.ProofEmpty)
 		}
-		m.respond(w, ProofEmpty)
+		m.respond(w, guardapi.ProofEmpty)
 	}
 	m.stopWaiters = nil
 	if m.state.Open && now >= m.state.Deadline {
-		m.closeEpoch(ProofEmpty)
-		m.emit(PushEvent{Event{Kind: EventFenced, Epoch: m.state.Epoch}})
+		m.closeEpoch(guardapi.ProofEmpty)
+		m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
 	}
 }

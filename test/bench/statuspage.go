@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
@@ -194,10 +193,10 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
 	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
-		Took: lease.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
-			{Name: "take the lease", Took: lease.Seconds(13 * time.Millisecond)},
-			{Name: "promote", Took: lease.Seconds(87 * time.Millisecond)},
-			{Name: "prepare", Took: lease.Seconds(time.Second)}}})
+		Took: events.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
+			{Name: "take the lease", Took: events.Seconds(13 * time.Millisecond)},
+			{Name: "promote", Took: events.Seconds(87 * time.Millisecond)},
+			{Name: "prepare", Took: events.Seconds(time.Second)}}})
 	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: timeline,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
 	emit(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,

@@ -30,7 +30,7 @@ type Guard struct {
 	machine       Machine
 	fenceRequired bool // no primary may run unless the guard can enforce its deadline
 
-	Client
+	fence.Client
 	generation int
 	fence.State
 	Err error
@@ -65,7 +65,7 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) 
 // TriggerOrphanCleanup connects to a guard briefly, which makes it terminate what its predecessor left, before the
 // agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is not nil, it uses
 // that client instead and leaves it connected.
-func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client Client) (busy bool) {
+func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client fence.Client) (busy bool) {
 	call, cancel := g.host.Within(ctx, CallTimeout)
 	defer cancel()
 	if client == nil {
@@ -81,7 +81,7 @@ func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client Client) (busy b
 
 // attach makes client the node's guard and listens to its events until runCtx is done. Events from earlier guards are
 // dropped.
-func (g *Guard) attach(runCtx context.Context, client Client, onEvent func(fence.Event)) {
+func (g *Guard) attach(runCtx context.Context, client fence.Client, onEvent func(fence.Event)) {
 	g.Client = client
 	g.generation++
 	nth := g.generation

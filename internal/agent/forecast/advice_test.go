@@ -7,14 +7,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // Phases with the same description are merged.
 func TestDescribePhases(t *testing.T) {
 	phase := func(name string, s float64) events.Phase {
-		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
+		return events.Phase{Name: name, Took: events.Seconds(s * float64(time.Second))}
 	}
 	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
 		phase("not-best", .5), phase("acquiring", .04), phase("promoting", .1), phase("promote", .4)}}
@@ -33,8 +32,8 @@ func TestDescribePhases(t *testing.T) {
 // The advice for a failover names the avoidable delays.
 func TestDelayed(t *testing.T) {
 	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
-		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},
-			{Name: string(policy.ReasonRepointing), Took: lease.Seconds(time.Second)}}}
+		Phases: []events.Phase{{Name: events.PhaseStore, Took: events.Seconds(7 * time.Second)},
+			{Name: string(policy.ReasonRepointing), Took: events.Seconds(time.Second)}}}
 	require.Contains(t, (&clusterView{}).outageAdvice(o), "Check the health of the DCS")
 	require.Equal(t, "7.0 s while the DCS was unreachable, 1.0 s waiting for the lease of a to expire", describePhases(o))
 	once := describeDelays(o)

@@ -145,8 +145,8 @@ const (
 	maxRecordedDecisions = 8   // recorded between two steady states
 )
 
-func roundSeconds(s lease.Seconds) lease.Seconds {
-	return lease.Seconds(time.Duration(s).Round(time.Millisecond))
+func roundSeconds(s events.Seconds) events.Seconds {
+	return events.Seconds(time.Duration(s).Round(time.Millisecond))
 }
 
 func phasesOf(op *api.Operation) []events.Phase {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -67,7 +67,7 @@ func (t *Tracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *a
 		return nil
 	}
 	t.endPhase()
-	op := api.Operation{Kind: t.operationKind(r), Began: t.operationWallStart, Took: lease.Seconds(t.monotonicNow() - t.operationStartedAt), Result: string(r),
+	op := api.Operation{Kind: t.operationKind(r), Began: t.operationWallStart, Took: events.Seconds(t.monotonicNow() - t.operationStartedAt), Result: string(r),
 		Epoch: epoch, Phases: t.phases}
 	t.inOperation, t.previousSteadyReason, t.phases, t.seenPhases, t.currentPhase = false, r, nil, nil, ""
 	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
@@ -99,10 +99,10 @@ func (t *Tracer) endPhase() {
 	switch {
 	case t.currentPhase == "":
 	case len(t.phases) < maxPhases:
-		t.phases = append(t.phases, api.Phase{Name: t.currentPhase, Took: lease.Seconds(t.monotonicNow() - t.phaseStartedAt)})
+		t.phases = append(t.phases, api.Phase{Name: t.currentPhase, Took: events.Seconds(t.monotonicNow() - t.phaseStartedAt)})
 	default: // A long outage or a crash loop has many phases. Keep the total correct.
 		last := &t.phases[len(t.phases)-1]
-		last.Name, last.Took = "more", last.Took+lease.Seconds(t.monotonicNow()-t.phaseStartedAt)
+		last.Name, last.Took = "more", last.Took+events.Seconds(t.monotonicNow()-t.phaseStartedAt)
 	}
 }
 

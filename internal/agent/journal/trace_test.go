@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -36,7 +36,7 @@ func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 }
 
 func ms(name string, n int) rest.Phase {
-	return rest.Phase{Name: name, Took: lease.Seconds(time.Duration(n) * time.Millisecond)}
+	return rest.Phase{Name: name, Took: events.Seconds(time.Duration(n) * time.Millisecond)}
 }
 
 func TestTrace(t *testing.T) {
@@ -48,7 +48,7 @@ func TestTrace(t *testing.T) {
 		require.Len(t, ops, 1)
 		require.Equal(t, kind, ops[0].Kind)
 		require.Equal(t, want, ops[0].Phases)
-		require.Equal(t, lease.Seconds(90*time.Millisecond), ops[0].Took, "the sum of its phases")
+		require.Equal(t, events.Seconds(90*time.Millisecond), ops[0].Took, "the sum of its phases")
 		require.Equal(t, "leader", ops[0].Result)
 		require.EqualValues(t, 2, ops[0].Epoch)
 	}
@@ -96,7 +96,7 @@ func TestTracePhasesKept(t *testing.T) {
 	require.Len(t, ops, 1)
 	require.Len(t, ops[0].Phases, maxPhases)
 	require.Equal(t, "more", ops[0].Phases[maxPhases-1].Name)
-	var sum lease.Seconds
+	var sum events.Seconds
 	for _, p := range ops[0].Phases {
 		sum += p.Took
 	}
@@ -104,7 +104,7 @@ func TestTracePhasesKept(t *testing.T) {
 }
 
 func TestOperationJSON(t *testing.T) {
-	op := rest.Operation{Kind: "failover", Began: time.Unix(1, 0).UTC(), Took: lease.Seconds(1500 * time.Millisecond),
+	op := rest.Operation{Kind: "failover", Began: time.Unix(1, 0).UTC(), Took: events.Seconds(1500 * time.Millisecond),
 		Result: "leader", Phases: []rest.Phase{ms("promote", 70)}}
 	b, err := json.Marshal(op)
 	require.NoError(t, err)

@@ -105,9 +105,9 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
 			if n.w.hasBug(BugEarlyRelease) && g.agent == nil && g.hasOpenEpoch() {
-				g.startReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
+				g.startReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fence.ProofShutdown})
 			}
-			if e.Mode == fencerules.ModeFast {
+			if e.Mode == fence.ModeFast {
 				n.pgFastShutdown(g.serverGeneration)
 			} else {
 				n.pgQuit(g.serverGeneration, "immediate shutdown")

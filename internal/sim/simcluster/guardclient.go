@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/fencerules"
 	"github.com/pgregent/pgregent/internal/lease"
 )
@@ -15,7 +14,7 @@ import (
 // hostProcesses gives an agent access to its host's guard and processes.
 type hostProcesses struct{ a *agent }
 
-func (m hostProcesses) OpenGuard(ctx context.Context) (fencing.Client, error) {
+func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
 	m.a.checkYields("Machine.OpenGuard")
 	n := m.a.n
 	for {
@@ -36,7 +35,7 @@ func (m hostProcesses) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	}
 }
 
-func (m hostProcesses) Listen(_ context.Context, _ fencing.Client, onEvent func(fence.Event)) {
+func (m hostProcesses) Listen(_ context.Context, _ fence.Client, onEvent func(fence.Event)) {
 	m.a.onGuardEvent = onEvent
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -28,7 +27,7 @@ func noLoss(why string) events.Loss { return events.Loss{Certain: true, Text: "n
 
 func phases(of ...any) (out []events.Phase) {
 	for i := 0; i < len(of); i += 2 {
-		out = append(out, events.Phase{Name: of[i].(string), Took: lease.Seconds(of[i+1].(float64) * 1e9)})
+		out = append(out, events.Phase{Name: of[i].(string), Took: events.Seconds(of[i+1].(float64) * 1e9)})
 	}
 	return out
 }

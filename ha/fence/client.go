@@ -1,50 +1,32 @@
-package fencing
+package fence
 
-import (
-	"context"
+import "context"
 
-	"github.com/pgregent/pgregent/ha/fence"
-)
-
-// Client is the loop's interface to the guard process. *fence.Guard implements it.
+// Client is the part of [Guard] that a node uses. Tests replace it with a fake; see ha.Config.Guard.
 type Client interface {
 	// State returns the guard's current state.
-	State(ctx context.Context) (fence.State, error)
+	State(ctx context.Context) (State, error)
 	// Start starts a postmaster. A primary is started only under the open epoch (rule R7).
-	Start(ctx context.Context, req fence.StartRequest) (pid int, err error)
+	Start(ctx context.Context, req StartRequest) (pid int, err error)
 	// Stop stops the postmaster and returns when all its processes have exited.
-	Stop(ctx context.Context, mode fence.Mode) error
+	Stop(ctx context.Context, mode Mode) error
 	// Adopt puts the guard in charge of a postmaster that it did not start.
 	Adopt(ctx context.Context, pid int) error
 	// OpenEpoch opens an epoch with its first deadline on CLOCK_BOOTTIME.
-	OpenEpoch(ctx context.Context, t fence.Term) error
+	OpenEpoch(ctx context.Context, t Term) error
 	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
-	Extend(ctx context.Context, t fence.Term) error
+	Extend(ctx context.Context, t Term) error
 	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as there is proof that it accepts
 	// no more writes (rule R8).
-	Retire(ctx context.Context, epoch uint64) (fence.Proof, error)
+	Retire(ctx context.Context, epoch uint64) (Proof, error)
 	// CloseEpoch permanently closes the epoch and terminates whatever runs under it (rule R8).
 	CloseEpoch(ctx context.Context, epoch uint64) error
 	// AllowPromote lets the running replica become primary under the epoch.
 	AllowPromote(ctx context.Context, epoch uint64) error
 	// Events returns the guard's events. The channel is closed when the guard exits.
-	Events() <-chan fence.Event
+	Events() <-chan Event
 	// Shutdown makes the guard exit if no server runs under it.
 	Shutdown(ctx context.Context) error
 	// Close disconnects from the guard, which keeps running.
 	Close() error
-}
-
-// Machine provides access to the processes of the local machine.
-type Machine interface {
-	// OpenGuard connects to the guard, starting it if necessary.
-	OpenGuard(ctx context.Context) (Client, error)
-	// Listen starts to forward the guard's events to onEvent, until the guard exits or ctx is done.
-	Listen(ctx context.Context, g Client, onEvent func(fence.Event))
-	// GuardAlive reports whether the guard process exists.
-	GuardAlive(pid int) bool
-	// FindPostmaster returns the postmaster that runs in the data directory.
-	FindPostmaster() (pid int, ok bool)
-	// KillAll kills all processes of the data directory, bypassing the guard.
-	KillAll() error
 }

@@ -1,0 +1,99 @@
+// Package guardapi defines the values that an agent and its guard exchange. Package fence has an alias for each of them,
+// so programs need not import it. It is separate because the guard's state machine uses them too, and must not depend on
+// the operating system.
+package guardapi
+
+import "time"
+
+// noDeadlineThreshold is the distance beyond which a deadline means that the cluster is paused (hazard A20).
+const noDeadlineThreshold = 24 * time.Hour
+
+// Mode is how a postmaster is stopped (PostgreSQL documentation, "Shutting Down the Server").
+type Mode string
+
+// The stop modes.
+const (
+	ModeFast      Mode = "fast"      // SIGINT: sessions are terminated and a shutdown checkpoint is written
+	ModeImmediate Mode = "immediate" // SIGQUIT: all processes exit immediately; the next start runs crash recovery
+	ModeKill      Mode = "kill"      // SIGKILL to the postmaster and every descendant until none is left
+)
+
+// Term is an epoch with its deadline. Deadline and Sent are readings of dcs.Boottime.
+type Term struct {
+	Epoch     uint64        `json:"epoch"`
+	Deadline  time.Duration `json:"deadline"`
+	HeadStart time.Duration `json:"head_start,omitempty"` // how long before Deadline the fast shutdown starts
+	// Sent is when the first request of the renewal that yielded Deadline was sent; 0 if unknown.
+	Sent     time.Duration `json:"sent,omitempty"`
+	TTL      time.Duration `json:"ttl,omitempty"`       // TTL of the lease, for the watchdog
+	LoopWait time.Duration `json:"loop_wait,omitempty"` // for the watchdog
+	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
+	// deadline.
+	NoCandidates bool `json:"alone,omitempty"`
+	// Memo is kept for the next agent, which finds it in the guard's state. The guard does not interpret it.
+	Memo string `json:"memo,omitempty"`
+	// MemoOnly means that an extension replaces the memo and nothing else.
+	MemoOnly bool `json:"memo_only,omitempty"`
+}
+
+// Paused reports whether there is no deadline because the cluster is paused.
+func (t Term) Paused(now time.Duration) bool { return t.Deadline-now > noDeadlineThreshold }
+
+// Postmaster describes the guarded postmaster.
+type Postmaster struct {
+	Running bool   `json:"running"`
+	PID     int    `json:"pid"`
+	Primary bool   `json:"primary"` // started as primary, or allowed to be promoted
+	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
+	// Adopted means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
+	Adopted bool `json:"foreign,omitempty"`
+	// Stopping means that an agent has requested a shutdown. PostgreSQL cannot cancel one.
+	Stopping bool `json:"stopping,omitempty"`
+	// StandbySignalWritten means that standby.signal was written after the server came up as a primary. Any later start that bypasses
+	// the guard is then read-only.
+	StandbySignalWritten bool `json:"at_rest,omitempty"`
+}
+
+// Exit is the exit status of a postmaster.
+type Exit struct {
+	PID    int `json:"pid"`
+	Code   int `json:"code"`
+	Signal int `json:"signal"`
+}
+
+// Proof is the evidence that no write of an epoch can be acknowledged any more.
+type Proof string
+
+// The kinds of proof.
+const (
+	// ProofEmpty means that all PostgreSQL processes have exited.
+	ProofEmpty Proof = "empty"
+	// ProofShutdown means that the state in pg_control is "shut down". The checkpointer writes it after the last client
+	// backend has exited, and a postmaster that is shutting down rejects connections. The archiver and walsenders may
+	// run for a few more seconds.
+	ProofShutdown Proof = "shutdown"
+)
+
+// EventKind is the type of an Event.
+type EventKind string
+
+// The kinds of event.
+const (
+	EventExit   EventKind = "exit"   // the postmaster exited; see Code and Signal
+	EventEmpty  EventKind = "empty"  // all server processes have exited
+	EventFenced EventKind = "fenced" // the epoch was closed because the deadline passed or the agent was lost
+	// EventPrimary reports that a server started as a replica accepts writes, for example after a manual promotion.
+	EventPrimary   EventKind = "primary"
+	EventClockJump EventKind = "jump"       // the wall clock jumped forward by By, and the deadline was shortened by it
+	EventGuardLost EventKind = "guard_lost" // the guard process is gone
+)
+
+// Event is an asynchronous notification from the guard.
+type Event struct {
+	Kind   EventKind     `json:"kind"`
+	PID    int           `json:"pid,omitempty"`
+	Code   int           `json:"code,omitempty"`
+	Signal int           `json:"signal,omitempty"`
+	Epoch  uint64        `json:"epoch,omitempty"`
+	By     time.Duration `json:"by,omitempty"`
+}
