@@ -75,6 +75,7 @@ linters:
             - "**/internal/redact/*.go"
             - "**/internal/slotname/*.go"
             - "**/internal/spelling/*.go"
+            - "**/internal/versioned/*.go"
             - "**/ha/events/*.go"
             - "**/internal/lease/*.go"
             - "**/internal/syncrep/*.go"
@@ -108,7 +109,7 @@ linters:
     rules:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
-      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|ancestry|dynconfig|pyvalue|redact|slotname|spelling|lease|syncrep|fencerules)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|ancestry|dynconfig|pyvalue|redact|slotname|spelling|versioned|lease|syncrep|fencerules)|postgres/wal)/' }
       - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/sim/' }
 formatters:
   enable: [gofmt]
