@@ -124,18 +124,27 @@ func (c *Client) readForChange(ctx context.Context) (ops.State, error) {
 	return s, err
 }
 
-// readThroughMembers has a member read the DCS. It asks one member after the other, without waiting long for any of them,
-// and returns the first successful read.
+// readThroughMembers has a member read the DCS.
 func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	urls, err := c.memberURLs()
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
+	read, err := firstSuccess(ctx, urls, c.readThroughMember)
+	if err != nil {
+		return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", err)
+	}
+	return c.learn(read), nil
+}
+
+// firstSuccess asks one member after the other, without waiting long for any of them. It returns the first successful
+// result, or all errors. urls must not be empty.
+func firstSuccess[T any](ctx context.Context, urls []string, ask func(context.Context, string) (T, error)) (T, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	type result struct {
-		read rest.DCSSnapshot
-		err  error
+		value T
+		err   error
 	}
 	results := make(chan result, len(urls))
 	var errs []error
@@ -143,8 +152,8 @@ func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
 		var askNext <-chan time.Time
 		if asked < len(urls) {
 			go func(url string) {
-				read, err := c.readThroughMember(ctx, url)
-				results <- result{read, err}
+				value, err := ask(ctx, url)
+				results <- result{value, err}
 			}(urls[asked])
 			asked++
 			askNext = time.After(nextMemberDelay)
@@ -153,12 +162,13 @@ func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
 		case <-askNext:
 		case r := <-results:
 			if r.err == nil {
-				return c.learn(r.read), nil
+				return r.value, nil
 			}
 			errs = append(errs, r.err)
 		}
 	}
-	return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", errors.Join(errs...))
+	var none T
+	return none, errors.Join(errs...)
 }
 
 func (c *Client) readThroughMember(ctx context.Context, url string) (rest.DCSSnapshot, error) {

@@ -53,7 +53,7 @@ func (a *app) reloadCommand() *cobra.Command {
 	r := roleFlag("any")
 	c := a.newMembersCommand("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "reload")
+			members, err := s.selectRecords(names, r, o.force || o.isDryRun, "reload")
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ func (a *app) restartCommand() *cobra.Command {
 			if rolling.enabled {
 				return s.rollingRestart(ctx, q, rolling, o)
 			}
-			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "restart")
+			members, err := s.selectRecords(names, r, o.force || o.isDryRun, "restart")
 			if err != nil {
 				return err
 			}
@@ -306,7 +306,7 @@ func (a *app) flushCommand() *cobra.Command {
 
 func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
 	a := s.app
-	members, err := s.selectMembers(names, r, o.force || o.isDryRun, "flush")
+	members, err := s.selectRecords(names, r, o.force || o.isDryRun, "flush")
 	if err != nil {
 		return err
 	}

@@ -204,14 +204,14 @@ func (a *app) getenv(name string) string { return config.LookupEnv(a.Environ, na
 
 // session is a connection to one cluster's DCS and members.
 type session struct {
-	app            *app
-	config         *config.Config
-	admin          *admin.Client
-	store          dcs.Store
-	client         *rest.Client
-	snap           dcs.Snapshot
-	clusterState   cluster.Cluster   // decoded from snap
-	cachedSnapshot *rest.DCSSnapshot // a member's cached copy of the DCS; nil if the DCS responded
+	app          *app
+	config       *config.Config
+	admin        *admin.Client
+	status       admin.Status // as of the last read
+	store        dcs.Store
+	client       *rest.Client
+	snap         dcs.Snapshot
+	clusterState cluster.Cluster // decoded from snap
 }
 
 // openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured
@@ -289,7 +289,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	s.store = store
 	if err := s.readCluster(ctx); err != nil {
-		_ = s.store.Close()
+		s.close()
 		return err
 	}
 	return nil
@@ -306,6 +306,13 @@ func (s *session) close() {
 
 // readCluster refreshes the cluster state from the DCS.
 func (s *session) readCluster(ctx context.Context) error {
+	if s.admin != nil {
+		status, err := s.admin.Status(ctx)
+		if err == nil {
+			s.setStatus(status)
+		}
+		return err
+	}
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	snap, err := s.store.Read(call)
@@ -314,6 +321,11 @@ func (s *session) readCluster(ctx context.Context) error {
 	}
 	s.snap, s.clusterState = snap, cluster.FromSnapshot(snap)
 	return nil
+}
+
+func (s *session) setStatus(status admin.Status) {
+	s.status = status
+	s.snap, s.clusterState = status.Snapshot, cluster.FromSnapshot(status.Snapshot)
 }
 
 // writeKey sets a key if it still has the given version, and otherwise returns the error conflict. The

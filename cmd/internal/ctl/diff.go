@@ -117,7 +117,8 @@ func orUnset(s string) string {
 func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	conn, err := s.connectPostgres(call, m, s.config.PostgreSQL.Superuser.Username,
+	leader, _ := s.status.Member(m.Name)
+	conn, err := s.connectPostgres(call, leader, s.config.PostgreSQL.Superuser.Username,
 		s.config.PostgreSQL.Superuser.Password, "")
 	if err != nil {
 		return nil, err

@@ -13,9 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/problem"
 )
 
 func fileExists(path string) bool {
@@ -85,14 +84,14 @@ func (a *app) listCommand() *cobra.Command {
 				if err != nil || a.patronictlMode || format != "pretty" {
 					return err
 				}
-				if len(s.clusterState.Members) == 0 {
+				if len(s.status.Members) == 0 {
 					s.printUnlistedProblems(c.Context())
 					return nil
 				}
 				s.printProgress(c.Context())
 				o, err := s.buildOverview(c.Context(), false)
 				s.printCurrentProblems(c.Context(), o)
-				if err != nil && s.cachedSnapshot != nil && !verbose { // only the table is available
+				if err != nil && s.status.Cached != nil && !verbose { // only the table is available
 					return nil
 				}
 				if err != nil {
@@ -143,25 +142,28 @@ type memberUpstream struct {
 
 func (s *session) upstreams() []memberUpstream {
 	all := []memberUpstream{}
-	for _, m := range rest.NewClusterView(s.clusterState, s.config.Scope).Members {
-		u := memberUpstream{Member: m.Name, Role: m.Role, State: m.State}
-		if m.Name != s.clusterState.Leader.Name {
-			u.Upstream = cmp.Or(s.clusterState.Upstream(m.Name, m.Tags), s.clusterState.Leader.Name)
-		}
-		all = append(all, u)
+	for _, m := range s.status.Members {
+		all = append(all, memberUpstream{Member: m.Name, Role: string(m.Role), State: listedState(m), Upstream: m.Upstream})
 	}
 	return all
 }
 
+// listedState returns the state that member lists show. For a standby that receives WAL, it tells how.
+func listedState(m admin.Member) string {
+	if m.Role == admin.RoleLeader {
+		return m.State
+	}
+	return cmp.Or(m.ReplicationState, m.State)
+}
+
 // printMembers prints the member table as patronictl does.
 func (s *session) printMembers(extended bool, format string) error {
-	v := rest.NewClusterView(s.clusterState, s.config.Scope)
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.systemIDLabel() + ") ",
 		rightAlignedColumns: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
-	members, hosts := v.Members, needsPorts(v.Members)
+	members, hosts := s.status.Members, needsPorts(s.status.Members)
 	if format == "topology" {
 		members = sortByUpstream(members)
 	}
@@ -186,15 +188,15 @@ func (s *session) printMembers(extended bool, format string) error {
 		return err
 	}
 	if pretty {
-		printFooter(s.app.Out, v)
+		printFooter(s.app.Out, s.status)
 		if !s.app.patronictlMode {
 			s.printRestartNotes()
 			if text := describePromotionLoss(s.clusterState); text != "" {
 				s.app.printNote(" ", text)
 			}
 			if format == "topology" { // list prints problems after querying the members
-				for _, m := range s.clusterState.Members {
-					s.printProblems(m.Name, problem.Merge(nil, m.Problems))
+				for _, m := range s.status.Members {
+					s.printProblems(m.Name, m.Problems)
 				}
 			}
 		}
@@ -203,14 +205,10 @@ func (s *session) printMembers(extended bool, format string) error {
 }
 
 func (s *session) systemIDLabel() string {
-	switch i := s.clusterState.Initialize; {
-	case !i.Present:
+	if !s.status.Initialized {
 		return "uninitialized"
-	case i.SystemID == "":
-		return "initializing"
-	default:
-		return i.SystemID
 	}
+	return cmp.Or(s.status.SystemID, "initializing")
 }
 
 // dropEmptyColumns removes the columns at index first or later that are empty for every member with a host.
@@ -228,9 +226,9 @@ func (t *table) dropEmptyColumns(first int) {
 
 // addSites shows the sites of the members, which correspond to the rows. As in patronictl, a site that all members
 // share appears in the title instead of a column.
-func (t *table) addSites(members []rest.MemberView) {
+func (t *table) addSites(members []admin.Member) {
 	switch {
-	case slices.ContainsFunc(members, func(m rest.MemberView) bool { return m.Site != members[0].Site }):
+	case slices.ContainsFunc(members, func(m admin.Member) bool { return m.Site != members[0].Site }):
 		t.columns = slices.Insert(t.columns, 1, "Site")
 		for i, m := range members {
 			t.rows[i] = slices.Insert(t.rows[i], 1, any(m.Site))
@@ -241,7 +239,7 @@ func (t *table) addSites(members []rest.MemberView) {
 }
 
 // needsPorts reports whether hosts must be shown with ports: a member does not use 5432, or two share a host.
-func needsPorts(members []rest.MemberView) bool {
+func needsPorts(members []admin.Member) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
 		if m.Host == "" {
@@ -255,34 +253,34 @@ func needsPorts(members []rest.MemberView) bool {
 	return false
 }
 
-func memberRow(scope string, m rest.MemberView, ports, pretty bool) []any {
+func memberRow(scope string, m admin.Member, ports, pretty bool) []any {
 	host := m.Host
 	if ports && host != "" && m.Port != 0 {
 		host = fmt.Sprintf("%s:%d", host, m.Port)
 	}
-	receiveLSN, receiveLag, replayLSN, replayLag := m.ReceiveLSN, lagInMB(m.ReceiveLag), m.ReplayLSN,
-		lagInMB(m.ReplayLag)
-	// Older Patroni versions publish a single LSN.
-	if receiveLSN == "unknown" && replayLSN == "unknown" && m.LSN != "" && m.LSN != "unknown" {
-		if m.State == cluster.ReplicationStreaming {
-			receiveLSN, receiveLag = m.LSN, lagInMB(m.Lag)
+	received, replayed := m.Received, m.Replayed
+	if received.LSN == 0 && replayed.LSN == 0 { // Older Patroni versions publish a single LSN.
+		if listedState(m) == admin.ReplicationStreaming {
+			received = m.Position
 		} else {
-			replayLSN, replayLag = m.LSN, lagInMB(m.Lag)
+			replayed = m.Position
 		}
 	}
+	receiveLSN, receiveLag := positionCells(m, received)
+	replayLSN, replayLag := positionCells(m, replayed)
 	var tl any = ""
 	if m.Timeline != 0 {
 		tl = m.Timeline
 	}
-	return []any{scope, m.Name, host, roleTitle(m.Role), m.State, tl, receiveLSN, receiveLag, replayLSN, replayLag,
-		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m),
-		map[string]any(m.Tags)}
+	return []any{scope, m.Name, host, roleTitle(string(m.Role)), listedState(m), tl, receiveLSN, receiveLag, replayLSN, replayLag,
+		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m.ScheduledRestart),
+		m.Tags}
 }
 
-func formatRestartReasons(m rest.MemberView, pretty bool) string {
+func formatRestartReasons(m admin.Member, pretty bool) string {
 	var lines []string
-	for _, name := range sortedKeys(m.PendingRestartReason) {
-		r := m.PendingRestartReason[name]
+	for _, name := range sortedKeys(m.PendingParameters) {
+		r := m.PendingParameters[name]
 		line := name + ": " + r.Old + "->" + r.New
 		if pretty && len(line) > 50 {
 			line = name + ": [hidden - too long]"
@@ -292,29 +290,26 @@ func formatRestartReasons(m rest.MemberView, pretty bool) string {
 	return strings.Join(lines, "\n")
 }
 
-func formatScheduledRestart(m rest.MemberView) string {
-	if len(m.ScheduledRestart) == 0 {
+func formatScheduledRestart(r *admin.ScheduledRestart) string {
+	switch {
+	case r == nil:
 		return ""
+	case r.IfVersionBelow == "":
+		return cluster.ISOFormat(r.At)
 	}
-	text := fmt.Sprint(m.ScheduledRestart["schedule"])
-	if v, ok := m.ScheduledRestart["postgres_version"]; ok {
-		text += fmt.Sprintf(" if version < %v", v)
-	}
-	return text
+	return cluster.ISOFormat(r.At) + " if version < " + r.IfVersionBelow
 }
 
-// lagInMB converts a lag in bytes to megabytes, rounding half to even as Python does.
-func lagInMB(lag any) any {
-	var bytes float64
-	switch v := lag.(type) {
-	case int:
-		bytes = float64(v)
-	case uint64:
-		bytes = float64(v)
-	default:
-		return ""
+// positionCells returns the cells for one of a member's WAL positions. The lag is in megabytes, rounded half to even as
+// in Python.
+func positionCells(m admin.Member, p admin.Position) (lsn string, lag any) {
+	switch {
+	case m.Role.IsLeader():
+		return "", ""
+	case p.LSN == 0:
+		return "unknown", ""
 	}
-	return int64(math.RoundToEven(bytes / (1 << 20)))
+	return p.LSN.String(), int64(math.RoundToEven(float64(p.Lag) / (1 << 20)))
 }
 
 func roleTitle(role string) string {
@@ -328,23 +323,23 @@ func roleTitle(role string) string {
 }
 
 // sortByUpstream orders the members as a tree according to their replicatefrom tags and indents their names.
-func sortByUpstream(members []rest.MemberView) []rest.MemberView {
+func sortByUpstream(members []admin.Member) []admin.Member {
 	leader, replicas := "", map[string]bool{}
 	for _, m := range members {
-		if strings.HasSuffix(m.Role, "leader") {
+		if m.Role.IsLeader() {
 			leader = m.Name
 		} else {
 			replicas[m.Name] = true
 		}
 	}
-	below := map[string][]rest.MemberView{}
-	var out []rest.MemberView
+	below := map[string][]admin.Member{}
+	var out []admin.Member
 	for _, m := range members {
-		if strings.HasSuffix(m.Role, "leader") {
+		if m.Role.IsLeader() {
 			out = append(out, m)
 			continue
 		}
-		parent := m.Tags.ReplicateFrom()
+		parent, _ := m.Tags["replicatefrom"].(string)
 		if parent == m.Name || !replicas[parent] {
 			parent = leader
 		}
@@ -375,22 +370,26 @@ func cellColor(column, text string) color {
 		return bold
 	case column != "State" || text == column:
 		return noColor
-	case text == cluster.StateRunning || text == cluster.ReplicationStreaming:
+	case text == admin.StateRunning || text == admin.ReplicationStreaming:
 		return green
-	case text == cluster.StateStopped || text == cluster.StateCrashed || strings.HasSuffix(text, "failed"):
+	case text == "stopped" || text == "crashed" || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow
 }
 
 // printFooter prints the maintenance mode and any scheduled switchover below the member table.
-func printFooter(out io.Writer, v rest.ClusterView) {
-	if v.Pause {
+func printFooter(out io.Writer, status admin.Status) {
+	if status.Paused {
 		fmt.Fprintln(out, " Maintenance mode: on")
 	}
-	if s := v.ScheduledSwitchover; s != nil {
-		fmt.Fprintf(out, " Switchover scheduled at: %s\n", s.At)
-		for _, end := range [][2]string{{"from", s.From}, {"to", s.To}} {
+	if s := status.Switchover; s != nil && !s.ScheduledAt.IsZero() {
+		fmt.Fprintf(out, " Switchover scheduled at: %s\n", cluster.ISOFormat(s.ScheduledAt))
+		target := s.Candidate
+		if s.Site != "" {
+			target = "site " + s.Site
+		}
+		for _, end := range [][2]string{{"from", s.Leader}, {"to", target}} {
 			if end[1] != "" {
 				fmt.Fprintf(out, "%24s: %s\n", end[0], end[1])
 			}

@@ -107,7 +107,7 @@ func describeWarmth(o rest.Overview) string {
 // buildOverview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
 // During a DCS outage it returns the overview of the configured member, which knows more about the outage.
 func (s *session) buildOverview(ctx context.Context, withEvents bool) (rest.Overview, error) {
-	if s.cachedSnapshot != nil {
+	if s.status.Cached != nil {
 		timeout := memberFallbackTimeout
 		if withEvents {
 			timeout = memberTimeout

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 func (a *app) dsnCommand() *cobra.Command {
@@ -27,12 +27,11 @@ func (a *app) dsnCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			host, port := m.HostPort()
-			if !ok || host == "" {
+			if !ok || m.Host == "" {
 				return errors.New("Can not find a suitable member")
 			}
-			a.jsonResult = map[string]any{"member": m.Name, "host": host, "port": port}
-			a.printLine("host=%s port=%d", host, port)
+			a.jsonResult = map[string]any{"member": m.Name, "host": m.Host, "port": m.Port}
+			a.printLine("host=%s port=%d", m.Host, m.Port)
 			return nil
 		})
 	r.addFlag(c, "use a member with this role")
@@ -220,13 +219,12 @@ func sqlError(err error) error {
 
 // connectPostgres connects to a member's server at its conn_url. Unspecified settings come from the libpq environment
 // (PGUSER, PGPASSWORD, PGPASSFILE, ...), which keeps passwords off the command line.
-func (s *session) connectPostgres(ctx context.Context, m cluster.Member, user, password, database string) (*pgconn.PgConn,
+func (s *session) connectPostgres(ctx context.Context, m admin.Member, user, password, database string) (*pgconn.PgConn,
 	error) {
-	host, port := m.HostPort()
-	if host == "" {
+	if m.Host == "" {
 		return nil, fmt.Errorf("member %s has no conn_url in the DCS", m.Name)
 	}
-	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, strconv.Itoa(port)), Path: "/" + database}
+	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(m.Host, strconv.Itoa(m.Port)), Path: "/" + database}
 	if user != "" {
 		u.User = url.User(user)
 	}

@@ -22,7 +22,7 @@ func (a *app) reinitCommand() *cobra.Command {
 	var fromLeader, wait bool
 	c := a.newMembersCommand("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, "replica", o.force || o.isDryRun, "reinitialize")
+			members, err := s.selectRecords(names, "replica", o.force || o.isDryRun, "reinitialize")
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -45,16 +46,16 @@ func (r *roleFlag) addFlag(c *cobra.Command, what string) {
 
 // membersWithRole returns the members that have role r. "leader" matches the holder of the leader lock; "primary" and
 // "standby-leader" also check the role that it publishes.
-func (s *session) membersWithRole(r roleFlag) []cluster.Member {
-	var out []cluster.Member
-	for _, m := range s.clusterState.Members {
-		matches := m.Name == s.clusterState.Leader.Name
+func (s *session) membersWithRole(r roleFlag) []admin.Member {
+	var out []admin.Member
+	for _, m := range s.status.Members {
+		matches := m.Name == s.status.Leader
 		switch r {
 		case "leader":
 		case "primary":
-			matches = matches && m.Role != cluster.RoleStandbyLeader
+			matches = matches && m.ServerRole != "standby_leader"
 		case "standby-leader":
-			matches = matches && m.Role != cluster.RolePrimary && m.Role != "master"
+			matches = matches && m.ServerRole != "primary" && m.ServerRole != "master"
 		case "replica", "standby":
 			matches = !matches
 		default:
@@ -68,10 +69,10 @@ func (s *session) membersWithRole(r roleFlag) []cluster.Member {
 }
 
 // pickMember returns the named member, or the first member with role r. The default is the leader.
-func (s *session) pickMember(r roleFlag, name string) (cluster.Member, bool, error) {
+func (s *session) pickMember(r roleFlag, name string) (admin.Member, bool, error) {
 	switch {
 	case name != "" && r != "":
-		return cluster.Member{}, false, fmt.Errorf("--role and --member are mutually exclusive options")
+		return admin.Member{}, false, fmt.Errorf("--role and --member are mutually exclusive options")
 	case name != "":
 		r = "any"
 	case r == "":
@@ -82,14 +83,17 @@ func (s *session) pickMember(r roleFlag, name string) (cluster.Member, bool, err
 			return m, true, nil
 		}
 	}
-	return cluster.Member{}, false, nil
+	return admin.Member{}, false, nil
 }
 
 // selectMembers prints the cluster and returns the members that a command applies to: the named ones, or all with role
 // r. A reinitialization never defaults to all members; without force, it prompts for one.
-func (s *session) selectMembers(names []string, r roleFlag, force bool, action string) ([]cluster.Member, error) {
+func (s *session) selectMembers(names []string, r roleFlag, force bool, action string) ([]admin.Member, error) {
 	candidates := s.membersWithRole(r)
-	known := namesOf(candidates)
+	var known []string
+	for _, m := range candidates {
+		known = append(known, m.Name)
+	}
 	if len(names) == 0 && len(known) == 0 {
 		return nil, fmt.Errorf("%s cluster doesn't have any members", s.config.Scope)
 	}
@@ -99,7 +103,7 @@ func (s *session) selectMembers(names []string, r roleFlag, force bool, action s
 	switch {
 	case len(names) > 0:
 		for _, n := range names {
-			if _, ok := s.clusterState.Member(n); !ok {
+			if _, ok := s.status.Member(n); !ok {
 				return nil, fmt.Errorf("%s is not a member of cluster", n)
 			}
 		}
@@ -127,7 +131,17 @@ func (s *session) selectMembers(names []string, r roleFlag, force bool, action s
 	case !s.app.patronictlMode:
 		return nil, usageError{fmt.Errorf("specify the members to reinitialize; the replicas are %s", strings.Join(known, ", "))}
 	}
-	return slices.DeleteFunc(candidates, func(m cluster.Member) bool { return !slices.Contains(names, m.Name) }), nil
+	return slices.DeleteFunc(candidates, func(m admin.Member) bool { return !slices.Contains(names, m.Name) }), nil
+}
+
+// selectRecords is like selectMembers, but returns the members' records in the DCS.
+func (s *session) selectRecords(names []string, r roleFlag, force bool, action string) (records []cluster.Member, err error) {
+	members, err := s.selectMembers(names, r, force, action)
+	for _, m := range members {
+		record, _ := s.clusterState.Member(m.Name)
+		records = append(records, record)
+	}
+	return records, err
 }
 
 func namesOf(members []cluster.Member) (names []string) {

@@ -28,7 +28,7 @@ func member(t *testing.T) (address string) {
 	api = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/store":
-			s := rest.DCSSnapshot{By: "pg1", At: time.Now(), Stale: true, Error: "it is forbidden"}
+			s := rest.DCSSnapshot{By: "pg1", Scope: "demo", At: time.Now(), Stale: true, Error: "it is forbidden"}
 			for key, value := range map[string]string{"initialize": "7712020754714095450", "leader": "pg1",
 				"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3}`,
 				"lease":  `{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,

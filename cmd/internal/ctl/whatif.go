@@ -182,7 +182,7 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 // lostMembers returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) lostMembers(lost string) []string {
 	all := strings.Split(lost, ",")
-	if s.cachedSnapshot != nil && s.cachedSnapshot.Stale {
+	if s.status.Cached != nil && s.status.Cached.Stale {
 		all = append(all, forecast.LostDCS)
 	}
 	return all

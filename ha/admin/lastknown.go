@@ -1,0 +1,125 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// Timeouts of LastKnownStatus.
+const (
+	cacheDelay       = time.Second     // the wait for the DCS before the members are asked for their copies
+	cacheTimeout     = time.Second     // the wait for those members
+	lastKnownTimeout = 3 * time.Second // the total wait for the DCS, which may be electing a leader
+)
+
+// CachedCopy describes the copy of the DCS that a member keeps from its last successful read.
+type CachedCopy struct {
+	Member string    // the member that provided the copy
+	ReadAt time.Time // when it read the DCS
+	// Stale reports whether that member has since been unable to read the DCS. Otherwise the outage may affect only the
+	// client.
+	Stale bool
+	// Error is the error of the member's last read, which may be a rejection rather than an outage. It is empty if the
+	// read succeeded.
+	Error string
+
+	url string // of the member's REST API
+}
+
+// OutageError reports that neither the DCS nor a member's copy of it could be read. It wraps [ErrUnavailable].
+type OutageError struct {
+	DCS     error
+	Members error // nil if the client knows no member
+}
+
+// Error returns both causes, one per line.
+func (e *OutageError) Error() string {
+	text := "the DCS is unreachable: " + e.DCS.Error()
+	if e.Members != nil {
+		text += "\nthe members are also unreachable: " + e.Members.Error()
+	}
+	return text
+}
+
+// Unwrap returns [ErrUnavailable] and the causes.
+func (e *OutageError) Unwrap() []error {
+	return []error{ErrUnavailable, errors.Join(e.DCS, e.Members)}
+}
+
+// LastKnownStatus is like [Client.Status], but also works during a DCS outage. If the DCS has not responded after a
+// second, it returns the cached copy of one of [Config.Members] and sets [Status.Cached]. It waits at most 3 seconds.
+// Use it to display a cluster, not to decide on a change.
+//
+// The error is an [*OutageError], unless the read of the DCS has failed at once and there is no member to ask.
+func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
+	limited, cancel := context.WithTimeout(ctx, lastKnownTimeout)
+	defer cancel()
+	if len(c.config.Members) == 0 {
+		status, err := c.Status(limited)
+		if err != nil && limited.Err() != nil {
+			err = &OutageError{DCS: err}
+		}
+		return status, err
+	}
+
+	var status Status
+	var dcsErr error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		status, dcsErr = c.Status(limited)
+	}()
+	select {
+	case <-done:
+		if dcsErr == nil || errors.Is(dcsErr, ErrUnauthorized) {
+			return status, dcsErr
+		}
+	case <-time.After(cacheDelay):
+	}
+	cached, membersErr := c.cachedStatus(ctx)
+	if membersErr == nil {
+		return cached, nil
+	}
+	<-done
+	if dcsErr != nil {
+		return Status{}, &OutageError{DCS: dcsErr, Members: membersErr}
+	}
+	return status, nil
+}
+
+// cachedStatus returns the status according to the first member that provides its cached copy of the DCS.
+func (c *Client) cachedStatus(ctx context.Context) (Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
+	defer cancel()
+	urls, err := c.memberURLs()
+	if err != nil {
+		return Status{}, err
+	}
+	return firstSuccess(ctx, urls, func(ctx context.Context, url string) (Status, error) {
+		cached, err := c.rest.DCSSnapshot(ctx, url)
+		if err != nil {
+			return Status{}, err
+		}
+		return c.statusOfCopy(cached, url)
+	})
+}
+
+func (c *Client) statusOfCopy(cached rest.DCSSnapshot, url string) (Status, error) {
+	name := c.Name()
+	switch {
+	case cached.By == "":
+		return Status{}, fmt.Errorf("%s is not a pgregent member", url)
+	case name == "":
+		name = cached.Scope
+	case cached.Scope != name:
+		return Status{}, fmt.Errorf("%s is a member of cluster %q, expected %q", url, cached.Scope, name)
+	}
+	status := newStatus(name, ops.NewState(cached.Snapshot()))
+	status.Cached = &CachedCopy{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, url: url}
+	return status, nil
+}
