@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"

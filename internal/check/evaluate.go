@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres/wal"

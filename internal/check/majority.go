@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // LostMajorityRemedy returns the remedy for an embedded DCS that the member survivor cannot read. snap is that member's

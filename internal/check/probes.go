@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )

@@ -11,8 +11,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )

@@ -1,8 +1,8 @@
 package check
 
 import (
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // checkSites reports the sites whose loss the cluster does not survive, and returns the forecast for each site.

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

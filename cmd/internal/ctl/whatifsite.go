@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // whatIfSitesLost prints a forecast for each case, which is a comma-separated list of sites.

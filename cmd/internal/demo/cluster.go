@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	clusterstate "github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )

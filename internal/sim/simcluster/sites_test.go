@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // sitesAtRandom generates a cluster with sites and its history.

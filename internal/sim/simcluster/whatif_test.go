@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // situation is a cluster and the members that fail in it.
