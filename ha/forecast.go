@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // LostDCS stands for the DCS among the lost members of [WhatIf], unless a member has that name.
-const LostDCS = forecast.LostDCS
+const LostDCS = health.LostDCS
 
 // Forecast is the predicted state of a cluster after the loss of some members.
 type Forecast struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/api"
@@ -27,7 +28,7 @@ func New(c Config) (*Node, error) {
 	}
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
-	config.Judge = func(ctx context.Context, o api.Observation) api.Verdict { return check.Judge(ctx, diagnostics, o) }
+	config.Judge = func(ctx context.Context, o api.Observation) health.Verdict { return check.Judge(ctx, diagnostics, o) }
 	a, err := agent.New(config)
 	if err != nil {
 		return nil, err

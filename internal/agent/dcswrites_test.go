@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -32,7 +33,7 @@ func clientView(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) {
 	return snap, statuses
 }
 
-func clientForecast(t *testing.T, b *bubble, lost ...string) forecast.Forecast {
+func clientForecast(t *testing.T, b *bubble, lost ...string) health.Forecast {
 	snap, statuses := clientView(t, b)
 	f, err := forecast.WhatIf(snap, statuses, lost...)
 	require.NoError(t, err)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -19,7 +19,7 @@ func TestForecastWithoutInodes(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		leader, standbys := b.leader(), b.others()
-		forecastWithFull := func(full ...*bubbleNode) forecast.Forecast {
+		forecastWithFull := func(full ...*bubbleNode) health.Forecast {
 			for _, n := range standbys {
 				disk := postgres.Disk{Name: "data", Free: 1 << 30, Exhausted: slices.Contains(full, n)}
 				n.fake.UpdateState(func(s *fakepg.FakeState) { s.Disks = []postgres.Disk{disk} })

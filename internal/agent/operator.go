@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
@@ -244,12 +245,12 @@ func (n *Node) Events(since time.Time, newest int) events.Lines {
 
 // Overview describes the state of the cluster; see forecast.NewOverview. It reads the DCS and polls the members at most
 // once per second, however many callers there are. The result may be retained but must not be modified.
-func (n *Node) Overview(ctx context.Context) (api.Overview, error) {
-	return sched.Do(n.host, func() (api.Overview, error) { return n.overviewCache.get(ctx) })
+func (n *Node) Overview(ctx context.Context) (health.Overview, error) {
+	return sched.Do(n.host, func() (health.Overview, error) { return n.overviewCache.get(ctx) })
 }
 
 // WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.
-func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, error) {
+func (n *Node) WhatIf(ctx context.Context, lost ...string) (health.Forecast, error) {
 	var statuses []api.PollResult
 	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
 		snap, err := n.store.Read(ctx)
@@ -260,7 +261,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, e
 		return snap, nil
 	})
 	if err != nil {
-		return forecast.Forecast{}, err
+		return health.Forecast{}, err
 	}
 	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
 	return forecast.WhatIf(snap, statuses, lost...)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
@@ -27,7 +28,7 @@ type overviewCache struct {
 	monitor  *verdictMonitor
 
 	eventCache   journal.Cache
-	lastOverview api.Overview
+	lastOverview health.Overview
 	lastErr      error
 	hasOverview  bool
 	computedAt   time.Duration
@@ -53,7 +54,7 @@ const (
 )
 
 // get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
-func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
+func (c *overviewCache) get(ctx context.Context) (health.Overview, error) {
 	if !c.refreshing && (!c.hasOverview || c.host.Now()-c.computedAt >= overviewMaxAge) {
 		c.refreshing = true
 		c.host.Go(func() {
@@ -66,7 +67,7 @@ func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
 		})
 	}
 	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.refreshing }) {
-		return api.Overview{}, ctx.Err()
+		return health.Overview{}, ctx.Err()
 	}
 	return c.lastOverview, c.lastErr
 }
@@ -81,7 +82,7 @@ func (c *overviewCache) expireEventCache() {
 }
 
 // compute reads the DCS, polls the members and builds an overview.
-func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error) {
+func (c *overviewCache) compute(ctx context.Context) (o health.Overview, err error) {
 	limit := overviewReadTimeout
 	if c.store.ReadErr != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
@@ -105,9 +106,9 @@ func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error)
 	err = sched.CallErr(c.host, func() error {
 		return sched.RecoverPanic(func() error {
 			if rebuild {
-				report = journal.NewReport(cached.AllEvents(), now)
+				report = forecast.NewHistory(cached.AllEvents(), now)
 			}
-			o = forecast.LocalOverview(c.self, snap, statuses, dcsDown, &report, now)
+			o = forecast.LocalOverview(c.self.Scope, c.self.Name, snap, statuses, dcsDown, &report, now)
 			return nil
 		})
 	})

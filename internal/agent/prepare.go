@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 )
@@ -21,7 +21,7 @@ const (
 
 // beginPreparation starts the preparation of a switchover or restart; see policy.Prepare.
 func (n *Node) beginPreparation(ctx context.Context, a policy.Prepare) {
-	n.tracer.StartPhase(journal.StepCheckpoint)
+	n.tracer.StartPhase(api.StepCheckpoint)
 	if a.Request == policy.RequestRestart {
 		n.preparer.start(ctx, a, n.prepareRestart)
 		return

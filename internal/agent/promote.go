@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -46,7 +46,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			// PostgreSQL cannot recover a backup to a target that precedes it.
 			defer n.postgres.MarkSettingsDue()
 		}
-		n.tracer.StartPhase(journal.StepPromote)
+		n.tracer.StartPhase(api.StepPromote)
 		if err := n.postgres.Promote(ctx, a.Promotion.ID); err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -16,7 +16,7 @@ import (
 func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a policy.Rewind, end wal.Position,
 	metadata cluster.LeaseMetadata) error {
 	defer n.postgres.Lock()()
-	n.tracer.StartPhase(journal.StepPreserveWAL)
+	n.tracer.StartPhase(api.StepPreserveWAL)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, a.Fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
@@ -25,7 +25,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
 	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
-	n.tracer.StartPhase(journal.StepRewind)
+	n.tracer.StartPhase(api.StepRewind)
 	expectedEnd := n.host.Date().Add(a.Estimate)
 	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
 		if a.Estimate > 0 && usesPlannedEnd(p) {

@@ -10,7 +10,6 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
-	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -83,7 +82,7 @@ func (n *Node) startWithTimeout(ctx context.Context, timeout time.Duration, role
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
 	s = s.For(n.roleName(role))
-	n.tracer.StartPhase(journal.StepConfigure)
+	n.tracer.StartPhase(api.StepConfigure)
 	if _, err := n.postgres.ApplySettings(ctx, s, role, up); err != nil {
 		return classifyStartError(ctx, err)
 	}
@@ -120,7 +119,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		}
 		return errors.Join(abandoned, err)
 	}
-	n.tracer.StartPhase(journal.StepStart)
+	n.tracer.StartPhase(api.StepStart)
 	_, err = n.guard.Start(ctx, fence.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
@@ -129,7 +128,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		return classifyStartError(ctx, err)
 	}
 	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestRefresh() })
-	n.tracer.StartPhase(journal.StepAwaitConnections)
+	n.tracer.StartPhase(api.StepAwaitConnections)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
 		n.writeTracker.RecordWritesStarted(n.host.Now())
@@ -218,7 +217,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	if r.stopTimeout <= 0 {
 		r.stopTimeout = fencing.FastShutdownTimeout
 	}
-	n.tracer.StartPhase(journal.StepConfigure)
+	n.tracer.StartPhase(api.StepConfigure)
 	// Validate recently changed settings while the server is still running.
 	try, cancel := n.host.Within(ctx, pgserver.ApplyTimeout)
 	if _, err := n.postgres.ApplySettings(try, n.settingsBetweenCycles(ctx, r.role, false), r.role, r.upstream); err != nil {
@@ -231,12 +230,12 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	n.tracer.StartPhase(journal.StepBeforeStop)
+	n.tracer.StartPhase(api.StepBeforeStop)
 	n.scripts.runBeforeStop(ctx, r.stopTimeout)
 	if r.role == postgres.RolePrimary {
 		n.pauseClients(ctx)
 	}
-	n.tracer.StartPhase(journal.StepStop)
+	n.tracer.StartPhase(api.StepStop)
 	if err := n.stopPostgres(ctx, n.server.PlanShutdown(ctx, "")); err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -69,7 +69,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	if err := n.prepareDemotion(ctx, &d); err != nil {
 		return err
 	}
-	n.tracer.StartPhase(journal.StepStop)
+	n.tracer.StartPhase(api.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
 	// Retire returns at the checkpoint; see awaitArchiverAndSenders.
 	stop, cancel := n.server.SuperviseShutdown(ctx, plan, d.stopTimeout, func([]string) {})
@@ -87,7 +87,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 			return err
 		}
 	}
-	n.tracer.StartPhase(journal.StepRelease)
+	n.tracer.StartPhase(api.StepRelease)
 	n.publisher.notifyCallbacks(callbacks.OnStop, cluster.RoleDemoted, d.epoch)
 	status := n.server.ObserveNow(ctx)
 	clean := err == nil && status.Control.State == postgres.ControlShutDown
@@ -120,7 +120,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 		}
 	case proof == fence.ProofShutdown:
 		n.retryRelease(ctx, d.target, unreleased)
-		n.tracer.StartPhase(journal.StepDrain)
+		n.tracer.StartPhase(api.StepDrain)
 		if err := n.awaitArchiverAndSenders(ctx); err != nil {
 			return err
 		}
@@ -134,7 +134,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 // prepareDemotion runs the steps of a demotion during which writes are still accepted. If it fails, nothing was stopped
 // and this node remains the primary.
 func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
-	n.tracer.StartPhase(journal.StepCheckpoint)
+	n.tracer.StartPhase(api.StepCheckpoint)
 	began := n.host.Now()
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
 	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
@@ -165,7 +165,7 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target)
 		d.target, d.patroniCandidate = "", cluster.Member{}
 	}
-	n.tracer.StartPhase(journal.StepBeforeStop)
+	n.tracer.StartPhase(api.StepBeforeStop)
 	// Run it late, because nothing undoes its effects if the demotion is canceled.
 	n.scripts.runBeforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary { // Otherwise no member of this cluster would resume the clients.

@@ -126,7 +126,7 @@ func (t *tasks) recordTaskEnd(old *task, err error) {
 	t.counters.RecordOperation(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	t.logTaskResult(old, took, err)
 	old.hasReturned, old.finishedAt, old.err, old.observationsAtEnd = true, now, err, t.server.ObservationCount
-	t.tracer.StartPhase(journal.StepObserve)
+	t.tracer.StartPhase(api.StepObserve)
 	if t.Current != old {
 		old.callOnDone()
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
-	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -54,7 +54,7 @@ func (n *Node) beginUpgradePrimary(ctx context.Context) error {
 // Safety: as in a restart, the epoch stays open and the loop renews the lease. The guard does not supervise the servers
 // that pg_upgrade starts. It need not, because no client or standby can connect to them.
 func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint64) error {
-	n.tracer.StartPhase(journal.StepBeforeStop)
+	n.tracer.StartPhase(api.StepBeforeStop)
 	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
 	stopRefreshing := n.keepClientsPaused(ctx)
 	defer stopRefreshing()
@@ -72,7 +72,7 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	} else { // UpgradePrimary fails if a change is missing.
 		n.log.Warn("consumers of logical slots did not confirm all WAL; continuing the upgrade", "error", drainErr)
 	}
-	n.tracer.StartPhase(journal.StepStop)
+	n.tracer.StartPhase(api.StepStop)
 	if err := n.stopPostgres(ctx, plan); err != nil {
 		return err
 	}

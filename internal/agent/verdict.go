@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/peers"
@@ -17,7 +18,7 @@ import (
 )
 
 // Judge returns the verdict on an observation of the cluster. It may block until ctx is done.
-type Judge func(context.Context, api.Observation) api.Verdict
+type Judge func(context.Context, api.Observation) health.Verdict
 
 const (
 	// verdictInterval is the time between two evaluations of a cluster in which nothing changes.
@@ -40,7 +41,7 @@ type verdictMonitor struct {
 	report *report
 	judge  Judge // nil disables the monitor
 
-	verdict     *api.Verdict
+	verdict     *health.Verdict
 	unreachable []string // the members that did not respond to the last poll
 	scheduled   bool
 	dueAt       time.Duration
@@ -104,16 +105,16 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 }
 
 // evaluate publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
-func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr error, statuses []api.PollResult) api.Verdict {
+func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr error, statuses []api.PollResult) health.Verdict {
 	observation := api.Observation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
 	call, cancel := m.host.Within(ctx, m.scaled(judgeTimeout))
 	defer cancel()
 	// The rules run like user code, without the host's lock, so that neither their duration nor a panic affects the lease.
-	verdict, err := sched.CallUserCode(call, m.host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
+	verdict, err := sched.CallUserCode(call, m.host, 0, func() (health.Verdict, error) { return m.judge(call, observation), nil })
 	if err != nil {
-		verdict = api.Verdict{Severity: api.SeverityUnknown, Findings: []api.Finding{{Code: "check_failed",
-			Severity: api.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
+		verdict = health.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: "check_failed",
+			Severity: health.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
 	}
 
 	isNew := m.verdict == nil || m.verdict.Severity != verdict.Severity
@@ -125,7 +126,7 @@ func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr
 	// A planned operation becomes overdue without any change in the DCS.
 	isPlanned := func(s api.PollResult) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.Planned.Kind != "" }
 	mayChange := isNew || slices.ContainsFunc(statuses, isPlanned)
-	if isUrgent := verdict.Severity == api.SeverityCritical || len(m.unreachable) > 0; mayChange || isUrgent {
+	if isUrgent := verdict.Severity == health.SeverityCritical || len(m.unreachable) > 0; mayChange || isUrgent {
 		interval = verdictRetryInterval
 	}
 	m.dueAt = m.host.Now() + m.scaled(interval)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -83,11 +84,11 @@ func TestForecastNamesMissingGrants(t *testing.T) {
 		<-time.After(30 * time.Second) // The failsafe list is complete.
 		others := []string{b.others()[0].name, b.others()[1].name}
 		slices.Sort(others)
-		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], forecast.LostDCS)
+		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], health.LostDCS)
 		require.NoError(t, err)
 		require.Equal(t, "without the DCS, the leader needs 2 failsafe grants from a, b, c (including its own) "+
 			"but gets only 1; missing: "+others[0]+", "+others[1], f.Why)
-		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, forecast.LostDCS)
+		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, health.LostDCS)
 		require.NoError(t, err)
 		require.Equal(t, "failover is impossible without a working DCS", f.Why)
 	})

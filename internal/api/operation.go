@@ -32,3 +32,19 @@ type Operation struct {
 
 // Phase is a part of an Operation.
 type Phase = events.Phase
+
+// Phase names for the steps of tasks.
+const (
+	StepCheckpoint       = "checkpoint"
+	StepBeforeStop       = "before-stop" // the script
+	StepStop             = "stop"
+	StepRelease          = "release"
+	StepDrain            = "finish-shutdown" // waiting for the archiver and WAL senders after the release
+	StepConfigure        = "configure"
+	StepStart            = "start"
+	StepAwaitConnections = "accept"
+	StepPromote          = "promote"
+	StepPreserveWAL      = "preserve-wal"
+	StepRewind           = "rewind"
+	StepObserve          = "observe" // observing the result of a task
+)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
@@ -21,7 +22,7 @@ type Report struct {
 	Site        string
 	Tags        cluster.Tags
 	// Verdict is the member's latest verdict on the cluster, or nil if it has none yet.
-	Verdict *Verdict
+	Verdict *health.Verdict
 
 	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...

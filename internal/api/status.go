@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
@@ -93,7 +94,7 @@ type PgregentStatus struct {
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
 	// Warmth is nil unless this member is a standby that has recently loaded the primary's hot pages.
-	Warmth *Warmth `json:"warmth,omitempty"`
+	Warmth *health.Warmth `json:"warmth,omitempty"`
 	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
 	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`
@@ -240,3 +241,6 @@ func EndpointURL(apiURL, path string) (string, error) {
 
 // HeartbeatInterval is the time between two heartbeats of the leader, whether it sends them or a standby requests them.
 const HeartbeatInterval = 200 * time.Millisecond
+
+// PeerTimeout limits one request of a member to another.
+const PeerTimeout = 700 * time.Millisecond

@@ -1,6 +1,9 @@
 package check
 
-import "github.com/pgregent/pgregent/problem"
+import (
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/problem"
+)
 
 // The codes of conditions that only a check detects. The others are in package problem. Scripts depend on the codes, so
 // they never change.
@@ -14,7 +17,7 @@ const (
 	codeClusterPaused        problem.Code = "cluster_paused"
 	codeLeaderNotWritable    problem.Code = "leader_not_writable"
 	codeUpgradeCutover       problem.Code = "upgrade_cutover"
-	codeFailoverImpossible   problem.Code = "failover_impossible"
+	codeFailoverImpossible   problem.Code = health.CodeFailoverImpossible
 	codeFailoverBlocksWrites problem.Code = "failover_blocks_writes"
 	codeFailoverManual       problem.Code = "failover_manual"
 	codeStandbyCannotFollow  problem.Code = "standby_cannot_follow"
@@ -41,7 +44,7 @@ const (
 	codeLinkBroken          problem.Code = "link_broken"
 	codeNotTested           problem.Code = "not_tested"
 	codeNotArchived         problem.Code = "not_archived"
-	codePlannedOperation    problem.Code = "planned_operation"
+	codePlannedOperation    problem.Code = health.CodePlannedOperation
 
 	codeMemberUnreachable      problem.Code = "member_unreachable"
 	codeMemberMissing          problem.Code = "member_missing"

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -18,13 +19,7 @@ import (
 
 // Options holds the thresholds of a check.
 type Options struct {
-	MaxLag         uint64 // bytes of WAL that a replica may have left to receive or replay
-	MaxRetainedWAL uint64 // bytes of WAL that a replication slot may retain
-	// A file system is low on space if its free space is below both MinFreePercent and MinFreeBytes.
-	MinFreePercent, MinFreeBytes uint64
-	MinCertificateValidity       time.Duration
-	MaxArchiveDelay              time.Duration // how long a WAL file may wait to be archived
-	MaxConsumerDelay             time.Duration // how long a logical slot may have unconfirmed WAL without advancing
+	health.Thresholds
 	// IgnoredCodes lists the codes of findings to leave out.
 	IgnoredCodes []string
 
@@ -33,15 +28,7 @@ type Options struct {
 
 // DefaultOptions returns the default thresholds.
 func DefaultOptions() Options {
-	return Options{
-		MaxLag:                 64 << 20,
-		MaxRetainedWAL:         1 << 30,
-		MinFreePercent:         10,
-		MinFreeBytes:           20 << 30,
-		MinCertificateValidity: 14 * 24 * time.Hour,
-		MaxArchiveDelay:        5 * time.Minute,
-		MaxConsumerDelay:       90 * time.Second, // Some consumers confirm only once a minute.
-	}
+	return Options{Thresholds: health.DefaultThresholds()}
 }
 
 // evaluation holds the inputs of Evaluate and the findings so far.
@@ -236,16 +223,16 @@ func (e *evaluation) checkAvailability() *Failover {
 		return nil
 	}
 	leader := e.clusterState.Leader.Name
-	forecast := e.forecast(leader)
-	failover := &Failover{Possible: forecast.Leader != "", Candidate: forecast.Leader, Obstacle: oneLine(forecast.Why),
-		OutageSeconds: forecast.Outage.Seconds(), MayLoseCommits: forecast.Loses, LagBytes: forecast.Lacks,
-		UnreadySlots: forecast.UnreadySlots, OtherCandidates: forecast.OtherCandidates, ReplayBacklogBytes: forecast.ReplayBacklog,
-		Unreplicated: forecast.Unreplicated, HeldStandbys: forecast.HeldStandbys}
+	predicted := e.forecast(leader)
+	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
+		OutageSeconds: predicted.Outage.Seconds(), MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
+		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
+		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
 	if leader == "" {
-		e.reportNoLeader(forecast)
+		e.reportNoLeader(predicted)
 		return failover
 	}
 	e.checkWrites()
@@ -271,15 +258,15 @@ func (e *evaluation) checkAvailability() *Failover {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
 		e.addFinding(Critical, codeFailoverImpossible, "",
-			fmt.Sprintf("no member would take over if %s failed: %s", leader, forecast.Why), cmp.Or(forecast.LinkRemedy(), remedy))
+			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.LinkRemedy(predicted), remedy))
 	case failover.Obstacle != "":
 		remedy := "add a replica that can be a synchronous standby"
 		if mode := e.clusterState.Config.SynchronousCrossSite; mode.Relaxed() != mode {
 			remedy += ", or set synchronous_cross_site to " + string(mode.Relaxed())
 		}
 		e.addFinding(Warning, codeFailoverBlocksWrites, "",
-			fmt.Sprintf("%s would take over if %s failed, but: %s", forecast.Leader, leader, forecast.Why),
-			cmp.Or(forecast.LinkRemedy(), remedy+", or turn off synchronous_mode_strict"))
+			fmt.Sprintf("%s would take over if %s failed, but: %s", predicted.Leader, leader, predicted.Why),
+			cmp.Or(forecast.LinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
 	}
 	for _, name := range failover.HeldStandbys {
 		e.reportHeldStandby(name)
@@ -308,13 +295,13 @@ func (e *evaluation) reportHeldStandby(name string) {
 }
 
 // forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.
-func (e *evaluation) forecast(failed string) forecast.Forecast {
+func (e *evaluation) forecast(failed string) health.Forecast {
 	var lost []string
 	if _, ok := e.clusterState.Member(failed); ok { // a member without a key counts as failed anyway
 		lost = append(lost, failed)
 	}
 	if e.isDCSOutage() {
-		lost = append(lost, forecast.LostDCS)
+		lost = append(lost, health.LostDCS)
 	}
 	f, _ := forecast.WhatIf(e.Snapshot, e.statuses(), lost...) // it fails only for a name that is not a member
 	return f
@@ -352,7 +339,7 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	return status
 }
 
-func (e *evaluation) reportNoLeader(f forecast.Forecast) {
+func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
 		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
@@ -388,6 +375,6 @@ func (e *evaluation) checkWrites() {
 }
 
 // remedyOf lists the changes that would restore writes according to a forecast.
-func remedyOf(f forecast.Forecast, otherwise string) string {
+func remedyOf(f health.Forecast, otherwise string) string {
 	return cmp.Or(strings.Join(f.Remedies, "; or "), otherwise)
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -23,15 +24,15 @@ const observedTimeout = 2 * time.Second
 // Judge returns the verdict that the metrics, the status page, list and explain show. It applies the rules of Evaluate,
 // with the default thresholds, to what the agents have already observed, so it causes no work in PostgreSQL or the DCS.
 // If client is nil, the disks, slots and certificates of other members are not checked.
-func Judge(ctx context.Context, client DiagnosticsClient, o api.Observation) api.Verdict {
+func Judge(ctx context.Context, client DiagnosticsClient, o api.Observation) health.Verdict {
 	options := DefaultOptions()
 	options.omitSurvival = true
-	return Evaluate(collectObserved(ctx, client, o), options).verdict()
+	return verdictOf(Evaluate(collectObserved(ctx, client, o), options))
 }
 
-func (r Result) verdict() api.Verdict {
+func verdictOf(r Result) health.Verdict {
 	isNote := func(f Finding) bool { return f.Severity == OK }
-	v := api.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote)}
+	v := health.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote)}
 	if r.Failover != nil {
 		v.FailoverPossible = &r.Failover.Possible
 	}

@@ -1,15 +1,15 @@
 package check
 
 import (
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // checkSites reports the sites whose loss the cluster does not survive, and returns the forecast for each site.
-func (e *evaluation) checkSites() (sites []api.SiteOverview) {
+func (e *evaluation) checkSites() (sites []health.SiteOverview) {
 	config := e.clusterState.Config
 	for _, f := range forecast.ForecastEachSite(e.Snapshot, e.statuses()) {
-		site := f.Overview(e.clusterState.Leader.Name)
+		site := forecast.SiteOverview(f, e.clusterState.Leader.Name)
 		sites = append(sites, site)
 		if !f.CommitsSurvive {
 			e.addFinding(Warning, codeSiteLossLosesCommits, "",

@@ -96,12 +96,3 @@ func (e *evaluation) checkVerification(m Member) {
 			"enable checksums with pg_checksums on one stopped member at a time")
 	}
 }
-
-// describeVerifications says how much data a deep check has read.
-func (r Result) describeVerifications() string {
-	var parts []string
-	for _, name := range r.Members {
-		parts = append(parts, formatBytes(uint64(r.Verifications[name].Bytes))+" on "+name)
-	}
-	return "read " + strings.Join(parts, ", ")
-}

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 )
@@ -102,7 +103,7 @@ func describeDelays(o events.Outage) (text string) {
 }
 
 // describeRemedies formats the remedies of a forecast.
-func describeRemedies(f Forecast) string {
+func describeRemedies(f health.Forecast) string {
 	if len(f.Remedies) == 0 {
 		return ""
 	}
@@ -166,16 +167,16 @@ func describePhase(phase string, o events.Outage) string {
 		return "waiting for the requested candidate"
 	case policy.ReasonAcquiring:
 		return "acquiring the lease"
-	case policy.ReasonPromoting, journal.StepPromote:
+	case policy.ReasonPromoting, api.StepPromote:
 		return "promoting PostgreSQL"
-	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, journal.StepStart, journal.StepConfigure, journal.StepAwaitConnections,
+	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, api.StepStart, api.StepConfigure, api.StepAwaitConnections,
 		policy.Reason(policy.TaskStartPrimary), policy.Reason(policy.TaskStartReplica):
 		return "starting PostgreSQL"
-	case journal.StepStop, journal.StepCheckpoint, journal.StepDrain, journal.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,
+	case api.StepStop, api.StepCheckpoint, api.StepDrain, api.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,
 		policy.ReasonNoLease, policy.ReasonOrphans, policy.ReasonForeignServer, policy.Reason(policy.TaskFence),
 		policy.Reason(policy.TaskDemote):
 		return "stopping PostgreSQL"
-	case policy.ReasonReleasing, journal.StepRelease:
+	case policy.ReasonReleasing, api.StepRelease:
 		return "releasing the lease"
 	case policy.Reason(policy.TaskFindWALEnd):
 		return "finding the end of the WAL"
@@ -183,7 +184,7 @@ func describePhase(phase string, o events.Outage) string {
 		return "sending the last WAL to a standby"
 	case policy.ReasonNotEligible:
 		return fmt.Sprintf("until %s became eligible for promotion", o.To)
-	case journal.StepObserve:
+	case api.StepObserve:
 		return "verifying that PostgreSQL accepts writes"
 	}
 	return "in phase " + phase

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -168,7 +169,7 @@ func describeFence(a api.PollResult, paused bool) string {
 }
 
 // describeForecast describes what a forecast means for writing clients. leader is the current leader.
-func describeForecast(f Forecast, leader string) string {
+func describeForecast(f health.Forecast, leader string) string {
 	after, lost := "", "no acknowledged commits are lost"
 	if f.Outage > 0 {
 		after = " within " + f.DescribeOutage()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -64,7 +65,7 @@ func (w *simulation) recordSplitVotes(voters cluster.DCSVoters) {
 }
 
 // blameBrokenLinks adds the broken links to a forecast without writes, if repairing them would improve it.
-func (w *simulation) blameBrokenLinks(f *Forecast, snap dcs.Snapshot) {
+func (w *simulation) blameBrokenLinks(f *health.Forecast, snap dcs.Snapshot) {
 	if f.Writes || len(w.brokenLinks) == 0 {
 		return
 	}
@@ -96,7 +97,7 @@ func (w *simulation) describeBrokenLinks() string {
 const repairLinksPrefix = "repair the network "
 
 // LinkRemedy returns the remedy that concerns broken links, or "". Unlike the others, it applies before the failure.
-func (f Forecast) LinkRemedy() string {
+func LinkRemedy(f health.Forecast) string {
 	if len(f.Remedies) > 0 && strings.HasPrefix(f.Remedies[0], repairLinksPrefix) {
 		return f.Remedies[0]
 	}

@@ -11,8 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/slotname"
@@ -28,7 +27,7 @@ type clusterView struct {
 	dcsDown  bool // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
-	leaderLossForecast Forecast
+	leaderLossForecast health.Forecast
 	simulation         *simulation
 	successor          *simMember
 	candidates         map[string]candidate
@@ -36,44 +35,43 @@ type clusterView struct {
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // statuses holds the members' status and events. Forecasts are computed as in WhatIf.
-func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) api.Overview {
+func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) health.Overview {
 	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses}
 	var all []events.Event
 	for _, a := range statuses {
 		all = append(all, a.Events...)
 	}
-	return s.buildOverview(scope, journal.NewReport(all, now), now)
+	return s.buildOverview(scope, NewHistory(all, now), now)
 }
 
-// LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
+// LocalOverview is like NewOverview, as seen by the member self. dcsDown reports that the member cannot reach the DCS, and
 // that snap is the last content that it read. The outages in history are replaced by copies with advice, which the
 // result shares.
-func LocalOverview(self component.Identity, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool,
-	history *journal.Report,
-	now time.Time) api.Overview {
+func LocalOverview(scope, self string, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool, history *History,
+	now time.Time) health.Overview {
 	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
-	o := s.buildOverview(self.Scope, *history, now)
+	o := s.buildOverview(scope, *history, now)
 	history.Outages = o.Outages
-	o.By = self.Name
+	o.By = self
 	s.correctForDCSOutage(&o)
 	return o
 }
 
 // forecastWithout forecasts what happens if the given members fail now.
-func (s *clusterView) forecastWithout(members ...string) (f Forecast, w *simulation, next *simMember) {
+func (s *clusterView) forecastWithout(members ...string) (f health.Forecast, w *simulation, next *simMember) {
 	if s.dcsDown {
-		members = append(members, LostDCS)
+		members = append(members, health.LostDCS)
 	}
 	return simulateFailure(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *clusterView) buildOverview(scope string, history journal.Report, now time.Time) api.Overview {
+func (s *clusterView) buildOverview(scope string, history History, now time.Time) health.Overview {
 	s.leaderLossForecast, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
 	s.candidates = s.simulation.evaluateCandidates()
-	o := api.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
+	o := health.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), LostLeader: s.describeLeaderReplacement(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
-		Members:     []api.MemberOverview{},
+		Members:     []health.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.memberOverview(m))
@@ -85,7 +83,7 @@ func (s *clusterView) buildOverview(scope string, history journal.Report, now ti
 	if !s.dcsDown {
 		o.Survival = DescribeSurvival(s.snap, s.statuses)
 		for _, f := range ForecastEachSite(s.snap, s.statuses) {
-			o.Sites = append(o.Sites, f.Overview(o.Leader))
+			o.Sites = append(o.Sites, SiteOverview(f, o.Leader))
 		}
 	}
 	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))
@@ -105,7 +103,7 @@ func (s *clusterView) leaderPromotedAt() time.Time {
 
 // membersWithoutEvents returns the members whose events are unavailable, including those of the last outage whose keys
 // have expired.
-func (s *clusterView) membersWithoutEvents(o api.Overview) (names []string) {
+func (s *clusterView) membersWithoutEvents(o health.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
 	}
@@ -132,9 +130,9 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 	return max(s.Status.Optime, s.statusOf(s.Leader.Name).Status.Location)
 }
 
-func (s *clusterView) memberOverview(m cluster.Member) api.MemberOverview {
+func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
 	a := s.statusOf(m.Name)
-	o := api.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+	o := health.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: describePendingRestarts(m)}
 	if m.Preparing != "" {
 		o.Due = append(o.Due, "preparing the "+m.Preparing)
@@ -248,7 +246,7 @@ func (s *clusterView) describeDepartedMembers() string {
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
-func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount int) {
+func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCount int) {
 	var unreachable, unhealthy, notRunning []string
 	for _, m := range o.Members {
 		if m.Eligible {
@@ -288,7 +286,7 @@ func (s *clusterView) problems(o api.Overview) (issues []string, eligibleCount i
 }
 
 // summary describes the cluster in one sentence and reports whether it is healthy.
-func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
+func (s *clusterView) summary(o health.Overview) (text string, healthy bool) {
 	issues, eligibleCount := s.problems(o)
 	a := s.statusOf(o.Leader)
 	unmanaged := api.FindProblem(problem.UnmanagedPrimary, s.statuses...)
@@ -345,10 +343,10 @@ func (s *clusterView) summary(o api.Overview) (text string, healthy bool) {
 var errNotPolled = errors.New("the member has no REST API address in the DCS")
 
 // CarryLastContact fills in the last contact with unreachable members from the previous overview.
-func CarryLastContact(members []api.MemberOverview, last api.Overview) {
+func CarryLastContact(members []health.MemberOverview, last health.Overview) {
 	for i := range members {
 		m := &members[i]
-		at := slices.IndexFunc(last.Members, func(o api.MemberOverview) bool { return o.Name == m.Name })
+		at := slices.IndexFunc(last.Members, func(o health.MemberOverview) bool { return o.Name == m.Name })
 		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
 			continue
 		}

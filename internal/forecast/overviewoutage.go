@@ -6,8 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
@@ -50,7 +49,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 	if streams {
 		return u, ends && !now.Before(u.Lease)
 	}
-	return u, now.Sub(u.LastSeen) > s.Config.LoopWait+component.PeerTimeout
+	return u, now.Sub(u.LastSeen) > s.Config.LoopWait+api.PeerTimeout
 }
 
 // acceptsWrites reports whether a member says that it accepts writes.
@@ -63,7 +62,7 @@ func acceptsWrites(a api.PollResult) bool {
 
 // correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
 // member, or another one, accepts writes.
-func (s *clusterView) correctForDCSOutage(o *api.Overview) {
+func (s *clusterView) correctForDCSOutage(o *health.Overview) {
 	if other := slices.IndexFunc(s.statuses, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
 		s.showNewLeader(o, s.statuses[other].Member)
 		return
@@ -83,10 +82,10 @@ func (s *clusterView) correctForDCSOutage(o *api.Overview) {
 }
 
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
-func (s *clusterView) showNewLeader(o *api.Overview, leader string) {
+func (s *clusterView) showNewLeader(o *health.Overview, leader string) {
 	unknown := "unknown, because " + o.By + " cannot reach the DCS"
 	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
-	o.Since, o.Why = journal.Report{Leaderships: o.Leaderships, Outages: o.Outages}.LeaderSince(leader)
+	o.Since, o.Why = History{Leaderships: o.Leaderships, Outages: o.Outages}.LeaderSince(leader)
 	o.Commits, o.LostLeader = unknown, unknown
 	o.Summary = fmt.Sprintf("%s reports that it is the leader and accepts writes; %s cannot confirm this because it "+
 		"cannot reach the DCS",

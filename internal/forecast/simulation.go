@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -60,8 +60,8 @@ type simMember struct {
 func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
 	w := &simulation{beforeFailure: cluster.FromSnapshot(snap), statuses: statuses, failedMembers: lost}
 	w.policyConfig.Dynamic = w.beforeFailure.Config.Dynamic
-	_, member := w.beforeFailure.Member(LostDCS)
-	w.dcsDown = slices.Contains(lost, LostDCS) && !member
+	_, member := w.beforeFailure.Member(health.LostDCS)
+	w.dcsDown = slices.Contains(lost, health.LostDCS) && !member
 	for _, a := range statuses {
 		if m, ok := w.beforeFailure.Member(a.Member); ok && a.Err == nil && !slices.Contains(lost, a.Member) {
 			w.survivors = append(w.survivors, w.newMember(a, m, snap))
@@ -203,7 +203,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
 	s.lease.AllowAcquirePaused(w.failoverRequest.Candidate == s.Member)
 	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
-		Lease: leaseholder.PolicyView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
+		Lease: api.LeaseView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}
 	if own := s.Status.Pgregent; own != nil && own.LastResort {
@@ -365,7 +365,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 	}
 	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
 		statuses = withoutDCSFailures(statuses)
-		try(remedyRestoreDCS, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == LostDCS }),
+		try(remedyRestoreDCS, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == health.LostDCS }),
 			func(*simulation) {})
 		return all
 	}

@@ -7,40 +7,24 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
-// SiteForecast describes a cluster after the loss of whole sites; see WhatIfSitesLost.
-type SiteForecast struct {
-	Forecast
-	Sites []string // the lost sites
-	// CommitsSurvive reports whether every acknowledged commit is guaranteed to exist on a remaining member. That can
-	// be false although Loses is too: no member is promoted that may lack commits.
-	CommitsSurvive bool
-	// DCSMajorityLost reports whether the embedded DCS loses its majority. A witness counts as being in a site of its
-	// own. The servers of an external DCS are unknown and assumed to keep their majority.
-	DCSMajorityLost bool
-	// DCSAssumption is what the forecast takes for granted about the DCS, or empty if all its voters are members.
-	DCSAssumption string
-	// CommitsAdvice is what to change beforehand so that CommitsSurvive holds, and WritesAdvice so that writes continue.
-	// Each is empty if nothing has to change.
-	CommitsAdvice, WritesAdvice string
-}
-
 // WhatIfSitesLost is like WhatIf for all members of the given sites. LostDCS adds a DCS outage, unless a site has that
 // name.
-func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...string) (SiteForecast, error) {
+func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...string) (health.SiteForecast, error) {
 	c := cluster.FromSnapshot(snap)
-	var f SiteForecast
+	var f health.SiteForecast
 	var lost []string
 	for _, site := range sites {
 		switch members := c.MembersInSite(site); {
 		case len(members) > 0:
 			f.Sites, lost = append(f.Sites, site), append(lost, members...)
-		case site == LostDCS:
-			lost = append(lost, LostDCS)
+		case site == health.LostDCS:
+			lost = append(lost, health.LostDCS)
 		default:
 			return f, fmt.Errorf("no member is in site %q; the members' sites are: %s", site,
 				cmp.Or(strings.Join(c.Sites(), ", "), "none"))
@@ -68,7 +52,7 @@ func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...stri
 
 // ForecastEachSite returns a forecast for the loss of each site. It returns nil unless the cluster has a leader and
 // spans at least two sites.
-func ForecastEachSite(snap dcs.Snapshot, statuses []api.PollResult) (all []SiteForecast) {
+func ForecastEachSite(snap dcs.Snapshot, statuses []api.PollResult) (all []health.SiteForecast) {
 	c := cluster.FromSnapshot(snap)
 	if c.Leader.Name == "" || len(c.Sites()) < 2 {
 		return nil
@@ -120,7 +104,7 @@ func (w *simulation) adviseOnCommits() string {
 	return "set site on every member, and add or repair replicas in the remaining sites"
 }
 
-func (w *simulation) adviseOnWrites(f SiteForecast) string {
+func (w *simulation) adviseOnWrites(f health.SiteForecast) string {
 	d := w.policyConfig.Dynamic
 	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
 	relaxed := d.SynchronousCrossSite.Relaxed()
@@ -148,8 +132,8 @@ func (w *simulation) adviseOnWrites(f SiteForecast) string {
 	return "keep a replica that can be promoted outside each site and, with failsafe_mode, at least half of the members"
 }
 
-// Describe returns a sentence that follows a label such as "If site east is lost:". leader is the current leader.
-func (f SiteForecast) Describe(leader string) string {
+// describeSiteLoss returns a sentence that follows a label such as "If site east is lost:". leader is the current leader.
+func describeSiteLoss(f health.SiteForecast, leader string) string {
 	bare := f.Forecast
 	bare.Remedies = nil // They apply after the loss.
 	text := describeForecast(bare, leader)
@@ -169,14 +153,8 @@ func (f SiteForecast) Describe(leader string) string {
 	return text
 }
 
-// Advice returns what to change beforehand so that commits survive and writes continue, or "".
-func (f SiteForecast) Advice() string {
-	all := slices.Compact([]string{f.CommitsAdvice, f.WritesAdvice})
-	return strings.Join(slices.DeleteFunc(all, func(text string) bool { return text == "" }), "; and ")
-}
-
-// Overview returns the forecast for a single site as part of a cluster overview.
-func (f SiteForecast) Overview(leader string) api.SiteOverview {
-	return api.SiteOverview{Name: f.Sites[0], IfLost: f.Describe(leader), CommitsSurvive: f.CommitsSurvive,
+// SiteOverview returns the forecast for a single site as part of a cluster overview.
+func SiteOverview(f health.SiteForecast, leader string) health.SiteOverview {
+	return health.SiteOverview{Name: f.Sites[0], IfLost: describeSiteLoss(f, leader), CommitsSurvive: f.CommitsSurvive,
 		Writes: f.Writes, Advice: f.Advice()}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
@@ -63,8 +62,8 @@ type commitStall struct {
 	minOutage     time.Duration // counted from the failure, however early the promotion is
 	blockedReason string        // why commits stay blocked, if they do
 	remedies      []string
-	unreplicated  bool     // see Forecast.Unreplicated
-	heldStandbys  []string // see Forecast.HeldStandbys
+	unreplicated  bool     // see health.Forecast.Unreplicated
+	heldStandbys  []string // see health.Forecast.HeldStandbys
 }
 
 // isWorseThan orders the stalls under different candidates, because a forecast must hold for whichever of them wins.
@@ -86,7 +85,8 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	case !w.commitsWaitForStandbys():
 		return commitStall{}
 	}
-	key := replication.VotesFromSyncKey(w.beforeFailure.Sync)
+	sync := w.beforeFailure.Sync
+	key := syncrep.Votes{Leader: sync.Leader, Quorum: sync.Quorum, Voters: syncrep.NewNames(sync.Standbys...)}
 	state, wanted := syncrep.State{Votes: key}, w.syncTarget(leader, d.SynchronousCrossSite)
 	if leader == w.beforeFailure.Leader.Name {
 		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
@@ -128,7 +128,7 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 			stall.minOutage = d.TTL + standbyReplacementTime
 		}
 		if w.refusesStandby(leader) { // So does that one, for as long as a new leader waits for any standby.
-			stall.duration = replication.FirstStandbyTimeout + standbyReplacementTime
+			stall.duration = syncrep.FirstStandbyTimeout + standbyReplacementTime
 		}
 		return stall
 	case now && isNewLeader: // It selects only standbys that stream from it.

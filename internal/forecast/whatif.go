@@ -4,48 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/problem"
 )
-
-// Forecast describes a cluster after a failure of some members; see WhatIf.
-type Forecast struct {
-	Lost   []string // the failed members, sorted
-	Leader string   // the resulting leader; empty if there is none
-	// Writes reports whether commits succeed afterwards. Outage is the approximate longest interruption of writes, or 0
-	// if there is none.
-	Writes bool
-	Outage time.Duration
-	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
-	// bytes that Leader currently lacks.
-	Loses bool
-	Lacks int64
-	// OtherCandidates names the standbys that may be promoted instead of Leader. Under a write load, it is unknown which
-	// one will have the most WAL. Lacks and UnreadySlots then describe the worst case among them and Leader.
-	OtherCandidates []string
-	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
-	// promotion, or 0 if that is negligible. Outage does not include the time for it.
-	ReplayBacklog int64
-	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
-	UnreadySlots []string
-	// Unreplicated reports whether a new leader would acknowledge commits without a synchronous standby, although
-	// synchronous_mode is on.
-	Unreplicated bool
-	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
-	// because their replay is delayed or paused.
-	HeldStandbys []string
-	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
-	Why      string
-	Remedies []string
-}
-
-// LostDCS makes WhatIf simulate a DCS outage, unless a member has this name.
-const LostDCS = "dcs"
 
 // WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and statuses
 // holds the members' status. A member that is missing from statuses or unreachable also counts as failed. If the DCS
@@ -54,12 +20,12 @@ const LostDCS = "dcs"
 // WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
 // pgregent, although they may be slightly faster than a member with the same WAL.
-func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forecast, error) {
+func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (health.Forecast, error) {
 	now := cluster.FromSnapshot(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
-		if name != LostDCS && !Voters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
-			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
+		if name != health.LostDCS && !Voters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
+			return health.Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}
 	f, _, _ := simulateFailure(snap, statuses, lost)
@@ -67,13 +33,13 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (Forec
 }
 
 // simulateFailure returns a forecast, the simulation behind it, and the resulting leader.
-func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
 	f, w, next = simulateOutcome(snap, statuses, lost)
 	w.blameBrokenLinks(&f, snap)
 	return f, w, next
 }
 
-func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCS(snap, statuses, f.Lost)
 	now := w.beforeFailure
@@ -146,30 +112,6 @@ func UnreadySlots(c cluster.Cluster, standby api.PollResult) (names []string) {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
-// DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.
-func (f Forecast) DescribeUnreadySlots() string {
-	if len(f.UnreadySlots) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s",
-		strings.Join(append([]string{f.Leader}, f.OtherCandidates...), " or "), strings.Join(f.UnreadySlots, ", "))
-}
-
-// DescribeRedundancy returns a clause about Unreplicated and HeldStandbys, or "" if there is nothing to say.
-func (f Forecast) DescribeRedundancy() string {
-	held := ", because replay is delayed or paused on " + strings.Join(f.HeldStandbys, ", ")
-	const unreplicated = "later commits would exist only on the new leader until a standby follows it"
-	switch {
-	case f.Unreplicated && len(f.HeldStandbys) > 0:
-		return unreplicated + held
-	case f.Unreplicated:
-		return unreplicated
-	case len(f.HeldStandbys) > 0:
-		return "the new leader would have too few synchronous standbys" + held
-	}
-	return ""
-}
-
 // minReplayBacklog is the smallest backlog that is reported, in bytes. Replaying less takes about 0.1 s at most.
 const minReplayBacklog = 16 << 20
 
@@ -183,28 +125,6 @@ func replayBacklog(a api.PollResult) int64 {
 	}
 	return int64(s.Received - s.Replayed)
 }
-
-// DescribeLeader returns the name of Leader, followed by OtherCandidates if there are any.
-func (f Forecast) DescribeLeader() string {
-	if len(f.OtherCandidates) == 0 {
-		return f.Leader
-	}
-	return fmt.Sprintf("%s (or %s, whichever has the most WAL)", f.Leader, strings.Join(f.OtherCandidates, " or "))
-}
-
-// DescribeReplay returns a phrase about ReplayBacklog to append to the length of the outage, or "" if there is none.
-func (f Forecast) DescribeReplay() string {
-	switch {
-	case f.ReplayBacklog == 0:
-		return ""
-	case len(f.OtherCandidates) > 0:
-		return fmt.Sprintf(" plus the time to replay up to %d MB of WAL", f.ReplayBacklog>>20)
-	}
-	return fmt.Sprintf(" plus the time to replay %d MB of WAL", f.ReplayBacklog>>20)
-}
-
-// DescribeOutage returns Outage, followed by DescribeReplay.
-func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
 
 func restoreHangs(s *simMember) bool {
 	return api.FindProblem(problem.RestoreCommandHangs, s.PollResult).Code != ""

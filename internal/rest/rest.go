@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
@@ -67,8 +68,8 @@ type (
 	FailsafeStatus      = api.FailsafeStatus
 	Fence               = api.Fence
 	PollResult          = api.PollResult
-	Overview            = api.Overview
-	MemberOverview      = api.MemberOverview
+	Overview            = health.Overview
+	MemberOverview      = health.MemberOverview
 	RestartRequest      = api.RestartRequest
 	ReinitializeRequest = api.ReinitializeRequest
 	Refusal             = api.Refusal

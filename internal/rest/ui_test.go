@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 )
 
@@ -59,7 +60,7 @@ func TestPageFields(t *testing.T) {
 			collect(f.Type)
 		}
 	}
-	collect(reflect.TypeFor[api.Overview]())
+	collect(reflect.TypeFor[health.Overview]())
 
 	reads := regexp.MustCompile(`\braw\.(\w+)`).FindAllStringSubmatch(pageScript, -1)
 	require.NotEmpty(t, reads)

@@ -3,6 +3,7 @@ package syncrep
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
@@ -110,3 +111,6 @@ func (a Acks) Without(excluded Names) Acks {
 	a.Members = a.Members.without(drop[:min(len(drop), spare)])
 	return a
 }
+
+// FirstStandbyTimeout is how long a new primary waits for a standby that is on the way, unless the mode is strict.
+const FirstStandbyTimeout = 30 * time.Second

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
@@ -32,16 +32,16 @@ func (n *fixedReport) Report() *rest.Report { return &n.report }
 func TestEveryFindingFiresAnAlert(t *testing.T) {
 	codes := append(documentedCodes(t), "not_invented_yet")
 	for _, c := range []struct {
-		severity api.Severity
+		severity health.Severity
 		after    time.Duration
 		alert    string
 	}{
-		{api.SeverityCritical, time.Minute, "PgregentCriticalFinding"},
-		{api.SeverityUnknown, 30 * time.Minute, "PgregentFinding"},
+		{health.SeverityCritical, time.Minute, "PgregentCriticalFinding"},
+		{health.SeverityUnknown, 30 * time.Minute, "PgregentFinding"},
 	} {
-		verdict := api.Verdict{Severity: c.severity}
+		verdict := health.Verdict{Severity: c.severity}
 		for _, code := range codes {
-			finding := api.Finding{Code: code, Severity: c.severity}
+			finding := health.Finding{Code: code, Severity: c.severity}
 			verdict.Findings = append(verdict.Findings, finding, finding)
 		}
 		w := httptest.NewRecorder()
@@ -81,7 +81,7 @@ func TestVerdictIsContinuous(t *testing.T) {
 		const pairs = 3 * 2
 		require.LessOrEqual(c.t, c.diagnosticsRequests.Load()-before, int64(5*pairs))
 		for _, n := range c.nodes {
-			require.Equal(c.t, &api.Verdict{Severity: api.SeverityOK, Findings: []api.Finding{}, FailoverPossible: new(true)},
+			require.Equal(c.t, &health.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true)},
 				n.Report().Verdict)
 		}
 

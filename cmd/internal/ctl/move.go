@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -135,7 +136,7 @@ func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 		return
 	}
 	statuses := s.fetchStatuses(ctx, c.Members)
-	f := forecast.Forecast{Leader: m.candidate}
+	f := health.Forecast{Leader: m.candidate}
 	for _, p := range rest.EvaluateCandidates(c, m.request(time.Time{}), statuses) {
 		if f.Leader == "" && p.Eligible && p.Connected && (m.site == "" || p.Site == m.site) {
 			f.Leader = p.Name

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // printFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the lines
 // about single members do not give.
-func (a *app) printFindings(o api.Overview) {
+func (a *app) printFindings(o health.Overview) {
 	v := o.Verdict
 	if v == nil || v.Severity == check.OK {
 		return
@@ -32,8 +32,8 @@ func (a *app) printFindings(o api.Overview) {
 }
 
 // isShownElsewhere reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
-func isShownElsewhere(o api.Overview, f api.Finding) bool {
-	i := slices.IndexFunc(o.Members, func(m api.MemberOverview) bool { return m.Name == f.Member })
+func isShownElsewhere(o health.Overview, f health.Finding) bool {
+	i := slices.IndexFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == f.Member })
 	if i < 0 {
 		return f.Code == problem.NoLeader
 	}

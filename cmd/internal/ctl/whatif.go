@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -80,7 +81,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	if len(cases) == 0 {
 		cases = forecast.Machines(s.snap)
 	}
-	var forecasts []forecast.Forecast
+	var forecasts []health.Forecast
 	for _, lost := range cases {
 		f, err := forecast.WhatIf(s.snap, statuses, s.lostMembers(lost)...)
 		if err != nil {
@@ -101,7 +102,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 }
 
 // printForecast prints the verdict for one case, followed by the details.
-func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
+func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailure(f.Lost)
 	leaderIsStarting := f.Leader == s.clusterState.Leader.Name && s.clusterState.LeaderIsStarting()
 	resumesByItself := !f.Writes && len(f.Remedies) == 0
@@ -141,7 +142,7 @@ func (s *session) printForecast(f forecast.Forecast, dataLoss string) {
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {
-		if _, isMember := s.clusterState.Member(name); name == forecast.LostDCS && !isMember {
+		if _, isMember := s.clusterState.Member(name); name == health.LostDCS && !isMember {
 			name = "the DCS"
 		}
 		names = append(names, name)
@@ -154,7 +155,7 @@ func (s *session) describeFailure(lost []string) string {
 }
 
 // forecastTable returns one row per forecast, for the formats that scripts read.
-func forecastTable(forecasts []forecast.Forecast, format string) table {
+func forecastTable(forecasts []health.Forecast, format string) table {
 	list := func(all []string, separator string) any {
 		if format == "tsv" {
 			return strings.Join(all, separator)
@@ -183,13 +184,13 @@ func forecastTable(forecasts []forecast.Forecast, format string) table {
 func (s *session) lostMembers(lost string) []string {
 	all := strings.Split(lost, ",")
 	if s.status.Cached != nil && s.status.Cached.Stale {
-		all = append(all, forecast.LostDCS)
+		all = append(all, health.LostDCS)
 	}
 	return all
 }
 
 // describeDataLoss describes which commits may be lost, for clients or for the consumers of logical slots.
-func describeDataLoss(f forecast.Forecast) string {
+func describeDataLoss(f health.Forecast) string {
 	commits := fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
 	switch slots := f.DescribeUnreadySlots(); {
 	case f.Leader == "":

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // The loss of a synchronous standby can stop writes although the leader stays the same.
@@ -17,7 +17,7 @@ func TestForecastWithOutageIsNotOK(t *testing.T) {
 		var out strings.Builder
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.clusterState.Leader.Name = "pg1"
-		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage}, "none")
+		s.printForecast(health.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage}, "none")
 		require.Regexp(t, verdict, out.String())
 	}
 }
@@ -28,7 +28,7 @@ func TestForecastWhileLeaderIsStarting(t *testing.T) {
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.clusterState.Leader.Name = "pg1"
 		s.clusterState.Members = []cluster.Member{{Name: "pg1", State: cluster.StateStarting}}
-		s.printForecast(forecast.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Remedies: remedies}, "none")
+		s.printForecast(health.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Remedies: remedies}, "none")
 		require.Regexp(t, verdict, out.String())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/forecast"
 )
 
@@ -14,7 +15,7 @@ func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format st
 	if err != nil {
 		return err
 	}
-	var forecasts []forecast.SiteForecast
+	var forecasts []health.SiteForecast
 	for _, lost := range cases {
 		f, err := forecast.WhatIfSitesLost(s.snap, statuses, s.lostMembers(lost)...)
 		if err != nil {
@@ -38,8 +39,8 @@ func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format st
 }
 
 // siteForecastTable adds the columns for sites to forecastTable.
-func siteForecastTable(forecasts []forecast.SiteForecast, format string) table {
-	plain := make([]forecast.Forecast, len(forecasts))
+func siteForecastTable(forecasts []health.SiteForecast, format string) table {
+	plain := make([]health.Forecast, len(forecasts))
 	for i, f := range forecasts {
 		plain[i] = f.Forecast
 	}
@@ -54,7 +55,7 @@ func siteForecastTable(forecasts []forecast.SiteForecast, format string) table {
 }
 
 // describeSiteDataLoss is like describeDataLoss, but also covers a cluster that is left without a leader.
-func describeSiteDataLoss(f forecast.SiteForecast) string {
+func describeSiteDataLoss(f health.SiteForecast) string {
 	switch {
 	case f.Loses:
 		return describeDataLoss(f.Forecast)
@@ -64,9 +65,9 @@ func describeSiteDataLoss(f forecast.SiteForecast) string {
 	return "the latest acknowledged commits may exist only in the lost site"
 }
 
-func describeDCSMajority(f forecast.SiteForecast) string {
+func describeDCSMajority(f health.SiteForecast) string {
 	switch {
-	case f.DCSMajorityLost || slices.Contains(f.Lost, forecast.LostDCS):
+	case f.DCSMajorityLost || slices.Contains(f.Lost, health.LostDCS):
 		return "lost"
 	case f.DCSAssumption != "":
 		return "unknown; the forecast assumes that " + f.DCSAssumption

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -59,7 +60,7 @@ type Disk interface {
 
 // Timeouts that several components have to agree on.
 const (
-	PeerTimeout     = 700 * time.Millisecond // one request to another member
-	ProbeTimeout    = 2 * time.Second        // one probe of another server's WAL
-	ExitSaveTimeout = time.Second            // how long the agent waits on exit for a file that is being written
+	PeerTimeout     = api.PeerTimeout // one request to another member
+	ProbeTimeout    = 2 * time.Second // one probe of another server's WAL
+	ExitSaveTimeout = time.Second     // how long the agent waits on exit for a file that is being written
 )

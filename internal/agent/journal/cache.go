@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -17,7 +18,7 @@ import (
 type Cache struct {
 	byMember           map[string]memberEvents // the values are immutable
 	ChangedSinceReport bool                    // since the last report
-	LastReport         Report
+	LastReport         forecast.History
 }
 
 // memberEvents holds one member's events, oldest first.
@@ -48,45 +49,7 @@ const (
 	maxCachedEvents = 1000
 	// maxEventDisorder is how far out of chronological order a member may record an event.
 	maxEventDisorder = time.Minute
-	// maxTimelineEvents is how many of the newest events a report uses. A thousand outages take less than 100 ms.
-	maxTimelineEvents = 15_000
 )
-
-// Report is the history reconstructed from the members' events.
-type Report struct {
-	Leaderships []events.Leadership
-	Outages     []events.Outage
-	Incidents   []events.Incident
-}
-
-// NewReport builds a report from events in any order. It sorts all in place.
-func NewReport(all []events.Event, now time.Time) Report {
-	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
-	cut := max(0, len(all)-maxTimelineEvents)
-	leaderships, outages := events.Reconstruct(all[cut:], now)
-	if cut > 0 && len(outages) > 1 { // The oldest entries may depend on events that were cut off.
-		leaderships, outages = leaderships[:len(leaderships)-1], outages[:len(outages)-1]
-	}
-	return Report{Leaderships: append([]events.Leadership{}, leaderships...),
-		Outages: append([]events.Outage{}, outages...), Incidents: events.Incidents(all, now)}
-}
-
-// LeaderSince returns since when and why a member has been the leader, ignoring restarts. The time is zero if it is
-// unknown.
-func (a Report) LeaderSince(leader string) (since time.Time, why string) {
-	for i, l := range a.Leaderships {
-		if l.Member != leader || i == 0 && !l.Until.IsZero() {
-			break
-		}
-		since = l.From
-	}
-	for _, o := range a.Outages {
-		if o.To == leader && o.Ended.Add(-time.Duration(o.StandbyWait)).Equal(since) {
-			why = o.Why
-		}
-	}
-	return since, why
-}
 
 // Update fetches a member's new events and merges them into the cache. It yields the host while it merges.
 func (m *Cache) Update(host sched.Host, member string,
@@ -112,7 +75,7 @@ func (m *Cache) put(member string, r memberEvents) {
 }
 
 // SetReport stores the report for the currently cached events.
-func (m *Cache) SetReport(a Report) { m.LastReport, m.ChangedSinceReport = a, false }
+func (m *Cache) SetReport(a forecast.History) { m.LastReport, m.ChangedSinceReport = a, false }
 
 // Clone returns a copy that may be read without the host's lock.
 func (m *Cache) Clone() Cache { return Cache{byMember: maps.Clone(m.byMember)} }

@@ -2,5 +2,5 @@
 //
 // [Log] derives events from each HA cycle and stores them in the state directory. [WriteTracker] tells it when
 // PostgreSQL started and stopped accepting writes. [Tracer] splits a failover or another operation into timed phases.
-// [Cache] holds the events of all members, from which [NewReport] reconstructs the cluster's history.
+// [Cache] holds the events of all members, from which forecast.NewHistory reconstructs the cluster's history.
 package journal

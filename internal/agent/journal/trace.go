@@ -122,7 +122,7 @@ func (t *Tracer) operationKind(r policy.Reason) string {
 		return "bootstrap"
 	case t.previousSteadyReason == "":
 		return "start"
-	case isLeaderReason(t.previousSteadyReason) && isLeaderReason(r) && saw(policy.ReasonRestarting, StepStart):
+	case isLeaderReason(t.previousSteadyReason) && isLeaderReason(r) && saw(policy.ReasonRestarting, api.StepStart):
 		return "restart"
 	case isLeaderReason(t.previousSteadyReason) && isLeaderReason(r):
 		return "stall"
@@ -130,7 +130,7 @@ func (t *Tracer) operationKind(r policy.Reason) string {
 		return "switchover"
 	case isLeaderReason(r):
 		return "failover"
-	case isLeaderReason(t.previousSteadyReason) && t.seenPhases[StepRelease]:
+	case isLeaderReason(t.previousSteadyReason) && t.seenPhases[api.StepRelease]:
 		return "handover"
 	case isLeaderReason(t.previousSteadyReason):
 		return "demotion"
@@ -156,19 +156,3 @@ func (t *Tracer) observeDuration(name string, took time.Duration) {
 	h.Sum += took.Seconds()
 	t.Histograms[name] = h
 }
-
-// Phase names for the steps of tasks.
-const (
-	StepCheckpoint       = "checkpoint"
-	StepBeforeStop       = "before-stop" // the script
-	StepStop             = "stop"
-	StepRelease          = "release"
-	StepDrain            = "finish-shutdown" // waiting for the archiver and WAL senders after the release
-	StepConfigure        = "configure"
-	StepStart            = "start"
-	StepAwaitConnections = "accept"
-	StepPromote          = "promote"
-	StepPreserveWAL      = "preserve-wal"
-	StepRewind           = "rewind"
-	StepObserve          = "observe" // observing the result of a task
-)

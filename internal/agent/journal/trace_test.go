@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -22,8 +23,8 @@ func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 	t.Helper()
 	var now time.Duration
 	tr := &Tracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
-	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, StepCheckpoint: true,
-		StepStop: true, StepRelease: true, StepObserve: true}
+	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, api.StepCheckpoint: true,
+		api.StepStop: true, api.StepRelease: true, api.StepObserve: true}
 	for _, l := range lines {
 		now += time.Duration(l.after) * time.Millisecond
 		if steps[l.what] {
@@ -41,7 +42,7 @@ func ms(name string, n int) rest.Phase {
 
 func TestTrace(t *testing.T) {
 	take := []traceStep{{0, "follower"}, {1000, "no-leader"}, {5, "acquiring"}, {4, "promoting"}, {2, "promoting"},
-		{3, "promote"}, {70, StepObserve}, {6, "leader"}, {2000, "leader"}}
+		{3, "promote"}, {70, api.StepObserve}, {6, "leader"}, {2000, "leader"}}
 	want := []rest.Phase{ms("no-leader", 5), ms("acquiring", 4), ms("promoting", 5), ms("promote", 70), ms("observe", 6)}
 	for released, kind := range map[bool]string{true: "switchover", false: "failover"} {
 		ops := traceOf(t, take, released)
@@ -54,16 +55,16 @@ func TestTrace(t *testing.T) {
 	}
 
 	for kind, lines := range map[string][]traceStep{
-		"handover": {{0, "leader"}, {1, "switchover"}, {1, "demote"}, {0, StepCheckpoint}, {1, StepStop},
-			{1, StepRelease}, {1, StepObserve}, {1, "rejoining"}, {1, "follower"}},
+		"handover": {{0, "leader"}, {1, "switchover"}, {1, "demote"}, {0, api.StepCheckpoint}, {1, api.StepStop},
+			{1, api.StepRelease}, {1, api.StepObserve}, {1, "rejoining"}, {1, "follower"}},
 		"demotion":  {{0, "leader"}, {1, "deadline"}, {1, "fencing"}, {1, "rejoining"}, {1, "follower"}},
 		"restart":   {{0, "leader"}, {1, "restarting"}, {1, "leader"}},
 		"stall":     {{0, "leader"}, {1, "dcs-unreachable"}, {1, "failsafe-active"}},
-		"rejoin":    {{0, "follower"}, {1, "rejoining"}, {1, "start replica"}, {1, StepObserve}, {1, "follower"}},
+		"rejoin":    {{0, "follower"}, {1, "rejoining"}, {1, "start replica"}, {1, api.StepObserve}, {1, "follower"}},
 		"repoint":   {{0, "follower"}, {1, "repointing"}, {1, "follower"}},
 		"start":     {{1, "rejoining"}, {1, "follower"}},
 		"bootstrap": {{1, "bootstrap-race"}, {1, "bootstrapping"}, {1, "leader"}},
-		"stop":      {{0, "leader"}, {1, "stopping"}, {1, "demote"}, {1, StepObserve}, {1, "stopped"}},
+		"stop":      {{0, "leader"}, {1, "stopping"}, {1, "demote"}, {1, api.StepObserve}, {1, "stopped"}},
 	} {
 		ops := traceOf(t, lines, false)
 		require.Len(t, ops, 1, kind)

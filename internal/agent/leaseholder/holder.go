@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -350,7 +351,7 @@ func (l *Holder) HoldsLease() bool { return l.Status(l.SessionID()) == lease.Sta
 // View returns the policy's view of the lease.
 func (l *Holder) View(now time.Duration) policy.Lease {
 	l.AllowAcquirePaused(l.store.Failover.Forces(l.self.Name))
-	v := PolicyView(l.Lease, l.SessionID(), now, l.IsNewCluster())
+	v := api.LeaseView(l.Lease, l.SessionID(), now, l.IsNewCluster())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)
 	}
@@ -369,29 +370,6 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 		}
 	}
 	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.remaining(now), l.acquireBackoff.lastError
-	return v
-}
-
-// PolicyView returns the policy's view of a lease, without the metadata.
-func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
-	epoch, open := l.LatestEpoch()
-	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.NeedsRelease(), Orphan: l.HasOrphanLeaderKey(session)}
-	switch l.Status(session) {
-	case lease.StatusHeld:
-		v.Verdict = policy.VerdictHeld
-	case lease.StatusLost:
-		v.Verdict = policy.VerdictLost
-	case lease.StatusForeignLeaderKey:
-		v.Verdict = policy.VerdictLeaderForeign
-	}
-	if r, since, ok, _ := l.Record(); ok && !r.Void {
-		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld
-		v.RecordEpoch = r.Epoch
-		v.Restored = r.IsRestored()
-		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochFirstSeenAt()
-	}
-	t := l.CheckAcquire(now, fresh)
-	v.Acquirable, v.AcquirableIn, v.AcquireDetail, v.NeedVotes, v.SoleCandidate = t.Allowed, t.In, t.Why, t.NeedVotes, t.SoleCandidate
 	return v
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
@@ -41,7 +42,7 @@ type Loader struct {
 
 // measurement is a warmth with the circumstances under which it is valid.
 type measurement struct {
-	api.Warmth
+	health.Warmth
 	at              time.Duration
 	leader          string
 	postmasterStart time.Time
@@ -86,7 +87,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 		return postgres.Warmth{}, err
 	}
 	l.last = &measurement{
-		Warmth:          api.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
+		Warmth:          health.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
 		at:              l.host.Now(),
 		leader:          q.Leader,
 		postmasterStart: postmasterStart,
@@ -107,7 +108,7 @@ func (l *Loader) Cancel() {
 
 // Warmth returns the latest measurement. It returns nil if there is none, if it is too old, or if it was made for
 // another leader or before a restart of PostgreSQL.
-func (l *Loader) Warmth() *api.Warmth {
+func (l *Loader) Warmth() *health.Warmth {
 	m := l.last
 	if m == nil || l.host.Now()-m.at > warmthLifetime {
 		return nil

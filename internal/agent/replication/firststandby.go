@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -17,9 +16,6 @@ import (
 // not reload while a checkpoint or restartpoint writes at full speed (hazard B2). A change between two values that are not
 // empty does not involve it. So that no commit after a promotion is asynchronous, the setting is never empty on a standby,
 // and a new primary does not empty it while its first standby is on the way.
-
-// FirstStandbyTimeout is how long a new primary waits for a standby that is on the way, unless the mode is strict.
-const FirstStandbyTimeout = 30 * time.Second
 
 // replicaNames identifies the work that reconcileReplica has done.
 type replicaNames struct {
@@ -61,7 +57,7 @@ func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switc
 func (c *Sync) awaitsStandby() bool {
 	absentFor := c.host.Now() - c.standbyLastSeenAt
 	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isOnTheWay)
-	return absentFor < c.config.LoopWait || expected && absentFor < FirstStandbyTimeout
+	return absentFor < c.config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout
 }
 
 // isOnTheWay reports whether a member can be expected to stream from this primary without a crash recovery, a rewind, a
@@ -116,5 +112,5 @@ func (c *Sync) NeedsCheckpointer() bool {
 	}
 	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.store.Members, comingUp)
 	// A member that has diverged cannot be rewound before the checkpoint, so the delay is limited.
-	return changeIsDue && c.host.Now()-c.primarySince < FirstStandbyTimeout+c.config.LoopWait
+	return changeIsDue && c.host.Now()-c.primarySince < syncrep.FirstStandbyTimeout+c.config.LoopWait
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -151,7 +151,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		"on":  "the DCS is unreachable, and a remains the leader",
 		"off": "the DCS is unreachable, and a will be demoted",
 	} {
-		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: forecast.LostDCS}
+		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: health.LostDCS}
 		play := s.begin(t)
 		s.lose(t, play)
 		s.do(t, play, "run 1s")

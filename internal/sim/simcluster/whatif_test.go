@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // situation is a cluster and the members that fail in it.
@@ -99,7 +99,7 @@ func (situation) do(t *testing.T, play *Scenario, commands string) {
 func (s situation) lose(t *testing.T, play *Scenario) {
 	t.Helper()
 	for name := range strings.FieldsSeq(s.lost) {
-		if name != forecast.LostDCS {
+		if name != health.LostDCS {
 			s.do(t, play, "kill "+name)
 			continue
 		}
@@ -110,7 +110,7 @@ func (s situation) lose(t *testing.T, play *Scenario) {
 }
 
 // forecastOf requests a forecast from one of the members, possibly one that is about to fail.
-func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
+func forecastOf(t *testing.T, w *World, lost []string) (f health.Forecast) {
 	t.Helper()
 	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.AgentRunning() && !n.isPatroni })]
 	err, done := error(nil), false
@@ -295,7 +295,7 @@ func atRandom(seed uint64) (s situation) {
 		}
 	}
 	if r.IntN(4) == 0 {
-		s.lost += " " + forecast.LostDCS
+		s.lost += " " + health.LostDCS
 	}
 	return s
 }
@@ -311,7 +311,7 @@ func TestWhatIfAtRandom(t *testing.T) {
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
 		if slices.ContainsFunc(lost, func(name string) bool {
-			return name != forecast.LostDCS &&
+			return name != health.LostDCS &&
 				!w.Node(name).AgentRunning()
 		}) {
 			continue // it is already down

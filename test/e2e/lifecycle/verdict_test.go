@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
@@ -26,18 +26,18 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 	witness := c.Join("pg3", "--witness")
 	leader := c.AwaitHealthy()
 	get := prometheusClient(t, leader.PKIFile(""))
-	awaitVerdict := func(want api.Severity) {
+	awaitVerdict := func(want health.Severity) {
 		for _, m := range members {
 			line := fmt.Sprintf("pgregent_verdict{scope=\"main\",name=%q} %d\n", m.Name, want.ExitStatus())
 			initrig.Await(func() bool { return strings.Contains(get(m, "/metrics"), line) })
 			require.Contains(t, get(m, "/metrics"), line)
 		}
 	}
-	awaitVerdict(api.SeverityOK)
+	awaitVerdict(health.SeverityOK)
 	require.NotContains(t, leader.Run("list"), "pgregent check")
 
 	witness.Kill()
-	awaitVerdict(api.SeverityCritical)
+	awaitVerdict(health.SeverityCritical)
 	const summary = "CRITICAL: cluster main: failover_impossible, dcs_voter_unreachable (pg3)"
 	var out string
 	initrig.Await(func() bool { // The witness may have been the raft leader.
@@ -47,15 +47,15 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 	require.Contains(t, out, summary)
 	for _, m := range members {
 		require.Contains(t, m.Run("list"), summary)
-		var o api.Overview
+		var o health.Overview
 		require.NoError(t, json.Unmarshal([]byte(get(m, "/overview")), &o))
-		require.Equal(t, api.SeverityCritical, o.Verdict.Severity)
+		require.Equal(t, health.SeverityCritical, o.Verdict.Severity)
 		require.Contains(t, get(m, "/metrics"), `code="failover_impossible",severity="critical",member=""} 1`)
 	}
 	t.Log(leader.Run("list"))
 
 	witness.Start()
-	awaitVerdict(api.SeverityOK)
+	awaitVerdict(health.SeverityOK)
 }
 
 // prometheusClient returns a function that sends requests with the scheme, CA and credentials of

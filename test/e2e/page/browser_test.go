@@ -18,7 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -29,20 +29,20 @@ var shots = flag.String("shots", "", "directory for screenshots; must be writabl
 type node struct {
 	rest.Node
 	mu   sync.Mutex
-	over api.Overview
+	over health.Overview
 	err  error
 }
 
 func (n *node) Report() *rest.Report { return &rest.Report{} }
 
-func (n *node) Overview(context.Context) (api.Overview, error) {
+func (n *node) Overview(context.Context) (health.Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.over, n.err
 }
 
 // setOverview replaces the result of Overview.
-func (n *node) setOverview(o api.Overview, err error) {
+func (n *node) setOverview(o health.Overview, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over, n.err = o, err
@@ -161,7 +161,7 @@ func (b tab) setViewport(width int64, scheme string) {
 }
 
 // open loads the status page for a cluster overview.
-func (b tab) open(o api.Overview) *node {
+func (b tab) open(o health.Overview) *node {
 	n := &node{over: o}
 	_, at := serve(b.t, n, rest.Options{}, "127.0.0.1:0")
 	do(b, chromedp.Navigate("http://"+at+"/ui"))

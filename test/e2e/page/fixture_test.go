@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -85,8 +85,8 @@ func failover(at time.Time) events.Outage {
 	})
 }
 
-func member(name, host, role string, lag int64) api.MemberOverview {
-	return api.MemberOverview{Name: name, Host: host, Page: "http://" + host + "/ui",
+func member(name, host, role string, lag int64) health.MemberOverview {
+	return health.MemberOverview{Name: name, Host: host, Page: "http://" + host + "/ui",
 		Role: role, State: "running", Upstream: fra1, Timeline: 9,
 		LSN: wal.LSN(0x2B5D0148E0 - lag), Lag: &lag, Reachable: true, Version: "0.2.0", Bounded: true, Eligible: true,
 		Fence: "a primary stops by its lease deadline, even if the agent fails", Detail: "following " + fra1,
@@ -95,14 +95,14 @@ func member(name, host, role string, lag int64) api.MemberOverview {
 
 // healthy returns a writable three-member cluster whose history has a switchover, a restart in place, a failover with
 // data loss, and another switchover.
-func healthy() api.Overview {
-	o := api.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
+func healthy() health.Overview {
+	o := health.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
 		Summary:    fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
 		Commits:    "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
 		LostLeader: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
 		Archive:    "complete up to 2B/5C000000",
 		Failsafe:   "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
-		Members: []api.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
+		Members: []health.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
 			member(fra2, "10.0.1.12:5432", "quorum standby", 0),
 			member(ams1, "10.8.0.7:5432", "quorum standby", 1_198_304)},
 		Outages: []events.Outage{switchover(ams1, fra1, now.Add(-50*time.Hour)), failover(now.Add(-3 * day)),
@@ -127,7 +127,7 @@ func healthy() api.Overview {
 }
 
 // down returns the healthy cluster after its leader's disk filled up, with no eligible candidate.
-func down() api.Overview {
+func down() health.Overview {
 	const full = "the WAL file system (/srv/pg/wal) is full: 3 MB available; free some space"
 	o, began := healthy(), now.Add(-4*time.Minute-12*time.Second)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
@@ -162,7 +162,7 @@ func down() api.Overview {
 }
 
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
-func isolated() api.Overview {
+func isolated() health.Overview {
 	o, lastSeen := healthy(), now.Add(-47*time.Second)
 	u := events.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
 		Lease: lastSeen.Add(time.Minute), Unreachable: []string{ams1}}
@@ -182,14 +182,14 @@ func isolated() api.Overview {
 }
 
 // empty returns a two-member cluster without history.
-func empty() api.Overview {
+func empty() health.Overview {
 	o := healthy()
 	o.Members, o.Leaderships, o.Outages, o.Since = o.Members[:2], nil, nil, now.Add(-90*time.Second)
 	return o
 }
 
 // year returns a nine-member cluster with cascading replication and n outages in one year.
-func year(n int) api.Overview {
+func year(n int) health.Overview {
 	o := healthy()
 	for i := range 6 {
 		o.Members = append(o.Members, member(fmt.Sprintf("pg-more-%d", i+1), "10.0.2.1:5432", "replica", int64(i)<<18))

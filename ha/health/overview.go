@@ -1,7 +1,6 @@
-package api
+package health
 
 import (
-	"net/url"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -54,6 +53,12 @@ type Overview struct {
 	MissingEvents []string            `json:"missing_events,omitempty"`
 	// Incidents lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
 	Incidents []events.Incident `json:"remarks,omitempty"`
+}
+
+// SetVerdict adds a verdict to the overview, which is healthy only if the verdict agrees.
+func (o *Overview) SetVerdict(v Verdict) {
+	o.Verdict = &v
+	o.Healthy = o.Healthy && v.Severity == SeverityOK
 }
 
 // SiteOverview describes what would happen if all members of a site failed now.
@@ -110,13 +115,8 @@ type MemberOverview struct {
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 }
 
-// UIURL returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
-func UIURL(apiURL string) string {
-	u, err := url.Parse(apiURL)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return ""
-	}
-	at := u.ResolveReference(&url.URL{Path: "ui"})
-	at.User = nil
-	return at.String()
+// Warmth is a standby's latest measurement of how much of the primary's hot set it has in its shared buffers.
+type Warmth struct {
+	postgres.Warmth
+	MeasuredAt time.Time `json:"measured_at"`
 }

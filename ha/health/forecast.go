@@ -1,0 +1,111 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// LostDCS stands for the DCS in a list of lost members or sites, unless one of them has this name.
+const LostDCS = "dcs"
+
+// Forecast is the predicted state of a cluster after the loss of some members.
+type Forecast struct {
+	Lost   []string // the failed members, sorted
+	Leader string   // the resulting leader; empty if there is none
+	// Writes reports whether commits succeed afterwards. Outage is the approximate longest interruption of writes, or 0
+	// if there is none.
+	Writes bool
+	Outage time.Duration
+	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
+	// bytes that Leader currently lacks.
+	Loses bool
+	Lacks int64
+	// OtherCandidates names the standbys that may be promoted instead of Leader. Under a write load, it is unknown which
+	// one will have the most WAL. Lacks and UnreadySlots then describe the worst case among them and Leader.
+	OtherCandidates []string
+	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
+	// promotion, or 0 if that is negligible. Outage does not include the time for it.
+	ReplayBacklog int64
+	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
+	UnreadySlots []string
+	// Unreplicated reports whether a new leader would acknowledge commits without a synchronous standby, although
+	// synchronous_mode is on.
+	Unreplicated bool
+	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
+	// because their replay is delayed or paused.
+	HeldStandbys []string
+	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
+	Why      string
+	Remedies []string
+}
+
+// DescribeLeader returns the name of Leader, followed by OtherCandidates if there are any.
+func (f Forecast) DescribeLeader() string {
+	if len(f.OtherCandidates) == 0 {
+		return f.Leader
+	}
+	return fmt.Sprintf("%s (or %s, whichever has the most WAL)", f.Leader, strings.Join(f.OtherCandidates, " or "))
+}
+
+// DescribeOutage returns Outage, followed by DescribeReplay.
+func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
+
+// DescribeReplay returns a phrase about ReplayBacklog to append to the length of the outage, or "" if there is none.
+func (f Forecast) DescribeReplay() string {
+	switch {
+	case f.ReplayBacklog == 0:
+		return ""
+	case len(f.OtherCandidates) > 0:
+		return fmt.Sprintf(" plus the time to replay up to %d MB of WAL", f.ReplayBacklog>>20)
+	}
+	return fmt.Sprintf(" plus the time to replay %d MB of WAL", f.ReplayBacklog>>20)
+}
+
+// DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.
+func (f Forecast) DescribeUnreadySlots() string {
+	if len(f.UnreadySlots) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s",
+		strings.Join(append([]string{f.Leader}, f.OtherCandidates...), " or "), strings.Join(f.UnreadySlots, ", "))
+}
+
+// DescribeRedundancy returns a clause about Unreplicated and HeldStandbys, or "" if there is nothing to say.
+func (f Forecast) DescribeRedundancy() string {
+	held := ", because replay is delayed or paused on " + strings.Join(f.HeldStandbys, ", ")
+	const unreplicated = "later commits would exist only on the new leader until a standby follows it"
+	switch {
+	case f.Unreplicated && len(f.HeldStandbys) > 0:
+		return unreplicated + held
+	case f.Unreplicated:
+		return unreplicated
+	case len(f.HeldStandbys) > 0:
+		return "the new leader would have too few synchronous standbys" + held
+	}
+	return ""
+}
+
+// SiteForecast is the predicted state of a cluster after the loss of whole sites.
+type SiteForecast struct {
+	Forecast
+	Sites []string // the lost sites
+	// CommitsSurvive reports whether every acknowledged commit is guaranteed to exist on a remaining member. That can
+	// be false although Loses is too: no member is promoted that may lack commits.
+	CommitsSurvive bool
+	// DCSMajorityLost reports whether the embedded DCS loses its majority. A witness counts as being in a site of its
+	// own. The servers of an external DCS are unknown and assumed to keep their majority.
+	DCSMajorityLost bool
+	// DCSAssumption is what the forecast takes for granted about the DCS, or empty if all its voters are members.
+	DCSAssumption string
+	// CommitsAdvice is what to change beforehand so that CommitsSurvive holds, and WritesAdvice so that writes continue.
+	// Each is empty if nothing has to change.
+	CommitsAdvice, WritesAdvice string
+}
+
+// Advice returns what to change beforehand so that commits survive and writes continue, or "".
+func (f SiteForecast) Advice() string {
+	all := slices.Compact([]string{f.CommitsAdvice, f.WritesAdvice})
+	return strings.Join(slices.DeleteFunc(all, func(text string) bool { return text == "" }), "; and ")
+}
