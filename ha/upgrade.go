@@ -62,7 +62,7 @@ func (n *Node) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, er
 		}
 	}
 	switch u.State {
-	case cluster.UpgradeFailed:
+	case cluster.OperationFailed:
 		return UpgradeResult{}, fmt.Errorf("ha: upgrade: %w: %s", ErrFailed, strings.Join(u.Errors, "; "))
 	case cluster.UpgradeReverted:
 		return UpgradeResult{}, fmt.Errorf("ha: upgrade: %w: it was reverted to %s", ErrFailed, u.RevertTo)

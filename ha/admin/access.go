@@ -118,7 +118,7 @@ func (c *Client) read(ctx context.Context) (ops.State, error) {
 // readForChange is like read, but refuses a DCS that the cluster has left.
 func (c *Client) readForChange(ctx context.Context) (ops.State, error) {
 	s, err := c.read(ctx)
-	if err == nil && s.Moved {
+	if err == nil && s.Moved() {
 		err = ErrMoved
 	}
 	return s, err

@@ -87,7 +87,7 @@ func newStatus(name string, s ops.State) Status {
 		Paused:          s.Config.Pause,
 		StandbyCluster:  s.Config.StandbyCluster,
 		SynchronousMode: SynchronousMode(s.Config.SynchronousMode),
-		Moved:           s.Moved,
+		Moved:           s.Moved(),
 		Snapshot:        s.Snapshot,
 	}
 	for _, m := range s.Members {

@@ -36,13 +36,14 @@ func (r removalTest) snapshot() dcs.Snapshot {
 }
 
 func (r removalTest) request() {
-	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyRemoveMember, []byte(r.gone.name))}}
+	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyMemberRemoval, cluster.EncodeOperation(cluster.MemberRemoval{
+		Operation: cluster.NewOperation(cluster.KindMemberRemoval, cluster.Key{}, "", time.Now()), Member: r.gone.name}))}}
 	_, err := r.server.Open("/service/demo").Commit(r.t.Context(), txn)
 	require.NoError(r.t, err)
 }
 
 func (r removalTest) finished() bool {
-	_, pending := r.snapshot().Item(cluster.KeyRemoveMember)
+	_, pending := r.snapshot().Item(cluster.KeyMemberRemoval)
 	return !pending
 }
 

@@ -143,7 +143,7 @@ const checkCloneTimeout = 10 * time.Second
 // checkReinitialize returns a *api.Refusal if the member cannot be reinitialized now.
 func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	_, open := n.lease.LatestEpoch()
-	leader, blocked := n.store.Leader.Name, policy.WhyNoMemberRestart(n.store.Cluster)
+	leader, blocked := n.store.Leader.Name, policy.WhyExcluded(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
 	switch {
 	case leader == "" && !open:
 		return &api.Refusal{Text: msgReinitWithoutLeader}

@@ -20,7 +20,8 @@ import (
 func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
 	var status api.RollingRestartStatus
 	err := n.changeRollingRestart(ctx, func(c cluster.Cluster) (dcs.Txn, error) {
-		r := cluster.RollingRestart{State: cluster.RollingRunning, RequestedAt: n.host.Date().UTC(), ScheduledAt: q.At,
+		operation := cluster.NewOperation(cluster.KindRollingRestart, c.RollingRestart.Key, "", n.host.Date())
+		r := cluster.RollingRestart{Operation: operation, ScheduledAt: q.At,
 			IfPending: q.Pending, AllowDegraded: q.AllowDegraded,
 			TimeoutSec: int(math.Ceil(cmp.Or(q.Timeout, api.DefaultRollingRestartTimeout).Seconds()))}
 		if err := checkRollingRestart(c, r); err != nil {
@@ -36,7 +37,6 @@ func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequ
 			status.State = api.RollingPlanned
 			return dcs.Txn{}, nil
 		}
-		r.Key = c.RollingRestart.Key
 		txn := rollingRestartTxn(r)
 		txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyUpgrade, Version: dcs.Version(c.Upgrade.Version)})
 		return txn, nil
@@ -47,12 +47,12 @@ func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequ
 // checkRollingRestart returns a *api.Refusal if the new rolling restart r cannot be accepted. A scheduled one needs a
 // healthy cluster only when it is due.
 func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
-	switch {
-	case c.RollingRestart.Active():
-		return &api.Refusal{Conflict: true,
-			Text: "another rolling restart is scheduled or in progress; wait for it, or cancel it with `pgregent flush rolling-restart`"}
-	case c.Upgrade.Active():
-		return &api.Refusal{Conflict: true, Text: "a major upgrade is in progress; wait until it has ended"}
+	op := policy.OpRollingRestart
+	if !r.ScheduledAt.IsZero() {
+		op = policy.OpScheduledRollingRestart
+	}
+	if why := policy.WhyExcluded(c, op, r.RequestedAt); why != "" {
+		return &api.Refusal{Conflict: true, Text: why}
 	}
 	if why := policy.WhyNoRollingRestart(c, r); why != "" {
 		return &api.Refusal{Text: why}
@@ -62,9 +62,6 @@ func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 	}
 	if _, ok := c.Member(c.Leader.Name); !ok {
 		return &api.Refusal{Text: "the cluster has no leader; `pgregent explain` shows why"}
-	}
-	if c.Failover.Requested() {
-		return &api.Refusal{Conflict: true, Text: "a switchover is pending; wait for it, or cancel it with `pgregent flush switchover`"}
 	}
 	if why := policy.WhyMemberNotUp(c); why != "" {
 		return &api.Refusal{Text: why + "; all members must be up, so repair that member first"}
@@ -77,10 +74,10 @@ func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 func (n *Node) CancelRollingRestart(ctx context.Context) (existed bool, err error) {
 	err = n.changeRollingRestart(ctx, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := c.RollingRestart
-		if existed = r.Active() || r.State == cluster.RollingFailed; !existed {
+		if existed = r.Active() || r.State == cluster.OperationFailed; !existed {
 			return dcs.Txn{}, nil
 		}
-		r.State = cluster.RollingCanceled
+		r.State = cluster.OperationCanceled
 		r.Step = cluster.RestartStep{}
 		return withdrawSwitchover(rollingRestartTxn(r), c), nil
 	})
@@ -123,7 +120,7 @@ func rollingRestartWriteError(err error) error {
 func rollingRestartTxn(r cluster.RollingRestart) dcs.Txn {
 	return dcs.Txn{
 		If:   []dcs.Cond{{Key: cluster.KeyRollingRestart, Version: dcs.Version(r.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyRollingRestart, cluster.EncodeRollingRestart(r))},
+		Then: []dcs.Op{dcs.Put(cluster.KeyRollingRestart, cluster.EncodeOperation(r))},
 	}
 }
 
@@ -155,8 +152,8 @@ func (n *Node) updateRollingRestart(ctx context.Context, r cluster.RollingRestar
 	if err := n.lease.Commit(ctx, txn); err != nil {
 		return err
 	}
-	if r.State == cluster.RollingFailed {
-		n.log.Warn("rolling restart failed", "cause", r.Error, "restarted", r.Restarted)
+	if r.State == cluster.OperationFailed {
+		n.log.Warn("rolling restart failed", "cause", r.Failure(), "restarted", r.Restarted)
 		return nil
 	}
 	n.log.Info("updated rolling restart in DCS", component.OmitEmptyAttrs("state", r.State, "step", r.Step.Member,

@@ -19,7 +19,7 @@ import (
 func upgradeTxn(u cluster.Upgrade) dcs.Txn {
 	return dcs.Txn{
 		If:   []dcs.Cond{{Key: cluster.KeyUpgrade, Version: dcs.Version(u.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyUpgrade, cluster.EncodeUpgrade(u))},
+		Then: []dcs.Op{dcs.Put(cluster.KeyUpgrade, cluster.EncodeOperation(u))},
 	}
 }
 
@@ -98,13 +98,11 @@ func (n *Node) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u clus
 		u, err = policy.CleanUpUpgrade(c)
 	case r.RevertTo != "":
 		u, err = policy.RevertUpgrade(c, r.RevertTo, r.AllowLag)
-	case c.RollingRestart.Active():
-		err = errors.New("a rolling restart is in progress or scheduled; wait for it, or run `pgregent flush rolling-restart`")
 	default:
 		item, _ := snap.Item(lease.KeyLease)
 		record, _ := lease.ParseRecord(item.Value) // Without an epoch, the leader fails the upgrade.
-		id := fmt.Sprintf("%s-%d", n.host.Date().UTC().Format("20060102T150405"), c.Upgrade.Version)
-		u, err = policy.BeginUpgrade(c, cluster.Upgrade{Key: c.Upgrade.Key, ID: id, Epoch: record.Epoch,
+		operation := cluster.NewOperation(cluster.KindUpgrade, c.Upgrade.Key, "", n.host.Date())
+		u, err = policy.BeginUpgrade(c, cluster.Upgrade{Operation: operation, Epoch: record.Epoch,
 			To: r.To, BinDir: r.BinDir, DryRun: r.DryRun, Keep: r.Keep})
 	}
 	if err != nil {

@@ -49,7 +49,7 @@ type RestartStep struct {
 
 // NewRollingRestartStatus describes the record r in the cluster c.
 func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) RollingRestartStatus {
-	s := RollingRestartStatus{State: r.State, Error: r.Error, RequestedAt: r.RequestedAt, ScheduledAt: r.ScheduledAt,
+	s := RollingRestartStatus{State: string(r.State), Error: r.Failure(), RequestedAt: r.RequestedAt, ScheduledAt: r.ScheduledAt,
 		Restarted: r.Restarted, Current: RestartStep{Member: r.Step.Member, Method: r.Step.Method}}
 	if !r.Active() {
 		return s

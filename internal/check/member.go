@@ -206,8 +206,8 @@ func (e *evaluation) restartRemedy() string {
 }
 
 func (e *evaluation) checkRollingRestart() {
-	if r := e.clusterState.RollingRestart; r.State == cluster.RollingFailed {
-		e.addFinding(Warning, codeRollingRestartFailed, "", "the last rolling restart failed: "+r.Error,
+	if r := e.clusterState.RollingRestart; r.State == cluster.OperationFailed {
+		e.addFinding(Warning, codeRollingRestartFailed, "", "the last rolling restart failed: "+r.Failure(),
 			"correct the cause and repeat it, or dismiss it with `pgregent flush "+e.Cluster+" rolling-restart`")
 	}
 }

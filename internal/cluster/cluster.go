@@ -31,14 +31,6 @@ const (
 	ProtocolVersion = "4.1.0" // the Patroni version that a member reports as `version`
 )
 
-// KeyRemoveMember holds the name of an absent member whose replication slot is to be dropped before member_slots_ttl
-// has passed. An operator writes it, and the leader deletes it when it has acted on it. Patroni ignores it.
-const KeyRemoveMember = "remove_member"
-
-// KeyMoved marks the keys that a cluster has left behind in its previous DCS. No member acquires the lease there.
-// Patroni ignores it.
-const KeyMoved = "moved"
-
 // Key holds the metadata of the DCS key that a record was decoded from.
 type Key struct {
 	Present bool
@@ -57,11 +49,14 @@ type Cluster struct {
 	Status     LeaderStatus
 	History    History
 	Failsafe   Failsafe
-	Upgrade    Upgrade
 	Members    []Member // sorted by name
-	Moved      bool     `json:",omitempty"` // KeyMoved exists
 
+	// The records of the multi-step operations.
 	RollingRestart RollingRestart
+	Upgrade        Upgrade
+	MemberRemoval  MemberRemoval `json:",omitzero"`
+	DCSMove        DCSMove       `json:",omitzero"`
+	DCSRecovery    DCSRecovery   `json:",omitzero"`
 }
 
 // Member returns the member with the given name and reports whether it exists.

@@ -68,8 +68,15 @@ func decodeItem(it Item) func(*Cluster) {
 	switch it.Key {
 	case KeyLeader:
 		return func(c *Cluster) { c.Leader = Leader{Key: k, Name: string(it.Value)} }
-	case KeyMoved:
-		return func(c *Cluster) { c.Moved = true }
+	case KeyMemberRemoval:
+		r := decodeOperation[MemberRemoval](KindMemberRemoval, k, it.Value)
+		return func(c *Cluster) { c.MemberRemoval = r }
+	case KeyDCSMove:
+		r := decodeOperation[DCSMove](KindDCSMove, k, it.Value)
+		return func(c *Cluster) { c.DCSMove = r }
+	case KeyDCSRecovery:
+		r := decodeOperation[DCSRecovery](KindDCSRecovery, k, it.Value)
+		return func(c *Cluster) { c.DCSRecovery = r }
 	case KeyInitialize:
 		return func(c *Cluster) { c.Initialize = Initialize{Key: k, SystemID: string(it.Value)} }
 	case KeyConfig:
@@ -92,13 +99,13 @@ func decodeItem(it Item) func(*Cluster) {
 			}
 		}
 	case KeyRollingRestart:
-		v := decodeRollingRestart(k, it.Value)
+		v := decodeOperation[RollingRestart](KindRollingRestart, k, it.Value)
 		return func(c *Cluster) { c.RollingRestart = v }
 	case KeyHistory:
 		v := decodeHistory(k, it.Value)
 		return func(c *Cluster) { c.History = v }
 	case KeyUpgrade:
-		v := decodeUpgrade(k, it.Value)
+		v := decodeOperation[Upgrade](KindUpgrade, k, it.Value)
 		return func(c *Cluster) { c.Upgrade = v }
 	case KeyFailsafe:
 		v := decodeFailsafe(k, it.Value)

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"strconv"
 	"time"
 
@@ -9,31 +8,19 @@ import (
 )
 
 // KeyRollingRestart holds the current or last rolling restart. Patroni ignores it.
-const KeyRollingRestart = "rolling_restart"
+const KeyRollingRestart = string(KindRollingRestart)
 
-// States of a rolling restart.
-const (
-	RollingRunning  = "running" // includes a scheduled one that has not begun
-	RollingDone     = "done"
-	RollingFailed   = "failed"
-	RollingCanceled = "canceled"
-)
-
-// RollingRestart is the `rolling_restart` key. Every write is conditional on its version. Members of different builds
-// read and rewrite it, so its JSON names must not change.
+// RollingRestart is the record of a rolling restart.
 type RollingRestart struct {
-	Key `json:"-"`
+	Operation
 
 	// The request.
-	RequestedAt   time.Time `json:"requested_at"` // identifies the request
 	ScheduledAt   time.Time `json:"scheduled_at,omitzero"`
 	IfPending     bool      `json:"restart_pending,omitempty"` // restart only the members that need it
 	AllowDegraded bool      `json:"allow_degraded,omitempty"`  // the only synchronous standby may be restarted
 	TimeoutSec    int       `json:"timeout"`                   // limits each step, and each wait between two steps
 
 	// The progress.
-	State string `json:"state"`
-	Error string `json:"error,omitempty"` // why State is RollingFailed
 	// Members lists the members that must be up before each step, even if their keys have expired. It is empty until
 	// the rolling restart has begun.
 	Members   []string    `json:"members,omitempty"`
@@ -68,9 +55,6 @@ type RestartStep struct {
 	PostmasterStart int64 `json:"postmaster_start,omitempty"`
 }
 
-// Active reports whether a rolling restart is scheduled or in progress.
-func (r RollingRestart) Active() bool { return r.State == RollingRunning }
-
 // InProgress reports whether a rolling restart has begun and not ended.
 func (r RollingRestart) InProgress() bool { return r.Active() && len(r.Members) > 0 }
 
@@ -79,21 +63,9 @@ func (r RollingRestart) Timeout() time.Duration { return time.Duration(r.Timeout
 
 // Failed returns the record of a rolling restart that has stopped for the given reason.
 func (r RollingRestart) Failed(why string) RollingRestart {
-	r.State = RollingFailed
-	r.Error = why
+	r.State = OperationFailed
+	r.Errors = []string{why}
 	r.Step = RestartStep{}
-	return r
-}
-
-// EncodeRollingRestart returns the value of the `rolling_restart` key.
-func EncodeRollingRestart(r RollingRestart) []byte { return encodePatroniJSON(r) }
-
-func decodeRollingRestart(k Key, value []byte) RollingRestart {
-	var r RollingRestart
-	if err := json.Unmarshal(value, &r); err != nil {
-		return RollingRestart{Key: k.withParseError(KeyRollingRestart, err)}
-	}
-	r.Key = k
 	return r
 }
 

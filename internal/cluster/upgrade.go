@@ -8,29 +8,23 @@ import (
 )
 
 // KeyUpgrade holds the latest major upgrade. Patroni ignores it.
-const KeyUpgrade = "upgrade"
+const KeyUpgrade = string(KindUpgrade)
 
-// UpgradeState is the progress of a major upgrade in the whole cluster.
-type UpgradeState string
-
-// An upgrade goes through the first four states in order. The write of UpgradeCommitted is its commit point.
+// States of an upgrade. It goes through the first three in order, and then to OperationDone. The write of
+// UpgradeCommitted is its commit point. If it fails or is canceled before that, it ends in OperationFailed.
 const (
-	UpgradePreflight UpgradeState = "preflight" // the members check and prepare while the primary serves
-	UpgradeCutover   UpgradeState = "cutover"   // the leader stops PostgreSQL and runs pg_upgrade
-	UpgradeCommitted UpgradeState = "committed" // the cluster is on the new version, and the members follow
-	UpgradeDone      UpgradeState = "done"
+	UpgradePreflight OperationState = "preflight" // the members check and prepare while the primary serves
+	UpgradeCutover   OperationState = "cutover"   // the leader stops PostgreSQL and runs pg_upgrade
+	UpgradeCommitted OperationState = "committed" // the cluster is on the new version, and the members follow
 
-	UpgradeChecked  UpgradeState = "checked"  // a dry run has passed
-	UpgradeFailed   UpgradeState = "failed"   // it failed or was canceled before the commit point
-	UpgradeReverted UpgradeState = "reverted" // an operator returned to the old version after the commit point
+	UpgradeChecked  OperationState = "checked"  // a dry run has passed
+	UpgradeReverted OperationState = "reverted" // an operator returned to the old version after the commit point
 )
 
-// Upgrade is the `upgrade` key. It is only written by compare-and-swap. It outlives the operation, because it tells a
-// member that was down what to do with its data directory.
+// Upgrade is the record of a major upgrade. It outlives the operation, because it tells a member that was down what to do
+// with its data directory.
 type Upgrade struct {
-	Key   `json:"-"`
-	ID    string       `json:"id"`
-	State UpgradeState `json:"state"`
+	Operation
 
 	// The request.
 	To     int    `json:"to"`                // major version
@@ -50,21 +44,17 @@ type Upgrade struct {
 
 	PredictedOutage time.Duration `json:"predicted_outage_ns,omitempty"`
 	Warnings        []string      `json:"warnings,omitempty"`
-	Errors          []string      `json:"errors,omitempty"` // why it failed
 
 	// Later requests.
 	Cleanup  bool   `json:"cleanup,omitempty"`   // the members are to remove the files of the old version
 	RevertTo string `json:"revert_to,omitempty"` // the member of the old version that is to become the leader
 }
 
-// Active reports whether the upgrade is in progress.
-func (u Upgrade) Active() bool { return u.Cancelable() || u.State == UpgradeCommitted }
-
 // Cancelable reports whether the upgrade is in progress and has not reached its commit point.
 func (u Upgrade) Cancelable() bool { return u.State == UpgradePreflight || u.State == UpgradeCutover }
 
 // Committed reports whether the upgrade has passed its commit point and was not reverted.
-func (u Upgrade) Committed() bool { return u.State == UpgradeCommitted || u.State == UpgradeDone }
+func (u Upgrade) Committed() bool { return u.State == UpgradeCommitted || u.State == OperationDone }
 
 // Supersedes reports whether the data with the given system identifier is of the version that the cluster has left.
 func (u Upgrade) Supersedes(systemID string) bool {
@@ -85,27 +75,15 @@ func (u Upgrade) FormerSystemID(systemID string) string {
 // Keeps reports whether a member is to stay on the old version.
 func (u Upgrade) Keeps(member string) bool { return u.Keep == member && !u.Cleanup }
 
-// Fail returns u in the state UpgradeFailed.
+// Fail returns u in the state OperationFailed.
 func (u Upgrade) Fail(why ...string) Upgrade {
-	u.State, u.Errors = UpgradeFailed, why
+	u.State, u.Errors = OperationFailed, why
 	return u
 }
 
 // InCutover reports whether the leader is in the cutover of a major upgrade, for which it stops PostgreSQL.
 func (c Cluster) InCutover() bool {
 	return c.Upgrade.State == UpgradeCutover && c.Leader.Name == c.Upgrade.Leader
-}
-
-// EncodeUpgrade returns the value of the `upgrade` key.
-func EncodeUpgrade(u Upgrade) []byte { return encodePatroniJSON(u) }
-
-func decodeUpgrade(k Key, value []byte) Upgrade {
-	var u Upgrade
-	if err := json.Unmarshal(value, &u); err != nil {
-		return Upgrade{Key: k.withParseError(KeyUpgrade, err)}
-	}
-	u.Key = k
-	return u
 }
 
 // MemberUpgradeState is the progress of a major upgrade on one member.

@@ -31,18 +31,6 @@ func handleOperatorRequest(v View, c Config) (Decision, bool) {
 	return Decision{}, false
 }
 
-// WhyNoMemberRestart returns why no single member may be restarted or reinitialized, with a remedy, or "". A rolling
-// restart relies on the other standbys during a step, and a standby that misses the cutover of an upgrade must be cloned.
-func WhyNoMemberRestart(c cluster.Cluster) string {
-	switch {
-	case c.RollingRestart.InProgress():
-		return "a rolling restart is in progress; wait for it, or run `pgregent flush rolling-restart`"
-	case c.Upgrade.Cancelable() && !c.Upgrade.DryRun:
-		return "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
-	}
-	return ""
-}
-
 func refuseRequest(r Request, why, detail string) Decision {
 	return Decision{Reason: ReasonRequestRefused, Detail: detail, Actions: []Action{Refuse{Request: r, Why: why}},
 		Wake: leaderlessCycleInterval}

@@ -110,7 +110,7 @@ func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, boo
 		return refuseRequest(a.request(), text, why+", but it was refused: "+text), true
 	}
 	p, begun := preparationFor(v, RequestRestart)
-	switch blocked := WhyNoMemberRestart(v.Cluster); {
+	switch blocked := WhyExcluded(v.Cluster, OpMemberRestart, time.Time{}); {
 	case blocked != "" && !a.Rolling:
 		return refuse(textRestartFailed + ": " + blocked)
 	case v.Preparation.Request == RequestSwitchover && preparationNeeded(v, c):

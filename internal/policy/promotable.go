@@ -256,7 +256,7 @@ func lagIsHarmless(v View, c Config, name string, end wal.Position) bool {
 func whySelfIneligible(v View, c Config, asked bool) string {
 	s := v.Server
 	switch {
-	case v.Cluster.Moved:
+	case v.Cluster.Moved():
 		return "the cluster has moved to another DCS"
 	case v.Self.Ineligible != "":
 		return v.Self.Ineligible

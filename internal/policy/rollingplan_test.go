@@ -91,7 +91,7 @@ func TestMemberInItsRestartStep(t *testing.T) {
 	} {
 		v := View{Self: Self{Name: "b"}, Cluster: clusterOf("{}", "", "", ""),
 			Server: Server{Process: ProcessRunning, Role: RoleReplica, Responsive: true, Streaming: true}}
-		v.Cluster.RollingRestart = cluster.RollingRestart{State: cluster.RollingRunning, Members: []string{"a", "b", "c"},
+		v.Cluster.RollingRestart = cluster.RollingRestart{Operation: cluster.Operation{State: cluster.OperationRunning}, Members: []string{"a", "b", "c"},
 			Step: cluster.RestartStep{Member: "b", Method: cluster.RestartStandby, Leader: "a"}}
 		tc.change(&v)
 		var got Action
@@ -111,10 +111,10 @@ func TestRollingRestartWithDelayedStandby(t *testing.T) {
 }
 
 func TestRollingRestartFailsIfStillPending(t *testing.T) {
-	for fields, want := range map[string]string{
-		``:                        cluster.RollingDone,
-		`"pending_restart":true,`: cluster.RollingFailed,
-		`"new_binaries":{"running":170004,"installed":170005},`: cluster.RollingFailed,
+	for fields, want := range map[string]cluster.OperationState{
+		``:                        cluster.OperationDone,
+		`"pending_restart":true,`: cluster.OperationFailed,
+		`"new_binaries":{"running":170004,"installed":170005},`: cluster.OperationFailed,
 	} {
 		require.Equal(t, want, concludeRollingRestart(clusterOf("{}", "", fields, ""), cluster.RollingRestart{}).State, fields)
 	}

@@ -49,7 +49,7 @@ func (UpdateRollingRestart) action() {}
 func (a UpdateRollingRestart) String() string {
 	switch r := a.Record; {
 	case !r.Active():
-		return "end rolling restart as " + r.State
+		return "end rolling restart as " + string(r.State)
 	case r.Step.Member != "":
 		return fmt.Sprintf("begin restart step for %s (%s)", r.Step.Member, r.Step.Method)
 	}
@@ -183,7 +183,7 @@ func concludeRollingRestart(c cluster.Cluster, r cluster.RollingRestart) cluster
 		return r.Failed("all steps were carried out, but a restart is still pending on " + strings.Join(pending, ", ") +
 			"; `pgregent list` shows for which changes")
 	}
-	r.State = cluster.RollingDone
+	r.State = cluster.OperationDone
 	return r
 }
 

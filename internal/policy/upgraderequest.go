@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,9 +17,7 @@ import (
 func BeginUpgrade(c cluster.Cluster, u cluster.Upgrade) (cluster.Upgrade, error) {
 	leader, _ := c.Member(c.Leader.Name)
 	_, keptExists := c.Member(u.Keep)
-	switch why := whyNotUpgradable(c, c.Config.Dynamic); {
-	case c.Upgrade.Active():
-		return u, fmt.Errorf("an upgrade to PostgreSQL %d is already in progress", c.Upgrade.To)
+	switch why := cmp.Or(WhyExcluded(c, OpUpgrade, u.RequestedAt), whyNotUpgradable(c, c.Config.Dynamic)); {
 	case why != "":
 		return u, errors.New(why)
 	case leader.Role != cluster.RolePrimary || leader.State != cluster.StateRunning || !c.Initialize.Valid():
@@ -60,10 +59,8 @@ func whyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
 		return "the cluster is paused; run `pgregent resume` first"
 	case d.StandbyCluster:
 		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
-	case c.Failover.Requested() && c.Upgrade.State != cluster.UpgradeCutover: // A later request waits for the primary's start.
-		return "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`"
 	}
-	return ""
+	return whyMustYield(c, OpUpgrade)
 }
 
 // CancelUpgrade fails an upgrade that has not reached its commit point.

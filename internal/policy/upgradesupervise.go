@@ -199,7 +199,7 @@ func finishUpgrade(v View) []Action {
 	case job.Running || retry || slices.ContainsFunc(v.Cluster.Members, pending) && job.Ago < followTimeout:
 		return nil
 	}
-	u.State, u.Warnings = cluster.UpgradeDone, slices.Concat(u.Warnings, job.Warnings)
+	u.State, u.Warnings = cluster.OperationDone, slices.Concat(u.Warnings, job.Warnings)
 	for _, m := range v.Cluster.Members {
 		if pending(m) {
 			u.Warnings = append(u.Warnings, m.Name+": it does not run the new version yet and keeps trying; see `pgregent list`")

@@ -70,7 +70,7 @@ func (n *fakeNode) CancelSwitchover() bool                   { return false }
 func (n *fakeNode) CancelReinitialize() bool                 { return n.had && n.did("cancel reinitialize") == nil }
 
 func (n *fakeNode) StartRollingRestart(_ context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
-	return api.RollingRestartStatus{State: cluster.RollingRunning}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
+	return api.RollingRestartStatus{State: string(cluster.OperationRunning)}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
 		q.Pending, q.AllowDegraded, q.Timeout, q.DryRun)
 }
 

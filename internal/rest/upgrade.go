@@ -60,7 +60,7 @@ func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	if err != nil {
 		return failoverErrorResponse(err)
 	}
-	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeUpgrade(u))
+	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeOperation(u))
 }
 
 // readStrictJSON decodes the request body into v. It rejects unknown fields, so that a misspelled dry_run cannot start

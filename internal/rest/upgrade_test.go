@@ -21,7 +21,7 @@ func (n *fakeNode) Upgrade(_ context.Context, r api.UpgradeRequest) (cluster.Upg
 	if err := r.Validate(); err != nil {
 		return cluster.Upgrade{}, err
 	}
-	return cluster.Upgrade{ID: "1", To: r.To}, n.did("upgrade %+v", r)
+	return cluster.Upgrade{Operation: cluster.Operation{ID: "1"}, To: r.To}, n.did("upgrade %+v", r)
 }
 
 var testCatalogs = strings.Repeat("catalogs", 100_000)

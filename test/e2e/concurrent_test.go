@@ -33,7 +33,7 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 		})
 		require.Equal(t, cluster.UpgradeCutover, c.record().State, c.record().Errors)
 	}
-	requireEnd := func(want cluster.UpgradeState) {
+	requireEnd := func(want cluster.OperationState) {
 		t.Helper()
 		rig.Eventually(t, upgradeTimeout, "the upgrade ends", func() bool { return !c.record().Active() })
 		t.Logf("the upgrade ended as %s %s", c.record().State, c.record().Errors)
@@ -50,14 +50,14 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 	requireRefused(t, leader, "already in progress", append([]string{"upgrade"}, c.target()...)...)
 	requireRefused(t, leader, "still in progress", "upgrade", "--cleanup")
 	runPgregent(t, leader, "switchover", "--candidate", standby.Name, "--force")
-	requireEnd(cluster.UpgradeFailed)
+	requireEnd(cluster.OperationFailed)
 	leader = c.AwaitReady()
 	require.Equal(t, standby, leader)
 
 	c.begin(leader)
 	awaitCutover()
 	patch(t, leader, `{"pause":true}`)
-	requireEnd(cluster.UpgradeFailed)
+	requireEnd(cluster.OperationFailed)
 	rig.Eventually(t, upgradeTimeout, "the old primary runs again despite the pause", leader.IsPrimary)
 	runPgregent(t, leader, "resume", "--wait")
 
@@ -70,7 +70,7 @@ func TestOperationsDuringMajorUpgrade(t *testing.T) {
 	leader.Post("/reload", "")
 	code, text := standby.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, standby.Name))
 	t.Logf("switchover during the cutover: %d %s", code, text)
-	requireEnd(cluster.UpgradeDone)
+	requireEnd(cluster.OperationDone)
 	require.Equal(t, "70", show(t, c.AwaitReady(), "max_connections"))
 	for _, d := range c.Nodes {
 		awaitSQL(t, openSession(t, d, ""), "current_setting('work_mem') = '7MB'")
@@ -93,7 +93,7 @@ func TestOperationsDuringRollingRestart(t *testing.T) {
 		t.Helper()
 		rig.Eventually(t, upgradeTimeout, what, func() bool {
 			_, status := first.Get("/rolling-restart")
-			require.NotEqual(t, cluster.RollingFailed, status["state"], status)
+			require.NotEqual(t, string(cluster.OperationFailed), status["state"], status)
 			return reached(status)
 		})
 	}
@@ -112,7 +112,7 @@ func TestOperationsDuringRollingRestart(t *testing.T) {
 	runPgregent(t, leader, "switchover", "--candidate", first.Name, "--force")
 	rig.Eventually(t, time.Minute, "the former leader streams", leader.IsStreaming)
 	runSQL(t, replay, "SELECT pg_wal_replay_resume()")
-	awaitProgress("the rolling restart completes", func(status map[string]any) bool { return status["state"] == cluster.RollingDone })
+	awaitProgress("the rolling restart completes", func(status map[string]any) bool { return status["state"] == string(cluster.OperationDone) })
 
 	leader = c.AwaitReady()
 	first = c.OtherNodes(leader)[0]
@@ -122,7 +122,7 @@ func TestOperationsDuringRollingRestart(t *testing.T) {
 	leader.KillMachine()
 	c.AwaitLeader()
 	leader.Start()
-	awaitProgress("the next leader completes it", func(status map[string]any) bool { return status["state"] == cluster.RollingDone })
+	awaitProgress("the next leader completes it", func(status map[string]any) bool { return status["state"] == string(cluster.OperationDone) })
 	c.AwaitReady()
 	writer.AwaitLongestOutage(time.Now(), time.Minute)
 	t.Logf("write outages: %v", writer.Gaps(time.Second))

@@ -186,7 +186,7 @@ func TestMajorUpgrade(t *testing.T) {
 // TestMajorUpgradeSurvivesKills kills the primary's machine, a standby's, the primary's agent or the DCS at each step.
 // The upgrade must be rolled back or completed, without losing a commit.
 func TestMajorUpgradeSurvivesKills(t *testing.T) {
-	inState := func(state cluster.UpgradeState) func(*upgradeCluster, *rig.Node) bool {
+	inState := func(state cluster.OperationState) func(*upgradeCluster, *rig.Node) bool {
 		return func(c *upgradeCluster, _ *rig.Node) bool { return c.record().State == state }
 	}
 	steps := []struct {
@@ -240,7 +240,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 				writer := c.StartWriter().Slowly()
 				c.begin(leader)
 				rig.Eventually(t, upgradeTimeout, "the upgrade reaches the step", func() bool {
-					return step.reached(c, leader) || c.record().State == cluster.UpgradeFailed
+					return step.reached(c, leader) || c.record().State == cluster.OperationFailed
 				})
 				require.Empty(t, c.record().Errors)
 				committed := c.record().Committed()
@@ -250,7 +250,7 @@ func TestMajorUpgradeSurvivesKills(t *testing.T) {
 				rig.Eventually(t, upgradeTimeout, "the upgrade ends", func() bool { u = c.record(); return u.State != "" && !u.Active() })
 				t.Logf("the upgrade ended as %s %s", u.State, u.Errors)
 				version := c.to
-				if u.State != cluster.UpgradeDone {
+				if u.State != cluster.OperationDone {
 					require.False(t, committed, "a committed upgrade must be completed")
 					version = "15"
 				}

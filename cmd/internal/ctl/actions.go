@@ -193,7 +193,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 }
 
 func (s *session) printRestartDryRun(m cluster.Member, body map[string]any) {
-	if why := policy.WhyNoMemberRestart(s.clusterState); why != "" && body["schedule"] == nil {
+	if why := policy.WhyExcluded(s.clusterState, policy.OpMemberRestart, time.Now()); why != "" && body["schedule"] == nil {
 		s.app.printDryRun("refuse the restart of %s: %s", m.Name, why)
 		return
 	}

@@ -273,7 +273,7 @@ func (s *session) openForChange(ctx context.Context) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
-	if s.clusterState.Moved {
+	if s.clusterState.Moved() {
 		s.close()
 		return errMoved
 	}

@@ -107,7 +107,7 @@ func (a *app) abortMove(ctx context.Context, force bool) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
-	if !s.clusterState.Moved {
+	if !s.clusterState.Moved() {
 		return errors.New("the cluster has not left this DCS; run the command on a member that has not moved")
 	}
 	if !force {
@@ -124,7 +124,7 @@ func (a *app) abortMove(ctx context.Context, force bool) error {
 	}
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	if _, err := s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcs.Delete(cluster.KeyMoved)}}); err != nil {
+	if _, err := s.store.Commit(call, dcs.Txn{Then: []dcs.Op{dcs.Delete(cluster.KeyDCSMove)}}); err != nil {
 		return err
 	}
 	a.printOutcome("Success: the cluster is paused in this DCS; choose a leader with pgregent failover, then run pgregent resume")
@@ -148,7 +148,7 @@ func (s *session) prepareMove(ctx context.Context, to *session, force bool) erro
 	// A replica depends only on the new DCS, because an embedded one loses its quorum as its members leave.
 	e := to.config.Embedded
 	toErr := to.openDestination(ctx)
-	if toErr == nil && !to.clusterState.Moved && to.clusterState.Leader.Name != "" {
+	if toErr == nil && !to.clusterState.Moved() && to.clusterState.Leader.Name != "" {
 		return to.prepareReplicaMove(ctx)
 	}
 	if toErr != nil && e == nil {
@@ -258,7 +258,7 @@ func (s *session) moveKeys(ctx context.Context, to *session) error {
 			{Key: cluster.KeyConfig, Version: dcs.Version(s.clusterState.Config.Version)},
 			{Key: cluster.KeyFailover, Version: failover.Version},
 		},
-		Then: []dcs.Op{dcs.Put(cluster.KeyMoved, []byte(to.config.DCSSectionName()))},
+		Then: []dcs.Op{dcs.Put(cluster.KeyDCSMove, []byte(to.config.DCSSectionName()))},
 	})
 	if errors.Is(err, dcs.ErrConflict) {
 		return errors.New("the cluster was changed during the copy; nothing has moved, so repeat the command")
@@ -289,7 +289,7 @@ func (s *session) checkFrozen(ctx context.Context) error {
 // copyOps returns the operations that replace the keys in to with the permanent keys in from.
 func copyOps(from, to dcs.Snapshot) []dcs.Op {
 	isCopied := func(item dcs.Item) bool {
-		return item.Session == "" && item.Key != cluster.KeyMoved && item.Key != cluster.KeyDCSVoters
+		return item.Session == "" && item.Key != cluster.KeyDCSMove && item.Key != cluster.KeyDCSVoters
 	}
 	var ops []dcs.Op
 	for _, item := range from.Items {
@@ -298,7 +298,7 @@ func copyOps(from, to dcs.Snapshot) []dcs.Op {
 		}
 	}
 	for _, item := range to.Items {
-		if _, replaced := from.Item(item.Key); item.Key == cluster.KeyMoved || !replaced && item.Key != cluster.KeyDCSVoters {
+		if _, replaced := from.Item(item.Key); item.Key == cluster.KeyDCSMove || !replaced && item.Key != cluster.KeyDCSVoters {
 			ops = append(ops, dcs.Delete(item.Key))
 		}
 	}

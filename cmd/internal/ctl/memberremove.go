@@ -87,8 +87,7 @@ func (s *session) checkRemovable(ctx context.Context, name string) error {
 	c, slot := s.clusterState, slotname.ForMember(name)
 	leader, _ := c.Member(c.Leader.Name)
 	owner := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
-	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
-	switch other := string(pending.Value); {
+	switch other := c.MemberRemoval.Member; {
 	case c.Leader.Name == name:
 		return errors.New("it is the leader; run pgregent switchover, then stop it")
 	case owner >= 0 && c.Members[owner].Name != name:
@@ -129,13 +128,14 @@ func (s *session) retainsMember(name string) bool {
 func (s *session) requestRemoval(ctx context.Context, name string) error {
 	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
+	pending := s.clusterState.MemberRemoval.Key
+	request := cluster.MemberRemoval{Operation: cluster.NewOperation(cluster.KindMemberRemoval, pending, s.app.changeAuthor(), time.Now()), Member: name}
 	_, err := s.store.Commit(call, dcs.Txn{
 		If: []dcs.Cond{
 			{Key: cluster.MembersPrefix + name, Version: dcs.Absent},
-			{Key: cluster.KeyRemoveMember, Version: pending.Version},
+			{Key: cluster.KeyMemberRemoval, Version: dcs.Version(pending.Version)},
 		},
-		Then: []dcs.Op{dcs.Put(cluster.KeyRemoveMember, []byte(name))},
+		Then: []dcs.Op{dcs.Put(cluster.KeyMemberRemoval, cluster.EncodeOperation(request))},
 	})
 	if errors.Is(err, dcs.ErrConflict) {
 		return fmt.Errorf("%s has rejoined, or another removal was requested concurrently; nothing was changed", name)
@@ -156,7 +156,7 @@ func (s *session) awaitRemoval(ctx context.Context, name string) error {
 		if _, present := s.clusterState.Member(name); present {
 			return fmt.Errorf("%s has rejoined the cluster and remains a member", name)
 		}
-		if pending, _ := s.snap.Item(cluster.KeyRemoveMember); string(pending.Value) != name && !s.retainsMember(name) {
+		if s.clusterState.MemberRemoval.Member != name && !s.retainsMember(name) {
 			return nil
 		}
 		select {

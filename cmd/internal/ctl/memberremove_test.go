@@ -2,6 +2,7 @@ package ctl_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,8 +16,8 @@ func TestMemberRemove(t *testing.T) {
 	f := newFixture(t)
 	f.input = "y\n"
 	f.afterRead = func() {
-		if f.get(cluster.KeyRemoveMember) == "pg3" {
-			f.commit(dcs.Delete(cluster.KeyRemoveMember), dcs.Put("status", []byte(`{"retain_slots":["pg1","pg2"]}`)))
+		if strings.Contains(f.get(cluster.KeyMemberRemoval), `"pg3"`) {
+			f.commit(dcs.Delete(cluster.KeyMemberRemoval), dcs.Put("status", []byte(`{"retain_slots":["pg1","pg2"]}`)))
 		}
 	}
 	out, err := f.run("member remove demo pg3")
@@ -48,7 +49,7 @@ func TestMemberRemoveRefusals(t *testing.T) {
 		{"pg3 --force", "no leader", func(f *fixture) { f.commit(dcs.Delete("leader")) }},
 		{"pg3 --force", "paused", func(f *fixture) { f.put("config", `{"pause":true}`) }},
 		{"pg3 --force", "does not run pgregent", func(f *fixture) { f.put("members/pg1", `{"role":"primary"}`) }},
-		{"pg3 --force", "removal of pg4", func(f *fixture) { f.put(cluster.KeyRemoveMember, "pg4") }},
+		{"pg3 --force", "removal of pg4", func(f *fixture) { f.put(cluster.KeyMemberRemoval, `{"state":"running","member":"pg4"}`) }},
 		{"pg3 --force", "has rejoined", func(f *fixture) { f.afterRead = func() { f.put("members/pg3", "{}") } }},
 		{"pg3 --force", "still streaming from pg1", func(f *fixture) {
 			f.respond = func(string, string) (int, string) {
@@ -60,9 +61,9 @@ func TestMemberRemoveRefusals(t *testing.T) {
 		if c.arrange != nil {
 			c.arrange(f)
 		}
-		before := f.get(cluster.KeyRemoveMember)
+		before := f.get(cluster.KeyMemberRemoval)
 		_, err := f.run("member remove " + c.args)
 		require.ErrorContains(t, err, c.want)
-		require.Equal(t, before, f.get(cluster.KeyRemoveMember), c.want)
+		require.Equal(t, before, f.get(cluster.KeyMemberRemoval), c.want)
 	}
 }

@@ -34,7 +34,7 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 // that recently left the DCS, and the reason why there is no primary.
 func (s *session) printMemberWarnings(o rest.Overview) {
 	a := s.app
-	if s.clusterState.Moved {
+	if s.clusterState.Moved() {
 		a.printNote(" "+a.colorize(yellow, "Warning:")+" ", errMoved.Error())
 	}
 	for _, m := range o.Members {

@@ -16,7 +16,7 @@ func TestProblemsDuringCutover(t *testing.T) {
 		var out bytes.Buffer
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.clusterState.Leader.Name = leader
-		s.clusterState.Upgrade = cluster.Upgrade{State: cluster.UpgradeCutover, Leader: "pg1"}
+		s.clusterState.Upgrade = cluster.Upgrade{Operation: cluster.Operation{State: cluster.UpgradeCutover}, Leader: "pg1"}
 		s.printProblems("pg3", []problem.Problem{{Code: problem.NotStreaming}, {Code: problem.DiskFull}})
 		return out.String()
 	}

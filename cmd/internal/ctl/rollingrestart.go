@@ -213,15 +213,15 @@ func (s *session) followRollingRestart(ctx context.Context, requestedAt time.Tim
 
 func (a *app) reportRollingOutcome(r cluster.RollingRestart) error {
 	switch r.State {
-	case cluster.RollingDone:
+	case cluster.OperationDone:
 		if len(r.Restarted) == 0 {
 			a.printOutcome("No member was restarted, because none has a change that a restart would apply")
 			return nil
 		}
 		a.printOutcome("Success: rolling restart completed (%s)", describeRestarted(r.Restarted))
 		return nil
-	case cluster.RollingFailed:
-		return fmt.Errorf("the rolling restart failed (%s): %s", describeRestarted(r.Restarted), r.Error)
+	case cluster.OperationFailed:
+		return fmt.Errorf("the rolling restart failed (%s): %s", describeRestarted(r.Restarted), r.Failure())
 	}
 	return fmt.Errorf("the rolling restart was canceled (%s)", describeRestarted(r.Restarted))
 }
@@ -265,8 +265,8 @@ func (s *session) printRestartNotes() {
 		a.printNote(" ", fmt.Sprintf("Rolling restart: %s (%s)", describeRollingActivity(r), progress))
 	case r.Active():
 		a.printNote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
-	case r.State == cluster.RollingFailed:
-		a.printNote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Error, describeRestarted(r.Restarted)))
+	case r.State == cluster.OperationFailed:
+		a.printNote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Failure(), describeRestarted(r.Restarted)))
 		a.printNote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+flushRollingRestart+"`")
 	}
 }
@@ -274,7 +274,7 @@ func (s *session) printRestartNotes() {
 func (s *session) cancelRollingRestart(ctx context.Context, o actionOptions) error {
 	a, r := s.app, s.clusterState.RollingRestart
 	switch {
-	case !r.Active() && r.State != cluster.RollingFailed:
+	case !r.Active() && r.State != cluster.OperationFailed:
 		a.printOutcome("No rolling restart is scheduled or in progress")
 		return nil
 	case o.isDryRun:

@@ -149,7 +149,7 @@ func (s *session) awaitUpgrade(ctx context.Context, id string) error {
 	switch u.State {
 	case cluster.UpgradeChecked:
 		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", u.To, formatDuration(u.PredictedOutage))
-	case cluster.UpgradeDone:
+	case cluster.OperationDone:
 		if old := membersInUpgradeState(s.clusterState, cluster.MemberOld); len(old) > 0 {
 			return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", u.To,
 				strings.Join(old, ", "))

@@ -128,7 +128,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	changed := t.Scope != t.self.Scope
 	t.Scope = t.self.Scope
 	changed = t.observeKeys(snap, c) || changed
-	changed = t.observeMembers(c.Members, keyValue(snap, cluster.KeyRemoveMember), confirmed && c.Leader.Name != "") || changed
+	changed = t.observeMembers(c.Members, c.MemberRemoval.Member, confirmed && c.Leader.Name != "") || changed
 	if confirmed && !t.MembersComplete {
 		t.MembersComplete = true
 		changed = true

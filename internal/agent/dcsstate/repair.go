@@ -129,10 +129,10 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 		ops = append(ops, dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(refusal)))
 	}
 	if c.Upgrade.Cancelable() && t.isRequest(cluster.KeyUpgrade) {
-		ops = append(ops, dcs.Put(cluster.KeyUpgrade, cluster.EncodeUpgrade(c.Upgrade.Fail(cause))))
+		ops = append(ops, dcs.Put(cluster.KeyUpgrade, cluster.EncodeOperation(c.Upgrade.Fail(cause))))
 	}
-	if keyValue(snap, cluster.KeyRemoveMember) != "" {
-		ops = append(ops, dcs.Delete(cluster.KeyRemoveMember))
+	if c.MemberRemoval.Present {
+		ops = append(ops, dcs.Delete(cluster.KeyMemberRemoval))
 	}
 	if c.RollingRestart.Active() {
 		ops = append(ops, dcs.Delete(cluster.KeyRollingRestart))

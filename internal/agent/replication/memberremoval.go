@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// An operator removes an absent member by writing its name to cluster.KeyRemoveMember. The leader then ends the
+// An operator removes an absent member by writing a cluster.MemberRemoval record. The leader then ends the
 // retention of the member's slot early, in three steps:
 //
 //  1. It omits the slot from retain_slots in the status key. Replicas drop their copies when they read that.
@@ -20,12 +20,9 @@ import (
 // in docs/safety.md says why this is safe.
 
 // memberRemovalRequest returns the pending request to remove a member, and the name of that member's slot.
-func (s *Slots) memberRemovalRequest() (request dcs.Item, slot string, ok bool) {
-	request, ok = s.store.Snapshot.Item(cluster.KeyRemoveMember)
-	if !ok {
-		return dcs.Item{}, "", false
-	}
-	return request, slotname.ForMember(string(request.Value)), true
+func (s *Slots) memberRemovalRequest() (request cluster.MemberRemoval, slot string, ok bool) {
+	request = s.store.MemberRemoval
+	return request, slotname.ForMember(request.Member), request.Active()
 }
 
 // hasOwner reports whether a slot belongs to a member that is present.
@@ -63,10 +60,10 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 		return
 	}
 	err := s.lease.Commit(ctx, dcs.Txn{
-		If:   []dcs.Cond{{Key: request.Key, Version: request.Version}},
-		Then: []dcs.Op{dcs.Delete(request.Key)},
+		If:   []dcs.Cond{{Key: cluster.KeyMemberRemoval, Version: dcs.Version(request.Version)}},
+		Then: []dcs.Op{dcs.Delete(cluster.KeyMemberRemoval)},
 	})
 	if err == nil && !returned {
-		s.log.Info("removed member", "name", string(request.Value), "slot", slot)
+		s.log.Info("removed member", "name", request.Member, "slot", slot)
 	}
 }

@@ -34,7 +34,7 @@ type Member struct {
 	tasks     int                   // tasks of the upgrade that have not returned
 
 	seenID      string // of the upgrade record as last observed
-	seenState   cluster.UpgradeState
+	seenState   cluster.OperationState
 	stateSeenAt time.Duration
 }
 

@@ -14,7 +14,7 @@ import (
 
 // upgradeWithFault runs an upgrade under load, injects a fault after the given time, and returns how the upgrade ended.
 // It fails the test unless the invariants hold and all members end up healthy on one version.
-func upgradeWithFault(t *testing.T, seed int, settings string, after time.Duration, fault string) cluster.UpgradeState {
+func upgradeWithFault(t *testing.T, seed int, settings string, after time.Duration, fault string) cluster.OperationState {
 	t.Helper()
 	commands := []string{
 		fmt.Sprintf("model seed=%d jitter=5ms writes=300ms drain=50ms agent-grace=1s", seed),
@@ -36,7 +36,7 @@ func upgradeWithFault(t *testing.T, seed int, settings string, after time.Durati
 	u := cluster.FromSnapshot(w.store.snapshot()).Upgrade
 	require.False(t, u.Active(), script)
 	for _, n := range w.nodes {
-		if u.State == cluster.UpgradeDone {
+		if u.State == cluster.OperationDone {
 			require.Equal(t, u.NewSystemID, n.disk.walTip.branch.sysid, script)
 		} else {
 			require.Equal(t, u.OldSystemID, n.disk.walTip.branch.sysid, script)
@@ -71,13 +71,13 @@ func TestUpgradeSurvivesFaults(t *testing.T) {
 	modes := []string{"synchronous_mode=quorum failsafe=on early=on", "synchronous_mode=true", "synchronous_mode=false"}
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
-			ended := map[cluster.UpgradeState]int{}
+			ended := map[cluster.OperationState]int{}
 			for i := range upgradeFaultTimes {
 				after := 100*time.Millisecond + 9*time.Second*time.Duration(i)/upgradeFaultTimes
 				ended[upgradeWithFault(t, i+1, modes[i%len(modes)], after, fault)]++
 			}
 			t.Log(ended)
-			require.NotZero(t, ended[cluster.UpgradeDone], "no fault came after the commit point")
+			require.NotZero(t, ended[cluster.OperationDone], "no fault came after the commit point")
 		})
 	}
 }

@@ -1,0 +1,33 @@
+package cluster
+
+// Keys of the operations that change the membership or the DCS itself.
+const (
+	KeyMemberRemoval = string(KindMemberRemoval)
+	KeyDCSMove       = string(KindDCSMove)
+	KeyDCSRecovery   = string(KindDCSRecovery)
+)
+
+// MemberRemoval asks the leader to drop the replication slot of an absent member before member_slots_ttl has passed. The
+// leader deletes the record when it has done so.
+type MemberRemoval struct {
+	Operation
+	Member string `json:"member"`
+}
+
+// DCSMove marks the keys that a cluster has left behind in its previous DCS. It stays there, and only an abort of the
+// move deletes it.
+type DCSMove struct {
+	Operation
+	To string `json:"to"` // the kind of the new DCS, such as "etcd3"
+}
+
+// Moved reports whether the cluster has left this DCS, so that no member may acquire the lease here. A record that cannot
+// be read counts too, because a leader here would be a second one.
+func (c Cluster) Moved() bool { return c.DCSMove.Present }
+
+// DCSRecovery exists while the recovery of an embedded DCS that has lost its majority has turned failsafe_mode off. A
+// repeated recovery thereby turns the setting on again, even if the first one was killed.
+type DCSRecovery struct {
+	Operation
+	Member string `json:"member"` // the only voter, which is to become the leader
+}

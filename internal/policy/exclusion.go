@@ -1,0 +1,165 @@
+package policy
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// Operation is something that an operator can request while another operation is under way.
+type Operation int
+
+// The operations that can exclude each other. A failover and the recovery of the DCS are not among them: they are the way
+// out of an emergency, so no other operation holds them up.
+const (
+	OpSwitchover              Operation = iota + 1
+	OpMemberRestart                     // the restart or reinitialization of one member
+	OpRollingRestart                    // one that is to begin now
+	OpScheduledRollingRestart           // one that is to begin later
+	OpUpgrade
+	OpMemberRemoval
+	OpDCSMove
+)
+
+// activity is a phase of an operation, and what it means for other operations.
+type activity struct {
+	of         Operation
+	isUnderWay func(c cluster.Cluster, now time.Time) bool
+	refuses    []Operation // these may not begin meanwhile
+	yieldsTo   []Operation // these may begin meanwhile, and the activity then fails
+	refusal    string      // why, with a remedy
+}
+
+const (
+	switchoverRefusal     = "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`"
+	rollingRestartRefusal = "a rolling restart is in progress or scheduled; wait for it, or run `pgregent flush rolling-restart`"
+	upgradeRefusal        = "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
+)
+
+// exclusions says which operations may run during which. An operation that a row does not name may run during it, and
+// does not affect it.
+var exclusions = []activity{
+	// The members that have moved have a leader in the new DCS. Nothing may be changed in the one that they have left.
+	{
+		of:         OpDCSMove,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Moved() },
+		refuses:    []Operation{OpSwitchover, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpMemberRemoval},
+		refusal:    "a move to another DCS has begun; use the configuration file of a member that has moved",
+	},
+
+	// The preflight checks of an upgrade hold only for the leader that ran them, so a switchover ends the upgrade. A dry
+	// run stops no server, so it tolerates the restart of a member.
+	{
+		of: OpUpgrade,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
+			return c.Upgrade.State == cluster.UpgradePreflight && c.Upgrade.DryRun
+		},
+		refuses:  []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		yieldsTo: []Operation{OpSwitchover},
+		refusal:  upgradeRefusal,
+	},
+	// A standby that is down at the cutover misses the last WAL of the old version, and must be cloned.
+	{
+		of: OpUpgrade,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
+			return c.Upgrade.State == cluster.UpgradePreflight && !c.Upgrade.DryRun
+		},
+		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		yieldsTo: []Operation{OpSwitchover},
+		refusal:  upgradeRefusal,
+	},
+	// During the cutover the primary is stopped. A switchover that is requested then waits until it has started again.
+	{
+		of:         OpUpgrade,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCutover },
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refusal:    upgradeRefusal,
+	},
+	// After the commit point, the standbys are still being relinked. One that fails to follow may be reinitialized.
+	{
+		of:         OpUpgrade,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCommitted },
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refusal:    "a major upgrade is in progress; wait until it has ended",
+	},
+
+	// Each step of a rolling restart relies on all other members being up. The pause of a move would make it fail.
+	{
+		of:         OpRollingRestart,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.InProgress() },
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refusal:    rollingRestartRefusal,
+	},
+	// A scheduled rolling restart occupies the only record of its kind, and could fall due during an upgrade or a move.
+	{
+		of:         OpRollingRestart,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.Active() },
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refusal:    rollingRestartRefusal,
+	},
+
+	// While the leader changes, any member may be about to become the leader, and must not lose its vote or its slot.
+	{
+		of: OpSwitchover,
+		isUnderWay: func(c cluster.Cluster, now time.Time) bool {
+			return c.Failover.Requested() && !c.Failover.ScheduledAt.After(now)
+		},
+		refuses: []Operation{OpMemberRemoval},
+		refusal: "a switchover or failover is in progress; repeat the command when it is complete",
+	},
+	// These operations need the leader to stay, or the failover key for themselves, so they refuse a scheduled request too.
+	{
+		of:         OpSwitchover,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Failover.Requested() },
+		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpDCSMove},
+		refusal:    switchoverRefusal,
+	},
+
+	// There is only one record for the removal of a member.
+	{
+		of:         OpMemberRemoval,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.MemberRemoval.Active() },
+		refuses:    []Operation{OpMemberRemoval},
+		refusal:    "a member removal is in progress; wait until it has ended",
+	},
+}
+
+// WhyExcluded returns which operation under way keeps op from beginning, with a remedy, or "" if none does. now is the
+// wall clock time. If it is zero, no scheduled switchover counts as due.
+func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
+	for _, a := range exclusions {
+		if slices.Contains(a.refuses, op) && a.isUnderWay(c, now) {
+			return a.describeTo(op)
+		}
+	}
+	return ""
+}
+
+// whyMustYield returns which operation has begun that makes the running operation op fail, or "" if none has.
+func whyMustYield(c cluster.Cluster, op Operation) string {
+	for _, own := range exclusions {
+		if own.of != op || !own.isUnderWay(c, time.Time{}) {
+			continue
+		}
+		// The last row of an operation covers all of its phases.
+		for _, other := range slices.Backward(exclusions) {
+			if slices.Contains(own.yieldsTo, other.of) && other.isUnderWay(c, time.Time{}) {
+				return other.refusal
+			}
+		}
+	}
+	return ""
+}
+
+// describeTo returns the refusal of op. It is more specific for a request that repeats the operation under way.
+func (a activity) describeTo(op Operation) string {
+	isRollingRestart := op == OpRollingRestart || op == OpScheduledRollingRestart
+	switch {
+	case a.of == OpRollingRestart && isRollingRestart:
+		return "another rolling restart is scheduled or in progress; wait for it, or cancel it with `pgregent flush rolling-restart`"
+	case a.of == OpUpgrade && op == OpUpgrade:
+		return "an upgrade is already in progress; `pgregent list` shows what it is waiting for"
+	}
+	return a.refusal
+}

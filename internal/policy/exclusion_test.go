@@ -1,0 +1,56 @@
+package policy
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+func TestExclusions(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	running := cluster.Operation{State: cluster.OperationRunning}
+	upgrade := func(state cluster.OperationState, dryRun bool) cluster.Cluster {
+		return cluster.Cluster{Upgrade: cluster.Upgrade{Operation: cluster.Operation{State: state}, DryRun: dryRun}}
+	}
+	switchover := func(at time.Time) cluster.Cluster {
+		return cluster.Cluster{Failover: cluster.Failover{Key: cluster.Key{Present: true}, Leader: "a", ScheduledAt: at}}
+	}
+	// The columns are switchover, member restart, rolling restart, scheduled rolling restart, upgrade, member removal and
+	// DCS move. An x means that the request is refused.
+	for name, c := range map[string]struct {
+		cluster cluster.Cluster
+		refused string
+	}{
+		"nothing":              {cluster.Cluster{}, "......."},
+		"failed upgrade":       {upgrade(cluster.OperationFailed, false), "......."},
+		"passed dry run":       {upgrade(cluster.UpgradeChecked, true), "......."},
+		"dry run":              {upgrade(cluster.UpgradePreflight, true), "..xxx.x"},
+		"preflight":            {upgrade(cluster.UpgradePreflight, false), ".xxxx.x"},
+		"cutover":              {upgrade(cluster.UpgradeCutover, false), ".xxxx.x"},
+		"committed upgrade":    {upgrade(cluster.UpgradeCommitted, false), "..xxx.x"},
+		"switchover":           {switchover(time.Time{}), "..x.xxx"},
+		"due switchover":       {switchover(now.Add(-time.Second)), "..x.xxx"},
+		"scheduled switchover": {switchover(now.Add(time.Hour)), "..x.x.x"},
+		"member removal":       {cluster.Cluster{MemberRemoval: cluster.MemberRemoval{Operation: running}}, ".....x."},
+		"rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running, Members: []string{"a"}}},
+			".xxxx.x"},
+		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x"},
+		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx."},
+	} {
+		refused := ""
+		for op := OpSwitchover; op <= OpDCSMove; op++ {
+			refused += map[bool]string{false: ".", true: "x"}[WhyExcluded(c.cluster, op, now) != ""]
+		}
+		require.Equal(t, c.refused, refused, name)
+	}
+
+	for state, yields := range map[cluster.OperationState]bool{cluster.UpgradePreflight: true, cluster.UpgradeCutover: false} {
+		c := upgrade(state, false)
+		require.Empty(t, whyMustYield(c, OpUpgrade), state)
+		c.Failover = switchover(now.Add(time.Hour)).Failover
+		require.Equal(t, yields, whyMustYield(c, OpUpgrade) != "", state)
+	}
+}
