@@ -50,7 +50,7 @@ func Texts(problems []Problem) []string {
 }
 
 // Merge returns details, followed by a problem with the code [Unclassified] for each text that is not the String of
-// one of them. Member keys in the DCS and earlier versions of pgregent report only texts.
+// one of them. Member keys in the DCS hold only texts.
 func Merge(details []Problem, texts []string) []Problem {
 	all := slices.Clone(details)
 	known := Texts(details)

@@ -11,7 +11,7 @@ import (
 // about a third the size of the decoded events.
 type Lines []byte
 
-// Parse decodes the events, skipping corrupt lines. It translates the reason codes and phase names of older builds.
+// Parse decodes the events, skipping corrupt lines.
 func (l Lines) Parse() []Event {
 	all := make([]Event, 0, bytes.Count(l, []byte("\n")))
 	texts := map[string]string{} // intern the strings, most of which repeat
@@ -24,10 +24,6 @@ func (l Lines) Parse() []Event {
 	for line := range bytes.Lines(l) {
 		var e Event
 		if json.Unmarshal(line, &e) == nil && e.What != "" {
-			e.Reason = translateLegacyName(e.Reason)
-			for i := range e.Phases {
-				e.Phases[i].Name = translateLegacyName(e.Phases[i].Name)
-			}
 			once(&e.Member)
 			once(&e.What)
 			once(&e.Other)

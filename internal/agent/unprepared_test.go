@@ -29,8 +29,8 @@ func withStateFile(t *testing.T, n *bubbleNode, text string) {
 // scripts would run in production, and a failure would discard the cluster.
 func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	for what, text := range map[string]string{
-		"another cluster":    `{"system_id":"6999999999999999999","unprepared":true}`,
-		"an earlier version": `{"unprepared":true}`,
+		"another cluster": `{"system_id":"6999999999999999999","unprepared":true}`,
+		"no identifier":   `{"unprepared":true}`,
 		// The data directory has been emptied since.
 		"the same identifier": `{"system_id":"7000000000000000001","unprepared":true}`,
 	} {

@@ -67,8 +67,7 @@ type PgregentStatus struct {
 	// ReadySlots is the number of a standby's logical slots that are ready for a failover. It is separate from Slots for
 	// the same reason.
 	ReadySlots int `json:"ready_slots,omitempty"`
-	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
-	// problem.Merge to read both fields.
+	// ProblemDetails holds the code, cause and remedy of each entry of Problems.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 	// Unreachable names the members that did not respond when this one last polled them all. Only forecasts use it.
 	Unreachable []string `json:"unreachable,omitempty"`

@@ -350,7 +350,7 @@ var evaluateTests = []struct {
 		report(f.pg3, problem.DataDirIncomplete)
 	}, Warning, "data_dir_incomplete:pg3"},
 	{"critical problem", func(f *fixture) { report(f.pg3, problem.DiskFull) }, Critical, "disk_full:pg3"},
-	{"problem of an earlier version", func(f *fixture) {
+	{"problem without a code", func(f *fixture) {
 		f.pg3.Status.Pgregent.Problems = []string{"fsync is off"}
 	}, Warning, "unclassified:pg3"},
 	{"not streaming", func(f *fixture) { f.pg3.Status.ReplicationState = "" }, Warning, "not_streaming:pg3"},

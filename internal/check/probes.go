@@ -57,7 +57,7 @@ func (e *evaluation) checkProbed(m Member) {
 	switch {
 	case m.ProbesErr == nil:
 	case errors.Is(m.ProbesErr, errors.ErrUnsupported):
-		e.addFinding(OK, codeNotTested, m.Name, cause+"it runs Patroni or an earlier pgregent", "upgrade the member")
+		e.addFinding(OK, codeNotTested, m.Name, cause+"it runs Patroni", "upgrade the member")
 	case m.DiagnosticsErr == nil:
 		e.addFinding(Unknown, codeNotTested, m.Name, cause+m.ProbesErr.Error(), "run `pgregent check --timeout 30s`")
 	}

@@ -20,7 +20,7 @@ func (e *evaluation) checkDiagnostics(m Member) {
 	switch {
 	case errors.Is(m.DiagnosticsErr, rest.ErrNoDiagnostics):
 		e.addFinding(OK, codeDiagnosticsUnavailable, m.Name,
-			"the member runs Patroni or an earlier pgregent, so its slots, archiving, disks and certificates were not checked",
+			"the member runs Patroni, so its slots, archiving, disks and certificates were not checked",
 			"upgrade the member")
 		return
 	case m.DiagnosticsErr != nil:

@@ -21,7 +21,7 @@ func hasReplacedData(v View) bool {
 // isUpgradedPrimary reports whether this node was the last leader and now has a primary's data of a newer major version.
 // Other replaced data, such as a package's default cluster or a wrong mount, must not become the cluster unasked.
 func isUpgradedPrimary(v View) bool {
-	previous := v.Lease.Metadata.Flushed.Major // 0 if an earlier build wrote the record
+	previous := v.Lease.Metadata.Flushed.Major // 0 if the controller does not report it
 	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && previous != 0 && v.Server.Major > previous
 }
 

@@ -129,8 +129,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	return d
 }
 
-// ErrNoDiagnostics is returned by [Client.Diagnostics] for a member that does not have the endpoint: Patroni, or an
-// earlier version of pgregent.
+// ErrNoDiagnostics is returned by [Client.Diagnostics] for a member that runs Patroni, which lacks the endpoint.
 var ErrNoDiagnostics = errors.New("rest: the member does not provide diagnostics")
 
 // Diagnostics fetches a member's diagnostics. If the member has access control, the client needs the role read.

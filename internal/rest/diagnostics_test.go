@@ -39,8 +39,8 @@ func TestDiagnostics(t *testing.T) {
 	require.ErrorContains(t, err, "401")
 }
 
-// Patroni and earlier versions of pgregent serve an unknown path as a health check.
-func TestDiagnosticsOfOlderMember(t *testing.T) {
+// Patroni serves an unknown path as a health check.
+func TestDiagnosticsOfPatroniMember(t *testing.T) {
 	handler := Handler(replicaNode())
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/unknown"

@@ -66,7 +66,7 @@ func TestOverdueHeartbeat(t *testing.T) {
 	}
 }
 
-// Earlier versions take the path for a health check. Their response must not count as a heartbeat.
+// Patroni takes the path for a health check. Its response must not count as a heartbeat.
 func TestMemberWithoutHeartbeats(t *testing.T) {
 	handler := Handler(primaryNode())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {

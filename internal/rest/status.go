@@ -36,7 +36,7 @@ type statusJSON struct {
 	Site                 string                     `json:"site,omitempty"`
 	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"`
 	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`
-	Pgregent             *pgregentJSON              `json:"pgregent,omitempty"`
+	Pgregent             *PgregentStatus            `json:"pgregent,omitempty"`
 }
 
 type primaryXLog struct {
@@ -80,7 +80,7 @@ func newStatusJSON(r *Report, now time.Time) statusJSON {
 		Site:           r.Site,
 		WatchdogFailed: p.WatchdogFailed,
 		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
-		Pgregent:       newPgregentJSON(p.Pgregent),
+		Pgregent:       p.Pgregent,
 	}
 	if r.ScheduledRestart != nil {
 		b.ScheduledRestart = r.ScheduledRestart.Published()
@@ -141,9 +141,6 @@ func parseStatus(body []byte) (Status, error) {
 	if b.XLog == nil {
 		b.XLog = b.WAL
 	}
-	if p := b.Pgregent; p != nil && p.Fence.Mechanisms == nil {
-		readLegacyDiagnostics(body, &p.PgregentStatus)
-	}
 	return b.peerStatus(), nil
 }
 
@@ -152,7 +149,7 @@ func (b statusJSON) peerStatus() Status {
 	s := Status{
 		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,
 		ReplicationState: b.ReplicationState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,
-		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent.status(),
+		Version: b.Patroni.Version, Name: b.Patroni.Name, Scope: b.Patroni.Scope, Pgregent: b.Pgregent,
 		HasPosition: b.XLog != nil,
 	}
 	if s.Role == "master" {

@@ -98,7 +98,7 @@ func (n *node) openStatusPage(ctx context.Context) (took time.Duration, size int
 		return 0, 0, fmt.Errorf("%w: GET /ui answers %s, %s", errNotAvailable, res.Status, kind)
 	}
 	lines := bufio.NewReader(res.Body)
-	for event := ""; event != "overview" && event != "now"; { // Earlier builds name the event "now".
+	for event := ""; event != "overview"; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
 			return 0, 0, fmt.Errorf("the page of %s: %w", n.Name, err)

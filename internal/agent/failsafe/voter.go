@@ -55,7 +55,7 @@ type Voter struct {
 // voterFile is the voter's persistent state.
 type voterFile struct {
 	Version  int              `json:"version"`
-	Scope    string           `json:"scope,omitempty"` // earlier versions left it empty
+	Scope    string           `json:"scope,omitempty"`
 	SystemID string           `json:"system_id,omitempty"`
 	State    lease.VoterState `json:"state"`
 	// MayBeReplacement indicates that the member was listed while it had neither voter state nor data of its own. It
@@ -91,7 +91,7 @@ func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, 
 			v.mayBeReplacement.Store(f.MayBeReplacement)
 		}
 		// The stamps of another scope belong to another lease, and say nothing about the grants given in this one.
-		if sameScope := f.Scope == "" || f.Scope == scope; err == nil && sameScope {
+		if err == nil && f.Scope == scope {
 			v.voter, v.systemID = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
 		}
 	}

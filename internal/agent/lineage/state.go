@@ -17,7 +17,7 @@ type persistentState struct {
 	disk       component.Disk
 	saveFailed bool // the last save failed
 
-	// Scope is the scope that FollowedRemote belongs to. Earlier versions left it empty.
+	// Scope is the scope that FollowedRemote belongs to.
 	Scope string `json:"scope,omitempty"`
 	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
 	SystemID string `json:"system_id,omitempty"`
@@ -124,7 +124,7 @@ func (s *persistentState) SetSystemID(systemID string) bool {
 // setScope resets the fields that describe the cluster of another scope. The others describe the data directory and its
 // server, so they remain true.
 func (s *persistentState) setScope(scope string) {
-	if s.Scope != "" && s.Scope != scope {
+	if s.Scope != scope {
 		s.FollowedRemote = remoteAddress{}
 	}
 	s.Scope = scope

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// An earlier version has given a long grant to an unknown sender. The grant stays in effect, is reported until it
+// A member has a long grant to an unknown sender on its disk. The grant stays in effect, is reported until it
 // expires, and is part of every forecast.
 func TestOutstandingGrant(t *testing.T) {
 	const ttl = 45 * time.Second
@@ -21,6 +21,7 @@ func TestOutstandingGrant(t *testing.T) {
 		files := play.World().Node("b").stateFiles
 		var file struct {
 			Version  int              `json:"version"`
+			Scope    string           `json:"scope"`
 			SystemID string           `json:"system_id"`
 			State    lease.VoterState `json:"state"`
 		}
