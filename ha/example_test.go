@@ -45,7 +45,7 @@ func Example() {
 	go func() { done <- node.Run(ctx) }()
 
 	for e := range subscription { // ends when Run returns
-		if e.What == events.BecamePrimary {
+		if e.Kind == events.BecamePrimary {
 			fmt.Println(e.Member, "accepts writes on timeline", e.Timeline)
 			stop()
 		}

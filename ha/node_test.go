@@ -141,7 +141,7 @@ func TestSubscribe(t *testing.T) {
 		cancel()
 		var kinds []string
 		for e := range subscription {
-			kinds = append(kinds, e.What)
+			kinds = append(kinds, e.Kind)
 		}
 		require.Contains(t, kinds, events.BecamePrimary)
 

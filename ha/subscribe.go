@@ -71,7 +71,7 @@ func (s *subscribers) publish(e events.Event) {
 			sub.events <- e
 			sub.dropping = false
 		case !sub.dropping:
-			sub.events <- events.Event{At: e.At, Since: e.At, Member: e.Member, What: events.LogGap}
+			sub.events <- events.Event{At: e.At, Since: e.At, Member: e.Member, Kind: events.LogGap}
 			sub.dropping = true
 		}
 	}

@@ -12,15 +12,15 @@ func TestSlowSubscriberIsNotifiedOfGap(t *testing.T) {
 	s := newSubscribers()
 	received := s.add(t.Context())
 	for range 2 * subscriptionBuffer {
-		s.publish(events.Event{What: events.Decided})
+		s.publish(events.Event{Kind: events.Decided})
 	}
 	for range subscriptionBuffer {
-		require.Equal(t, events.Decided, (<-received).What)
+		require.Equal(t, events.Decided, (<-received).Kind)
 	}
-	s.publish(events.Event{What: events.BecamePrimary})
+	s.publish(events.Event{Kind: events.BecamePrimary})
 	s.closeAll()
-	require.Equal(t, events.LogGap, (<-received).What)
-	require.Equal(t, events.BecamePrimary, (<-received).What)
+	require.Equal(t, events.LogGap, (<-received).Kind)
+	require.Equal(t, events.BecamePrimary, (<-received).Kind)
 	_, open := <-received
 	require.False(t, open)
 }

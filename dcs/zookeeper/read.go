@@ -16,7 +16,7 @@ import (
 )
 
 // dirMarker is the data of a node that was written but is a directory. It is stored in the DCS, so it must not change.
-const dirMarker = "pgregent: this node is a folder\n"
+const dirMarker = "pgregent: this node is a directory\n"
 
 // znode is a znode with its data and metadata.
 type znode struct {

@@ -19,19 +19,19 @@ func eventsFor(leaders int) (all []events.Event) {
 			e.At = now.Add(after)
 			all = append(all, e)
 		}
-		emit(events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
+		emit(events.Event{Member: last, Kind: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
 			-time.Second)
 		for k := range 8 {
-			emit(events.Event{Member: names[k%3], What: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
+			emit(events.Event{Member: names[k%3], Kind: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
 				time.Duration(k-8)*time.Millisecond)
 		}
-		emit(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
+		emit(events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
-		emit(events.Event{Member: next, What: events.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
+		emit(events.Event{Member: next, Kind: events.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
-				emit(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,
+				emit(events.Event{Member: name, Kind: events.Follows, Other: next, Epoch: epoch, Timeline: on,
 					Began: now, Divergence: &events.Divergence{}}, 2*time.Second)
 			}
 		}

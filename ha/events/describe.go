@@ -72,7 +72,7 @@ func (h *history) nextRoleEvent(t term) *Event {
 
 // rejoinEvent returns the result of nextRoleEvent if it records a rejoin as a replica, and nil otherwise.
 func (h *history) rejoinEvent(t term) *Event {
-	if e := h.nextRoleEvent(t); e != nil && e.What == Follows && e.Divergence != nil {
+	if e := h.nextRoleEvent(t); e != nil && e.Kind == Follows && e.Divergence != nil {
 		return e
 	}
 	return nil
@@ -101,7 +101,7 @@ func (h *history) describeLastLeaderFate(last, next term) string {
 				e.Member, e.Other, formatTimeOfDay(e.At))
 		}
 		return fmt.Sprintf("%s is not known to have rejoined", last.member)
-	case e.Divergence.Copied:
+	case e.Divergence.Recloned:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
 			"was preserved", e.Member,
 			e.Other, formatTimeOfDay(e.At))
@@ -126,7 +126,7 @@ func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 func rollbackLoss(last, next term) (Loss, bool) {
 	l := previousLeaderInfo(last, next)
 	switch {
-	case l.RolledBack == "" || l.Kept || l.Complete:
+	case l.RolledBack == "" || l.Lossless || l.Complete:
 		return Loss{}, false
 	case l.MissingBytes > 0:
 		return Loss{Bytes: l.MissingBytes, Text: fmt.Sprintf("at least %d bytes of WAL, because the data directory of %s "+
@@ -158,18 +158,18 @@ func (h *history) assessLoss(last, next term) Loss {
 	case l.Complete:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s shut down cleanly, and %s had all of its WAL",
 			last.member, next.member)}
-	case l.Kept:
+	case l.Lossless:
 		return Loss{Certain: true, Text: fmt.Sprintf("no acknowledged commits; %s was a synchronous standby "+
 			"(synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
-	case rejoin != nil && !rejoin.Divergence.Copied && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
+	case rejoin != nil && !rejoin.Divergence.Recloned && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
 	case rejoin != nil && rejoin.Divergence.bytesBeyond(from) > 0:
 		bytes := rejoin.Divergence.bytesBeyond(from)
 		where := "next to the data directory of " + last.member
-		if !rejoin.Divergence.Copied {
+		if !rejoin.Divergence.Recloned {
 			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Divergence.SavedTo)
 		}
 		return Loss{Certain: true, Bytes: bytes, Text: fmt.Sprintf("%d bytes of WAL that %s had written and %s had "+

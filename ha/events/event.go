@@ -7,24 +7,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Values of Event.What. Members of different builds exchange events and keep them on disk, so these values and the JSON
-// names in this file must not change.
+// Values of Event.Kind. Members exchange events and keep them on disk, so these values and the JSON names in this
+// file are a stored format.
 const (
-	Started          = "started"         // the member's agent started
-	AgentStopped     = "ended"           // the agent shut down gracefully
-	BecamePrimary    = "leads"           // the member began to accept writes
-	StoppedWrites    = "stops"           // the member stopped accepting writes
-	ContinuedPrimary = "goes-on"         // it kept accepting writes while its agent was down, or into a new epoch
-	CommitsResumed   = "commits-resumed" // commits stopped waiting for a synchronous standby after BecamePrimary
-	Follows          = "follows"         // it follows Other, which accepts writes
-	NoLeader         = "vacant"          // it sees no leader
-	Promoted         = "promoted"        // the `history` key shows that Other, a failed or Patroni member, created Timeline
-	Operation        = "operation"       // a state transition completed; see rest.Operation
-	Decided          = "decided"         // a decision during a state transition
-	DCSUnreachable   = "silent"          // the member could not reach the DCS from Since to At
-	Paused           = "paused"          // the cluster is paused as of At, or was paused from Since to At
-	MemberAbsent     = "missed"          // Other was absent from the cluster from Since to At
-	LogGap           = "forgot"          // the member's events from Since (zero: the beginning) to At are lost or corrupt
+	Started          = "started"           // the member's agent started
+	AgentStopped     = "agent-stopped"     // the agent shut down gracefully
+	BecamePrimary    = "became-primary"    // the member began to accept writes
+	StoppedWrites    = "stopped-writes"    // the member stopped accepting writes
+	ContinuedPrimary = "continued-primary" // it kept accepting writes while its agent was down, or into a new epoch
+	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
+	Follows          = "follows"           // it follows Other, which accepts writes
+	NoLeader         = "no-leader"         // it sees no leader
+	Promoted         = "promoted"          // the `history` key shows that Other, a failed or Patroni member, created Timeline
+	Operation        = "operation"         // a state transition completed; see rest.Operation
+	Decided          = "decided"           // a decision during a state transition
+	DCSUnreachable   = "dcs-unreachable"   // the member could not reach the DCS from Since to At
+	Paused           = "paused"            // the cluster is paused as of At, or was paused from Since to At
+	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
+	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
 // Reasons for a stop that no decision caused.
@@ -40,7 +40,7 @@ type Event struct {
 	At     time.Time `json:"at"`
 	Since  time.Time `json:"since,omitzero"`
 	Member string    `json:"member"` // the member that recorded the event
-	What   string    `json:"what"`
+	Kind   string    `json:"kind"`
 
 	// Began is when Other began to accept writes, as reported by Other (Follows, Promoted). It is zero if unknown.
 	Began time.Time `json:"began,omitzero"`
@@ -57,14 +57,14 @@ type Event struct {
 	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended
 	// without a recorded shutdown (Started).
 	Last *PreviousLeader `json:"last,omitempty"`
-	// Unseen reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary,
+	// Unmonitored reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary,
 	// Follows). It may have accepted writes during that time.
-	Unseen bool `json:"unseen,omitempty"`
-	// Planned reports whether the server was stopped for a switchover (stops).
+	Unmonitored bool `json:"unmonitored,omitempty"`
+	// Planned reports whether the server was stopped for a switchover (StoppedWrites).
 	Planned bool `json:"planned,omitempty"`
 
-	Divergence *Divergence `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
-	Took       Seconds     `json:"seconds,omitempty"` // operation
+	Divergence *Divergence `json:"divergence,omitempty"` // what happened to WAL that Other lacked (Follows)
+	Took       Seconds     `json:"seconds,omitempty"`    // operation
 	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
@@ -78,17 +78,17 @@ type PreviousLeader struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	// LastSeen is the last sign of activity from the leader, and By is its source: the lease record or a replicated
 	// commit.
-	LastSeen time.Time `json:"heard,omitzero"`
+	LastSeen time.Time `json:"last_seen,omitzero"`
 	By       string    `json:"by,omitempty"`
 	// Version is the version of the lease record, or 0 if the source was a commit. If several members saw the same
 	// version, the earliest observation counts.
 	Version uint64 `json:"version,omitempty"`
 	// AcquiredAt is when the successor acquired the lease, and From is where the successor's own WAL begins.
-	AcquiredAt time.Time    `json:"taken,omitzero"`
+	AcquiredAt time.Time    `json:"acquired_at,omitzero"`
 	From       wal.Position `json:"from,omitzero"`
 	// MissingBytes is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete
 	// reports that none were missing, because the leader published its end of WAL when it released the lease.
-	MissingBytes int64 `json:"lacked,omitempty"`
+	MissingBytes int64 `json:"missing_bytes,omitempty"`
 	Complete     bool  `json:"complete,omitempty"`
 	// UnreadySlots names the leader's logical slots of which the successor had no ready copy at its promotion.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
@@ -98,10 +98,10 @@ type PreviousLeader struct {
 	RolledBack string `json:"rolled_back,omitempty"`
 	// RestoredTo is the recovery target if the next leader's data was restored from a backup, and otherwise empty.
 	RestoredTo string `json:"restored_to,omitempty"`
-	// Synchronous is the synchronous mode that was in effect, if any. Kept reports whether that mode guarantees that no
+	// Synchronous is the synchronous mode that was in effect, if any. Lossless reports whether that mode guarantees that no
 	// acknowledged commit was lost.
 	Synchronous string `json:"synchronous,omitempty"`
-	Kept        bool   `json:"kept,omitempty"`
+	Lossless    bool   `json:"lossless,omitempty"`
 	// Patroni reports whether the cluster had Patroni members in the last hour. They record no events, so a brief
 	// leadership by one of them may have gone unnoticed.
 	Patroni bool `json:"patroni,omitempty"`
@@ -109,11 +109,11 @@ type PreviousLeader struct {
 
 // Divergence describes the divergent WAL of a member that rejoined as a replica.
 type Divergence struct {
-	Fork    wal.Position `json:"fork,omitzero"` // the last common position
-	End     wal.Position `json:"end,omitzero"`  // the end of the member's own WAL
-	Bytes   int64        `json:"bytes,omitempty"`
-	SavedTo string       `json:"saved_to,omitempty"`
-	Copied  bool         `json:"copied,omitempty"` // the member was re-cloned; its old data directory is preserved
+	Fork     wal.Position `json:"fork,omitzero"` // the last common position
+	End      wal.Position `json:"end,omitzero"`  // the end of the member's own WAL
+	Bytes    int64        `json:"bytes,omitempty"`
+	SavedTo  string       `json:"saved_to,omitempty"`
+	Recloned bool         `json:"recloned,omitempty"` // the member was re-cloned; its old data directory is preserved
 }
 
 // Seconds is a duration that is encoded in JSON as a number of seconds. Convert it with time.Duration(s).

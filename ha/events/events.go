@@ -22,12 +22,12 @@ type Leadership struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	From     time.Time    `json:"from"`
 	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
-	// Approximate reports that the start was not observed. From is then when the member acquired the lease or was first
-	// seen as the leader.
-	Approximate bool `json:"approximate_start,omitempty"`
-	// Presumed reports that the end was not observed. Until is then the member's last sign of activity; it may have
+	// ApproximateStart reports that the start was not observed. From is then when the member acquired the lease or was
+	// first seen as the leader.
+	ApproximateStart bool `json:"approximate_start,omitempty"`
+	// PresumedEnd reports that the end was not observed. Until is then the member's last sign of activity; it may have
 	// accepted writes slightly longer.
-	Presumed bool `json:"presumed_end,omitempty"`
+	PresumedEnd bool `json:"presumed_end,omitempty"`
 }
 
 // Kinds of outages.
@@ -55,15 +55,15 @@ type Outage struct {
 	// By is the member that presumes the outage because it can reach neither the leader nor the DCS. It is empty if the
 	// outage comes from the event logs.
 	By string `json:"by,omitempty"`
-	// Unknown is the number of times that the lease was acquired during the outage by members that left no record of
-	// it. Usually these attempts failed, but one may have accepted writes for a while.
-	Unknown int `json:"unrecorded_leaders,omitempty"`
+	// UnrecordedLeaders is the number of times that the lease was acquired during the outage by members that left no
+	// record of it. Usually these attempts failed, but one may have accepted writes for a while.
+	UnrecordedLeaders int `json:"unrecorded_leaders,omitempty"`
 	// Patroni reports that a Patroni member, which records no events, may have accepted writes during the outage.
 	Patroni bool   `json:"patroni,omitempty"`
 	From    string `json:"from,omitempty"` // the previous leader; empty if unknown
 	To      string `json:"to,omitempty"`   // the next leader; empty if there is none yet
 
-	// Cause, Why, After, Advice and Between are human-readable sentences. Each is empty if unknown.
+	// Cause, Why, After, Advice and Caveat are human-readable sentences. Each is empty if unknown.
 	Cause string `json:"cause,omitempty"` // why the previous leader stopped
 	// Reason is the code for Cause: the reason of a decision (docs/reference/reasons.md), crashed, or lost.
 	Reason string `json:"reason,omitempty"`
@@ -71,13 +71,13 @@ type Outage struct {
 	After  string `json:"after,omitempty"` // what happened to From afterward
 	// Advice explains whether the outage may recur, and how to prevent or shorten it.
 	Advice string `json:"advice,omitempty"`
-	// Between explains Unknown and Patroni.
-	Between string `json:"caveat,omitempty"`
+	// Caveat explains UnrecordedLeaders and Patroni.
+	Caveat string `json:"caveat,omitempty"`
 
 	Loss         Loss       `json:"loss"`
-	Phases       []Phase    `json:"phases,omitempty"`    // where the time was spent, in order
-	PhaseSummary string     `json:"breakdown,omitempty"` // Phases as a sentence
-	Notes        []Decision `json:"decisions,omitempty"` // decisions around the outage, oldest first
+	Phases       []Phase    `json:"phases,omitempty"`        // where the time was spent, in order
+	PhaseSummary string     `json:"phase_summary,omitempty"` // Phases as a sentence
+	Decisions    []Decision `json:"decisions,omitempty"`     // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.

@@ -11,9 +11,9 @@ import (
 func Example() {
 	start := time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 	all := []events.Event{
-		{At: start, Member: "pg1", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: start.Add(time.Hour), Member: "pg1", What: events.StoppedWrites, Epoch: 1, Planned: true},
-		{At: start.Add(time.Hour + time.Second), Member: "pg2", What: events.BecamePrimary, Epoch: 2, Timeline: 2},
+		{At: start, Member: "pg1", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: start.Add(time.Hour), Member: "pg1", Kind: events.StoppedWrites, Epoch: 1, Planned: true},
+		{At: start.Add(time.Hour + time.Second), Member: "pg2", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
 	}
 	leaderships, _ := events.Reconstruct(all, start.Add(2*time.Hour))
 	for _, l := range leaderships {

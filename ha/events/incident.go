@@ -28,7 +28,7 @@ type Incident struct {
 func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	var relevant []Event // the few events that are relevant
 	for _, e := range all {
-		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.What) {
+		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.Kind) {
 			relevant = append(relevant, e)
 		}
 	}
@@ -151,7 +151,7 @@ func (h *history) findPauses() (all []Incident) {
 		i := len(all) - 1
 		on := i >= 0 && all[i].Until.IsZero()
 		switch {
-		case e.What == Started:
+		case e.Kind == Started:
 			if delete(open, e.Member); on && len(open) == 0 { // reopened below if the member records the pause again
 				all[i].Until = e.At
 			}

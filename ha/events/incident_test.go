@@ -10,19 +10,19 @@ import (
 
 // A gap in a leader's log is reported, and the report claims nothing that the missing events could contradict.
 func TestReportWithLogGap(t *testing.T) {
-	forgot := events.Event{At: at(150), Member: "a", What: events.LogGap}
+	forgot := events.Event{At: at(150), Member: "a", Kind: events.LogGap}
 	all := []events.Event{
-		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
-		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
+		{At: at(10), Member: "b", Kind: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
+		{At: at(109), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2,
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
-		{At: at(120), Member: "b", What: events.StoppedWrites, Epoch: 2, Planned: true, Reason: "switchover"},
+		{At: at(120), Member: "b", Kind: events.StoppedWrites, Epoch: 2, Planned: true, Reason: "switchover"},
 		forgot,
-		{At: at(150), Member: "a", What: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "already accepting writes"},
-		{At: at(151), Member: "b", What: events.Follows, Other: "a", Epoch: 3, Timeline: 3, Began: at(121)},
+		{At: at(150), Member: "a", Kind: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "already accepting writes"},
+		{At: at(151), Member: "b", Kind: events.Follows, Other: "a", Epoch: 3, Timeline: 3, Began: at(121)},
 	}
 	leaders, outages := events.Reconstruct(all, at(200))
 	require.Len(t, leaders, 3)
-	require.True(t, leaders[0].Approximate, "the start of its term is unknown")
+	require.True(t, leaders[0].ApproximateStart, "the start of its term is unknown")
 	require.Len(t, outages, 2)
 	require.True(t, outages[0].AtMost)
 	require.Equal(t, "unknown; a was last seen at 03:03:40, and its event log for that time is missing",
@@ -39,11 +39,11 @@ func TestReportWithLogGap(t *testing.T) {
 // If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
 func TestLossWithGap(t *testing.T) {
 	_, outages := events.Reconstruct([]events.Event{
-		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
-		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
+		{At: at(10), Member: "b", Kind: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
+		{At: at(109), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2,
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
-		{At: at(150), Member: "a", What: events.LogGap},
-		{At: at(151), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
+		{At: at(150), Member: "a", Kind: events.LogGap},
+		{At: at(151), Member: "a", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
 	}, at(200))
 	require.Len(t, outages, 1)
 	require.Equal(t, "unknown; the events of a that would show whether b lacked any commits are missing",
@@ -54,16 +54,16 @@ func TestLossWithGap(t *testing.T) {
 // The members' events about DCS outages and pauses are merged.
 func TestIncidents(t *testing.T) {
 	newEvent := func(member, what string, since, until float64) events.Event {
-		e := events.Event{Member: member, What: what, At: at(until)}
+		e := events.Event{Member: member, Kind: what, At: at(until)}
 		if since > 0 {
 			e.Since = at(since)
 		}
 		return e
 	}
 	incidents := events.Incidents([]events.Event{
-		{Member: "a", What: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
-		{Member: "b", What: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
-		{Member: "b", What: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
+		{Member: "a", Kind: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
+		{Member: "b", Kind: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
+		{Member: "b", Kind: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
 		newEvent("b", events.DCSUnreachable, 11, 30), newEvent("a", events.DCSUnreachable, 10, 31), newEvent("a", events.DCSUnreachable, 100, 110),
 		newEvent("a", events.Paused, 0, 200), newEvent("b", events.Paused, 0, 201), newEvent("b", events.Paused, 200, 260),
 		newEvent("a", events.Paused, 200, 261), newEvent("a", events.Started, 0, 300), newEvent("a", events.Paused, 0, 400),
@@ -86,10 +86,10 @@ func TestIncidents(t *testing.T) {
 // A member that is cut off from the DCS for longer does not extend the outage of the others.
 func TestDCSOutagesOfDifferentLength(t *testing.T) {
 	incidents := events.Incidents([]events.Event{
-		{Member: "b", What: events.DCSUnreachable, Since: at(30), At: at(50)},
-		{Member: "d", What: events.DCSUnreachable, Since: at(1), At: at(51)},
-		{Member: "c", What: events.DCSUnreachable, Since: at(31), At: at(52)},
-		{Member: "a", What: events.DCSUnreachable, Since: at(32), At: at(70)},
+		{Member: "b", Kind: events.DCSUnreachable, Since: at(30), At: at(50)},
+		{Member: "d", Kind: events.DCSUnreachable, Since: at(1), At: at(51)},
+		{Member: "c", Kind: events.DCSUnreachable, Since: at(31), At: at(52)},
+		{Member: "a", Kind: events.DCSUnreachable, Since: at(32), At: at(70)},
 	}, at(100))
 	for i := range incidents {
 		incidents[i].Text = ""

@@ -23,9 +23,9 @@ func (l Lines) Parse() []Event {
 	}
 	for line := range bytes.Lines(l) {
 		var e Event
-		if json.Unmarshal(line, &e) == nil && e.What != "" {
+		if json.Unmarshal(line, &e) == nil && e.Kind != "" {
 			once(&e.Member)
-			once(&e.What)
+			once(&e.Kind)
 			once(&e.Other)
 			once(&e.Reason)
 			once(&e.Detail)
@@ -39,7 +39,7 @@ func (l Lines) Parse() []Event {
 type Header struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`
-	What   string    `json:"what"`
+	Kind   string    `json:"kind"`
 }
 
 // Headers iterates over the lines, without their newlines, and the Header of each. A corrupt line has a zero Header.
@@ -47,7 +47,7 @@ func (l Lines) Headers() iter.Seq2[Header, []byte] {
 	return func(yield func(Header, []byte) bool) {
 		var h Header
 		for line := range bytes.Lines(l) {
-			if h = (Header{}); json.Unmarshal(line, &h) != nil || h.What == "" {
+			if h = (Header{}); json.Unmarshal(line, &h) != nil || h.Kind == "" {
 				h = Header{}
 			}
 			if !yield(h, bytes.TrimSuffix(line, []byte("\n"))) {

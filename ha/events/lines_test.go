@@ -12,7 +12,7 @@ import (
 // Corrupt lines are skipped, and the others are decoded unchanged.
 func TestLines(t *testing.T) {
 	all := eventsFor(3)
-	lines := events.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "what": "leads"}` + "\n")
+	lines := events.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "kind": "became-primary"}` + "\n")
 	for _, e := range all {
 		line, err := json.Marshal(e)
 		require.NoError(t, err)
@@ -22,10 +22,10 @@ func TestLines(t *testing.T) {
 	require.Equal(t, all, lines.Parse())
 	n := 0
 	for head, line := range lines.Headers() {
-		if head.What == "" {
+		if head.Kind == "" {
 			continue
 		}
-		require.Equal(t, events.Header{At: all[n].At, Member: all[n].Member, What: all[n].What}, head)
+		require.Equal(t, events.Header{At: all[n].At, Member: all[n].Member, Kind: all[n].Kind}, head)
 		require.Equal(t, all[n:n+1], events.Lines(line).Parse())
 		n++
 	}

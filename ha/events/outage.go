@@ -12,9 +12,9 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		Cause: h.describeTermEnd(last)}
 	if next == nil {
 		o.Patroni = last.mayIncludePatroni
-		o.AtMost, o.Between = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
+		o.AtMost, o.Caveat = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
 		o.Loss = Loss{Text: "unknown until writes resume"}
-		o.Notes = h.decisionsAround(o.Began, h.now)
+		o.Decisions = h.decisionsAround(o.Began, h.now)
 		o.Cause += h.describeObstacles(o, h.now)
 		return o
 	}
@@ -22,9 +22,9 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if o.Began.After(o.Ended) { // both accepted writes for a while
 		o.Began = o.Ended
 	}
-	o.Unknown, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
-	o.Between = describeUnrecordedLeaders(o)
-	o.AtMost = o.AtMost || !next.from.isObserved() || o.Unknown > 0 || o.Patroni || h.mayHaveResumed(last, *next)
+	o.UnrecordedLeaders, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
+	o.Caveat = describeUnrecordedLeaders(o)
+	o.AtMost = o.AtMost || !next.from.isObserved() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumed(last, *next)
 	o.Kind = h.classifyOutage(last, *next)
 	if e := next.startEvent; e != nil && o.Kind != KindRestart {
 		o.Why = toThirdPerson(e.Member, e.Detail)
@@ -46,9 +46,9 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
 			o.To, strings.Join(o.Loss.Slots, ", "))
 	}
-	o.Notes = h.decisionsAround(o.Began, o.Ended)
+	o.Decisions = h.decisionsAround(o.Began, o.Ended)
 	if next.startEvent == nil && o.Kind != KindRestart {
-		o.Why = whyDeferredTo(*next, o.Notes)
+		o.Why = whyDeferredTo(*next, o.Decisions)
 	}
 	if o.Cause != "" {
 		o.Cause += h.describeObstacles(o, o.Ended)
@@ -74,7 +74,7 @@ func (h *history) addStandbyWait(o *Outage, next term) {
 			continue
 		}
 		withinTerm := next.until.at.IsZero() || e.At.Before(next.until.earliest())
-		if e.What == CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
+		if e.Kind == CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
 			o.StandbyWait, o.Ended = Seconds(e.At.Sub(o.Ended)), e.At
 			o.AtMost = o.AtMost || !uncertainTimeOf(e).isObserved()
 			if len(o.Phases) > 0 {
@@ -153,8 +153,8 @@ func patroniMayHaveLed(last, next term) bool {
 // describeUnrecordedLeaders returns a sentence about possible unrecorded leaders during the outage.
 func describeUnrecordedLeaders(o Outage) string {
 	switch {
-	case o.Unknown > 0:
-		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatCount(o.Unknown))
+	case o.UnrecordedLeaders > 0:
+		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatCount(o.UnrecordedLeaders))
 	case o.Patroni:
 		return "a Patroni member may have accepted writes briefly; Patroni members keep no event log"
 	}
@@ -179,11 +179,11 @@ func (h *history) mayHaveResumed(last, next term) bool {
 	if starts > 0 {
 		return true
 	}
-	if e := h.nextRoleEvent(last); e != nil && e.Unseen || h.findLogGap(last.member, last.until.at, next.from.at) != nil {
+	if e := h.nextRoleEvent(last); e != nil && e.Unmonitored || h.findLogGap(last.member, last.until.at, next.from.at) != nil {
 		return true
 	}
 	for _, e := range h.previousLeaderEvents {
-		if e.What == Started && e.Member == last.member && e.At.After(last.until.at) {
+		if e.Kind == Started && e.Member == last.member && e.At.After(last.until.at) {
 			return e.Last.LastSeen.Before(next.from.at)
 		}
 	}

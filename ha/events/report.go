@@ -61,7 +61,7 @@ func newHistory(all []Event, now time.Time) *history {
 		if e.Last != nil && e.Last.Member != "" {
 			h.previousLeaderEvents = append(h.previousLeaderEvents, e)
 		}
-		if e.What == LogGap {
+		if e.Kind == LogGap {
 			h.logGaps = append(h.logGaps, e)
 		}
 	}
@@ -75,7 +75,7 @@ func isDuplicate(before []*Event, e *Event) bool {
 		if !o.At.Equal(e.At) || o.Member != e.Member {
 			return false
 		}
-		if o.What == e.What && o.Other == e.Other && o.Reason == e.Reason && o.Epoch == e.Epoch &&
+		if o.Kind == e.Kind && o.Other == e.Other && o.Reason == e.Reason && o.Epoch == e.Epoch &&
 			o.Timeline == e.Timeline {
 			return true
 		}
@@ -128,7 +128,7 @@ func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*Ev
 	return func(yield func(*Event) bool) {
 		i, _ := slices.BinarySearchFunc(h.events, at, func(e *Event, at time.Time) int { return e.At.Compare(at) })
 		for ; i < len(h.events); i++ {
-			if slices.Contains(kinds, h.events[i].What) && !yield(h.events[i]) {
+			if slices.Contains(kinds, h.events[i].Kind) && !yield(h.events[i]) {
 				return
 			}
 		}

@@ -17,15 +17,15 @@ func at(seconds float64) time.Time {
 // A failed leader records no end, so it is inferred from the events of its successor.
 func TestReportOfFailover(t *testing.T) {
 	all := []events.Event{
-		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
+		{At: at(109), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
-		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
 	}
 	leaders, outages := events.Reconstruct(all, at(200))
 	require.Equal(t, []events.Leadership{
 		{Member: "b", Epoch: 2, Timeline: 2, From: at(109)},
-		{Member: "a", Epoch: 1, Timeline: 1, From: at(0), Until: at(100), Presumed: true},
+		{Member: "a", Epoch: 1, Timeline: 1, From: at(0), Until: at(100), PresumedEnd: true},
 	}, leaders)
 	require.Len(t, outages, 1)
 	o := outages[0]
@@ -38,7 +38,7 @@ func TestReportOfFailover(t *testing.T) {
 // A member that joins learns about many promotions at once.
 func TestReportOfPromotions(t *testing.T) {
 	learned := func(who string, on wal.Timeline, began float64) events.Event {
-		return events.Event{At: at(500), Member: "c", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
+		return events.Event{At: at(500), Member: "c", Kind: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
 	leaders, outages := events.Reconstruct([]events.Event{learned("a", 2, 100), learned("b", 3, 200),
 		learned("a", 4, 300), learned("a", 4, 300)}, at(600))
@@ -52,11 +52,11 @@ func TestReportOfPromotions(t *testing.T) {
 func TestReportOfFailedSuccessor(t *testing.T) {
 	position := func(lsn wal.LSN) wal.Position { return wal.Position{Timeline: 1, LSN: lsn} }
 	all := []events.Event{
-		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(108), Member: "c", What: events.Decided, Reason: "not-best",
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(108), Member: "c", Kind: events.Decided, Reason: "not-best",
 			Detail: "b has more WAL than this node"},
-		{At: at(109), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
-		{At: at(120), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109),
+		{At: at(109), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
+		{At: at(120), Member: "a", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109),
 			Divergence: &events.Divergence{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
 	}
 	_, outages := events.Reconstruct(all, at(200))
@@ -74,11 +74,11 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 // Reports are less certain with Patroni members, which record no events.
 func TestReportWithPatroniMembers(t *testing.T) {
 	promoted := func(seconds float64, who string, on wal.Timeline, began float64) events.Event {
-		return events.Event{At: at(seconds), Member: "b", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
+		return events.Event{At: at(seconds), Member: "b", Kind: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
-	becamePrimary := events.Event{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1,
+	becamePrimary := events.Event{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1,
 		Last: &events.PreviousLeader{Patroni: true}}
-	stops := events.Event{At: at(50), Member: "a", What: events.StoppedWrites, Epoch: 1, Reason: events.ReasonCrashed}
+	stops := events.Event{At: at(50), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: events.ReasonCrashed}
 	for name, c := range map[string]struct {
 		all  []events.Event
 		want []string
@@ -87,10 +87,10 @@ func TestReportWithPatroniMembers(t *testing.T) {
 			promoted(60, "p", 2, 60), promoted(90, "p", 3, 90)}, []string{"failover  p", "failover a p"}},
 		"members report one promotion under two timeline IDs": {[]events.Event{becamePrimary, stops,
 			promoted(60, "p", 2, 60), promoted(62, "p", 3, 60),
-			{At: at(64), Member: "b", What: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
+			{At: at(64), Member: "b", Kind: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
 		"a Patroni leader may go unobserved": {[]events.Event{becamePrimary, stops}, []string{"vacancy a "}},
 		"only one member saw the failed leader": {[]events.Event{becamePrimary, stops, promoted(60, "p", 2, 60),
-			{At: at(90), Member: "b", What: events.NoLeader, Other: "a", Epoch: 1}},
+			{At: at(90), Member: "b", Kind: events.NoLeader, Other: "a", Epoch: 1}},
 			[]string{"vacancy p ", "failover a p"}},
 	} {
 		_, outages := events.Reconstruct(c.all, at(200))
@@ -107,12 +107,12 @@ func TestReportWithPatroniMembers(t *testing.T) {
 // A restart of a member that did not record becoming the leader implies that it was the leader before.
 func TestReportWithUnrecordedStart(t *testing.T) {
 	leaders, outages := events.Reconstruct([]events.Event{
-		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(10), Member: "a", What: events.StoppedWrites, Epoch: 1},
-		{At: at(20), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(15)},
-		{At: at(30), Since: at(29), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Reason: "restarting"},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(10), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
+		{At: at(20), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(15)},
+		{At: at(30), Since: at(29), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2, Reason: "restarting"},
 	}, at(200))
-	require.True(t, leaders[0].Approximate)
+	require.True(t, leaders[0].ApproximateStart)
 	require.Len(t, outages, 1)
 	require.True(t, outages[0].AtMost)
 }
@@ -121,9 +121,9 @@ func TestReportWithUnrecordedStart(t *testing.T) {
 // earlier.
 func TestReportWithLateHistoryEntry(t *testing.T) {
 	_, outages := events.Reconstruct([]events.Event{
-		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(21), Member: "a", What: events.StoppedWrites, Epoch: 1},
-		{At: at(40), Began: at(20), Member: "a", What: events.Promoted, Other: "b", Timeline: 2},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(21), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
+		{At: at(40), Began: at(20), Member: "a", Kind: events.Promoted, Other: "b", Timeline: 2},
 	}, at(200))
 	require.Equal(t, at(20), outages[len(outages)-1].Ended)
 	require.True(t, outages[len(outages)-1].AtMost)

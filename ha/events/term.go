@@ -20,13 +20,13 @@ type term struct {
 
 func (t term) toLeadership() Leadership {
 	l := Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
-	if l.Approximate = !t.from.isObserved(); t.startEvent != nil {
+	if l.ApproximateStart = !t.from.isObserved(); t.startEvent != nil {
 		l.From = t.from.at
 	}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
 		l.From = t.from.earliest()
 	}
-	l.Presumed = !l.Until.IsZero() && !t.until.isObserved()
+	l.PresumedEnd = !l.Until.IsZero() && !t.until.isObserved()
 	return l
 }
 
@@ -129,14 +129,14 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 		i, is := open[e.Member]
 		forgot := is && terms[i].lastEpoch != e.Epoch && h.findLogGap(e.Member, terms[i].from.at, e.At) != nil
 		switch {
-		case e.What == StoppedWrites && (!is || forgot):
+		case e.Kind == StoppedWrites && (!is || forgot):
 			ends = append(ends, e)
 			delete(open, e.Member)
-		case is && e.What == ContinuedPrimary && !forgot:
+		case is && e.Kind == ContinuedPrimary && !forgot:
 			terms[i].lastEpoch = max(terms[i].lastEpoch, e.Epoch)
-		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].lastEpoch == e.Epoch:
+		case is && e.Kind == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].lastEpoch == e.Epoch:
 			// The member lost its log and is repeating a known term.
-		case e.What == StoppedWrites:
+		case e.Kind == StoppedWrites:
 			t := &terms[i]
 			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isObserved() && !t.until.lowerBound.After(t.from.at) {
 				t.until.lowerBound = t.from.lowerBound // neither was observed
@@ -161,8 +161,8 @@ func (h *history) termStart(e *Event, before []term) uncertainTime {
 		return at
 	}
 	for f := range h.eventsOfKind(Follows, Promoted) {
-		same := f.What == Follows && f.Epoch == e.Epoch && e.Epoch != 0 ||
-			f.What == Promoted && f.Timeline == e.Timeline
+		same := f.Kind == Follows && f.Epoch == e.Epoch && e.Epoch != 0 ||
+			f.Kind == Promoted && f.Timeline == e.Timeline
 		if f.Other != e.Member || !same {
 			continue
 		}
@@ -279,7 +279,7 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
 	for _, e := range h.previousLeaderEvents {
 		l := e.Last
-		if !t.matches(*l) || !e.At.After(t.from.at) || e.What == Started && l.Epoch == 0 {
+		if !t.matches(*l) || !e.At.After(t.from.at) || e.Kind == Started && l.Epoch == 0 {
 			continue // epochs restart if the record is deleted, and a previous run need not have been leader
 		}
 		switch {
@@ -301,9 +301,9 @@ func (h *history) leaderlessSince(t term) (at time.Time) {
 	for e := range h.eventsOfKind(NoLeader, Follows) {
 		switch {
 		case !e.At.After(t.from.at):
-		case e.What == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.lastEpoch == 0 && e.At.Sub(t.from.at) > maxObservedUncertainty):
+		case e.Kind == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.lastEpoch == 0 && e.At.Sub(t.from.at) > maxObservedUncertainty):
 			at = e.At
-		case e.What == Follows && t.hasEpoch(e.Other, e.Epoch):
+		case e.Kind == Follows && t.hasEpoch(e.Other, e.Epoch):
 			at = time.Time{}
 		}
 	}

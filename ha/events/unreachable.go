@@ -27,10 +27,10 @@ func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, n
 	}
 	if len(leaderships) > 0 && leaderships[0].Member == u.Leader && leaderships[0].Until.IsZero() {
 		last := leaderships[0]
-		last.Until, last.Presumed = u.LastSeen, true
+		last.Until, last.PresumedEnd = u.LastSeen, true
 		leaderships = append([]Leadership{last}, leaderships[1:]...)
 	}
-	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Between: u.describePossibleWriters(now),
+	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Caveat: u.describePossibleWriters(now),
 		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
 			u.Leader, u.By, formatDate(u.LastSeen), u.By, formatDate(u.Store)),
 		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}

@@ -20,16 +20,16 @@ func TestUnreachableLeader(t *testing.T) {
 	require.Equal(t, []any{events.KindVacancy, "b", "a", "", at(100), time.Time{}},
 		[]any{out[0].Kind, out[0].By, out[0].From, out[0].To, out[0].Began, out[0].Ended})
 	require.Equal(t, "a may still accept writes if it is only partitioned, until its lease expires at 03:04:10; "+
-		"b itself may be partitioned; check c", out[0].Between)
-	require.Equal(t, events.Leadership{Member: "a", Epoch: 2, From: at(10), Until: at(100), Presumed: true}, terms[0])
+		"b itself may be partitioned; check c", out[0].Caveat)
+	require.Equal(t, events.Leadership{Member: "a", Epoch: 2, From: at(10), Until: at(100), PresumedEnd: true}, terms[0])
 	require.Zero(t, leaderships[0].Until, "the argument must not be modified")
 
 	u.Unreachable = nil
 	_, out = u.Presume(leaderships, outages, at(140))
-	require.Empty(t, out[0].Between)
+	require.Empty(t, out[0].Caveat)
 	u.Lease = time.Time{}
 	_, out = u.Presume(leaderships, outages, at(140))
-	require.Contains(t, out[0].Between, "nothing fences it")
+	require.Contains(t, out[0].Caveat, "nothing fences it")
 
 	outages[0].Ended = time.Time{}
 	_, out = u.Presume(leaderships, outages, at(140))

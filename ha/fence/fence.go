@@ -146,7 +146,7 @@ type State struct {
 	PID     int    `json:"pid"`
 	Nonce   string `json:"nonce"` // generated at startup; unique to this guard
 	// PreviousNonces holds the nonces of previous guards in this directory. They and the servers they started are gone.
-	PreviousNonces []string      `json:"earlier,omitempty"`
+	PreviousNonces []string      `json:"previous_nonces,omitempty"`
 	BootID         string        `json:"boot_id"`
 	Epoch          uint64        `json:"epoch"` // the last epoch opened; 0 before the first
 	Open           bool          `json:"open"`
@@ -156,7 +156,7 @@ type State struct {
 	LastExit       Exit          `json:"last_exit"`
 	Memo           string        `json:"memo,omitempty"` // of the last Term
 	// Mechanisms lists the active fencing mechanisms.
-	Mechanisms []Mechanism `json:"rungs,omitempty"`
+	Mechanisms []Mechanism `json:"mechanisms,omitempty"`
 	// Bounded reports whether a primary stops by the deadline whatever happens to the agent.
 	Bounded bool `json:"bounded"`
 	// Guarantee describes what the active mechanisms guarantee.

@@ -12,7 +12,7 @@ import (
 // The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard
 // also checks the peer's credentials. The agent's first request is "hello".
 const (
-	protocolVersion = 2
+	protocolVersion = 3
 	maxMessageSize  = 1 << 20
 )
 

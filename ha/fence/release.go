@@ -35,8 +35,8 @@ type ClosedEpoch struct {
 	Proof Proof  `json:"proof"`
 }
 
-// closedEpochEnv is the environment variable that passes Ended to Options.Release.
-const closedEpochEnv = "PGREGENT_ENDED_EPOCH"
+// closedEpochEnv is the environment variable that passes a ClosedEpoch to Options.Release.
+const closedEpochEnv = "PGREGENT_CLOSED_EPOCH"
 
 // ClosedEpochFromEnv returns the epoch whose lease must be released, if the guard started this process as Options.Release.
 // Otherwise ok is false. The program should open the DCS and pass the epoch to ha.Release.

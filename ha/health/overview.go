@@ -32,19 +32,19 @@ type Overview struct {
 	// Verdict holds the findings of `pgregent check` that need no probe.
 	Verdict *Verdict `json:"verdict,omitempty"`
 
-	Commits    string `json:"commits"`           // the current durability guarantee
-	LostLeader string `json:"failover_forecast"` // the expected failover time if the leader's host fails, and what limits it
-	Archive    string `json:"archive"`
-	Failsafe   string `json:"failsafe"`
-	Scheduled  string `json:"scheduled,omitempty"` // the scheduled switchover
+	Commits          string `json:"commits"`           // the current durability guarantee
+	FailoverForecast string `json:"failover_forecast"` // the expected failover time if the leader's host fails, and what limits it
+	Archive          string `json:"archive"`
+	Failsafe         string `json:"failsafe"`
+	Scheduled        string `json:"scheduled,omitempty"` // the scheduled switchover
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
 	Sites []SiteOverview `json:"sites,omitempty"`
 
 	Members []MemberOverview `json:"members"`
-	// Gone describes members that recently left the cluster, if any.
-	Gone string `json:"gone,omitempty"`
+	// Departed describes members that recently left the cluster, if any.
+	Departed string `json:"departed,omitempty"`
 
 	// Leaderships and Outages are sorted newest first. MissingEvents lists the members whose events are unavailable, which may
 	// leave both incomplete.
@@ -52,7 +52,7 @@ type Overview struct {
 	Outages       []events.Outage     `json:"outages"`
 	MissingEvents []string            `json:"missing_events,omitempty"`
 	// Incidents lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
-	Incidents []events.Incident `json:"remarks,omitempty"`
+	Incidents []events.Incident `json:"incidents,omitempty"`
 }
 
 // SetVerdict adds a verdict to the overview, which is healthy only if the verdict agrees.
@@ -106,7 +106,7 @@ type MemberOverview struct {
 	IfLost   string   `json:"if_lost,omitempty"` // what would happen if the member failed now
 	Detail   string   `json:"detail,omitempty"`  // its last decision
 	Problems []string `json:"problems,omitempty"`
-	Due      []string `json:"pending,omitempty"` // pending actions, such as a restart that a setting requires
+	Pending  []string `json:"pending,omitempty"` // pending actions, such as a restart that a setting requires
 	// Task is the member's running task, and Progress how far it is. Both are empty unless the task reports progress.
 	Task     string             `json:"task,omitempty"`
 	Progress *postgres.Progress `json:"task_progress,omitempty"`

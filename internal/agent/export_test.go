@@ -51,7 +51,7 @@ type hungDisk struct {
 
 func (d hungDisk) Load(name string) ([]byte, error) {
 	if name == "events.json" {
-		return []byte(`{"file":9}` + "\n"), nil
+		return []byte(`{"sequence":9}` + "\n"), nil
 	}
 	<-d.end
 	return d.Disk.Load(name)

@@ -78,7 +78,7 @@ func TestRemoveMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRemovalTest(t, nil)
 		defer r.stop()
-		missing := func() string { return forecast.NewOverview("demo", r.snapshot(), nil, time.Now()).Gone }
+		missing := func() string { return forecast.NewOverview("demo", r.snapshot(), nil, time.Now()).Departed }
 
 		restart := r.stopMember()
 		<-time.After(time.Minute)

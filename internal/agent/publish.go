@@ -290,7 +290,7 @@ func (n *Node) localMember() cluster.Member {
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.PromotionCheckpointDone || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
-		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.UnreachableMembers(),
+		Problems: problem.Texts(n.problems.All()), Unreachable: n.reachability.UnreachableMembers(),
 	}
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {

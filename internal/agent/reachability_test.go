@@ -117,7 +117,7 @@ func TestFailedMemberIsNotUnreachable(t *testing.T) {
 		for range 16 {
 			<-time.After(30 * time.Second)
 			for _, m := range b.leader().node.Report().Cluster.Members {
-				require.Empty(t, m.Unreached, m.Name)
+				require.Empty(t, m.Unreachable, m.Name)
 			}
 		}
 		require.Len(t, b.leader().node.Report().Cluster.Members, 3, "the member key must still exist")

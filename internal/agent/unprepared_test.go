@@ -29,10 +29,10 @@ func withStateFile(t *testing.T, n *bubbleNode, text string) {
 // scripts would run in production, and a failure would discard the cluster.
 func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	for what, text := range map[string]string{
-		"another cluster": `{"system_id":"6999999999999999999","unprepared":true}`,
-		"no identifier":   `{"unprepared":true}`,
+		"another cluster": `{"system_id":"6999999999999999999","bootstrap_incomplete":true}`,
+		"no identifier":   `{"bootstrap_incomplete":true}`,
 		// The data directory has been emptied since.
-		"the same identifier": `{"system_id":"7000000000000000001","unprepared":true}`,
+		"the same identifier": `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`,
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 				n.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: the table exists"))
 				b.start("b")
 				b.until("healthy", 20*time.Second, b.healthy)
-				require.NotContains(t, n.state(t), "unprepared")
+				require.NotContains(t, n.state(t), "bootstrap_incomplete")
 				b.ask("a", "b")
 				b.until("b is the leader", 30*time.Second, func() bool { return b.leader() == n && b.healthy() })
 				<-time.After(time.Minute)
@@ -70,7 +70,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		a.node.Detach()
 		require.NoError(t, <-a.done)
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
-		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 2 })
@@ -86,7 +86,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		b.until("the users are created", 2*time.Minute, func() bool { return calls(a, "PrepareCluster") > tries })
 		<-time.After(10 * time.Minute)
 		require.Equal(t, tries+1, calls(a, "PrepareCluster"))
-		require.NotContains(t, a.state(t), "unprepared")
+		require.NotContains(t, a.state(t), "bootstrap_incomplete")
 	})
 }
 
@@ -103,12 +103,12 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 		a.fake.UpdateState(func(s *fakepg.FakeState) {
 			s.Timeline, s.History = 2, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: s.LSN}}}
 		})
-		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		b.start("a")
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == a })
 		<-time.After(time.Minute)
 		require.Equal(t, 1, calls(a, "PrepareCluster"), "only the first agent may create the users")
-		require.NotContains(t, a.state(t), "unprepared")
+		require.NotContains(t, a.state(t), "bootstrap_incomplete")
 		require.Contains(t, a.logged.String(), "post_bootstrap")
 	})
 }
@@ -122,7 +122,7 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 		b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 		a.node.Detach()
 		require.NoError(t, <-a.done)
-		withStateFile(t, a, `{"system_id":"7000000000000000001","unprepared":true}`)
+		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried four times", 5*time.Minute, func() bool { return calls(a, "PrepareCluster") == 5 })
@@ -146,12 +146,12 @@ func TestPreparedStateIsPersisted(t *testing.T) {
 		require.NoError(t, os.Remove(obstacle))
 		require.NoError(t, os.Mkdir(obstacle, 0o700))
 		<-time.After(10 * time.Second)
-		require.Contains(t, a.state(t), "unprepared")
+		require.Contains(t, a.state(t), "bootstrap_incomplete")
 		require.Same(t, a, b.leader())
 		require.NoError(t, os.Remove(obstacle))
 		<-time.After(10 * time.Second)
 		synctest.Wait()
-		require.NotContains(t, a.state(t), "unprepared")
+		require.NotContains(t, a.state(t), "bootstrap_incomplete")
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
 	})
 }

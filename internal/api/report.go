@@ -114,7 +114,7 @@ type DecisionRecord struct {
 // TaskCounterPrefix returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a
 // key of Report.Counters.
 func TaskCounterPrefix(kind policy.TaskKind) string {
-	return "task_" + strings.ReplaceAll(string(kind), " ", "_")
+	return "task_" + strings.ToLower(strings.ReplaceAll(string(kind), " ", "_"))
 }
 
 // PeerStatus returns the status that another member would receive at the given time.

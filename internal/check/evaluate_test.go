@@ -559,7 +559,7 @@ func TestForecastWithoutLeaderIsCheap(t *testing.T) {
 		f := healthy()
 		f.configure(settings)
 		if strings.Contains(settings, "pause") {
-			f.keys["lease"] = `{"endless":true,` + f.keys["lease"][1:]
+			f.keys["lease"] = `{"paused":true,` + f.keys["lease"][1:]
 		}
 		f.inSites("east", "west", "north")
 		f.evaluate()

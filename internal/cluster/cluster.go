@@ -176,8 +176,8 @@ type Member struct {
 	Recovering bool
 	// Upgrade is the member's part in a major upgrade. Patroni does not set it.
 	Upgrade MemberUpgrade
-	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
-	Unreached             map[string]string
+	// Unreachable maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
+	Unreachable           map[string]string
 	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only
 	CheckpointAfterPromo  bool         // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
 	Tags                  Tags
@@ -313,7 +313,7 @@ type Failsafe struct {
 // LeaseMetadata is the lease metadata: the data that a pgregent leader stores in the opaque part of the lease record. It
 // identifies promotions, which timeline IDs alone cannot do.
 //
-// Members of different builds read and rewrite it, so its JSON names must not change.
+// It is a part of the lease record and has no format version of its own.
 type LeaseMetadata struct {
 	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
 	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
@@ -328,11 +328,11 @@ type LeaseMetadata struct {
 	Target string `json:"target,omitempty"`
 	// StandbyLeader reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
 	// and may since have lost the promotions listed here.
-	StandbyLeader bool `json:"follows,omitempty"`
+	StandbyLeader bool `json:"standby_leader,omitempty"`
 	// RemotePromotions holds the latest promotions that remote clusters made and that this cluster replayed while following
 	// them. They are sorted oldest first. Data from before them no longer belongs to this cluster.
 	// It also holds the timelines that a member replayed between the announcement of its promotion and the promotion.
-	RemotePromotions []Promotion `json:"outside,omitempty"`
+	RemotePromotions []Promotion `json:"remote_promotions,omitempty"`
 	// Discarded holds the IDs of the latest promotions that were dropped from the lineage. In a standby cluster, it tells
 	// them from promotions of the remote cluster that the leader has not published yet.
 	Discarded []string `json:"discarded,omitempty"`

@@ -236,7 +236,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	o := m.decodeObject(MembersPrefix+name, value)
 	m.ConnURL, m.APIURL, m.ProxyURL = asString(o["conn_url"]), asString(o["api_url"]), asString(o["proxy_url"])
 	m.State, m.Role, m.Version, m.Pgregent = asString(o["state"]), asString(o["role"]), asString(o["version"]), asString(o["pgregent"])
-	m.NoVote, m.AsyncCommit = o["no_vote"] == true, o["unwaited"] == true
+	m.NoVote, m.AsyncCommit = o["no_vote"] == true, o["async_commit"] == true
 	m.Site = asString(o["site"])
 	m.Incomplete = o["incomplete"] == true
 	m.Degraded = asString(o["degraded"])
@@ -253,16 +253,16 @@ func decodeMember(k Key, name string, value []byte) Member {
 			m.Problems = append(m.Problems, asString(p))
 		}
 	}
-	if all, ok := o["unreached"].(map[string]any); ok {
-		m.Unreached = make(map[string]string, len(all))
+	if all, ok := o["unreachable"].(map[string]any); ok {
+		m.Unreachable = make(map[string]string, len(all))
 		for member, why := range all {
-			m.Unreached[member] = asString(why)
+			m.Unreachable[member] = asString(why)
 		}
 	}
-	if out, ok := o["outside"].(map[string]any); ok {
+	if out, ok := o["remote"].(map[string]any); ok {
 		m.Remote.End, _ = wal.ParseLSN(asString(out["end"]))
 		m.Remote.Replica = out["replica"] == true
-		m.Remote.UnreachableSince, _ = time.Parse(time.RFC3339, asString(out["silent"]))
+		m.Remote.UnreachableSince, _ = time.Parse(time.RFC3339, asString(out["unreachable_since"]))
 	}
 	if m.Role == "master" {
 		m.Role = RolePrimary

@@ -100,7 +100,7 @@ func ISOFormat(t time.Time) string {
 	return t.Format("2006-01-02T15:04:05.000000-07:00")
 }
 
-// memberJSON is the value of members/<name>, in Patroni's order. Members of other builds read it, so the JSON names of
+// memberJSON is the value of members/<name>, in Patroni's order. The key has no format version, so the JSON names of
 // pgregent's fields must not change either.
 type memberJSON struct {
 	ConnURL              string                   `json:"conn_url,omitempty"`
@@ -111,7 +111,7 @@ type memberJSON struct {
 	Pgregent             string                   `json:"pgregent,omitempty"`
 	NoVote               bool                     `json:"no_vote,omitempty"`
 	Stopping             bool                     `json:"stopping,omitempty"`
-	AsyncCommit          bool                     `json:"unwaited,omitempty"`
+	AsyncCommit          bool                     `json:"async_commit,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	DiskFull             bool                     `json:"disk_full,omitempty"`
 	Degraded             string                   `json:"degraded,omitempty"`
@@ -127,8 +127,8 @@ type memberJSON struct {
 	DataMajor            int                      `json:"data_major,omitempty"`
 	ApplyDelayMillis     int64                    `json:"apply_delay_ms,omitempty"`
 	ReplayPaused         bool                     `json:"replay_paused,omitempty"`
-	Unreached            map[string]string        `json:"unreached,omitempty"`
-	Remote               RemoteStatus             `json:"outside,omitzero"`
+	Unreachable          map[string]string        `json:"unreachable,omitempty"`
+	Remote               RemoteStatus             `json:"remote,omitzero"`
 	Site                 string                   `json:"site,omitempty"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
 	CheckpointAfterPromo *bool                    `json:"checkpoint_after_promote,omitempty"`
@@ -161,7 +161,7 @@ func EncodeMember(m Member) []byte {
 		Preparing:      m.Preparing,
 		Recovering:     m.Recovering,
 		Upgrade:        m.Upgrade,
-		Problems:       m.Problems, Unreached: m.Unreached, Remote: m.Remote, ProxyURL: m.ProxyURL,
+		Problems:       m.Problems, Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),

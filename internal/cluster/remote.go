@@ -17,7 +17,7 @@ type RemoteStatus struct {
 	End     wal.LSN `json:"end,omitempty"`     // its end of WAL; 0 until it first responds
 	Replica bool    `json:"replica,omitempty"` // it does not accept writes
 	// UnreachableSince is the time since which the server has been unreachable, or zero if it responds.
-	UnreachableSince time.Time `json:"silent,omitzero"`
+	UnreachableSince time.Time `json:"unreachable_since,omitzero"`
 }
 
 // UpstreamHostPort returns the standby_cluster host and port with which another cluster can follow this one across

@@ -18,7 +18,7 @@ import (
 // Version is the version of the grant and vote messages.
 const Version = 1
 
-// Request is the body of POST /pgregent/promise and POST /pgregent/vote, which pgregent members send to each other.
+// Request is the body of POST /pgregent/grant and POST /pgregent/vote, which pgregent members send to each other.
 type Request struct {
 	Version int    `json:"version"`
 	Scope   string `json:"scope"`
@@ -73,7 +73,7 @@ var ErrVotingUnsupported = errors.New("the member does not support failsafe gran
 // RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestGrant(ctx context.Context, p Poster, apiURL string, q Request, r lease.GrantRequest) (GrantResponse, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
-	return sendRequest(ctx, p, apiURL, "/pgregent/promise", q)
+	return sendRequest(ctx, p, apiURL, "/pgregent/grant", q)
 }
 
 // RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.

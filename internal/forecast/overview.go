@@ -69,14 +69,14 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 	s.leaderLossForecast, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
 	s.candidates = s.simulation.evaluateCandidates()
 	o := health.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
-		Commits: describeDurability(s.Cluster), LostLeader: s.describeLeaderReplacement(), Archive: describeArchive(s.Cluster),
+		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeLeaderReplacement(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []health.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.memberOverview(m))
 	}
-	o.Gone, o.MissingEvents = s.describeDepartedMembers(), s.membersWithoutEvents(o)
+	o.Departed, o.MissingEvents = s.describeDepartedMembers(), s.membersWithoutEvents(o)
 	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.leaderPromotedAt()
 	}
@@ -133,9 +133,9 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
 	a := s.statusOf(m.Name)
 	o := health.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
-		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: describePendingRestarts(m)}
+		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Pending: describePendingRestarts(m)}
 	if m.Preparing != "" {
-		o.Due = append(o.Due, "preparing the "+m.Preparing)
+		o.Pending = append(o.Pending, "preparing the "+m.Preparing)
 	}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
@@ -273,8 +273,8 @@ func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCoun
 	if down := Voters(s.snap).Unreachable; len(down) > 0 && !s.dcsDown {
 		issues = append(issues, "the embedded DCS is unreachable on "+strings.Join(down, ", "))
 	}
-	if o.Gone != "" {
-		issues = append(issues, o.Gone)
+	if o.Departed != "" {
+		issues = append(issues, o.Departed)
 	}
 	if len(unhealthy) > 0 {
 		issues = append(issues, "there are problems on "+strings.Join(unhealthy, ", "))

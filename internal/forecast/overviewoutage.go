@@ -75,7 +75,7 @@ func (s *clusterView) correctForDCSOutage(o *health.Overview) {
 	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
 	o.Leader, o.Since, o.Why = "", time.Time{}, ""
 	o.Commits = "none, because " + o.By + " cannot reach a leader"
-	o.LostLeader = msgNoFailoverWithoutDCS
+	o.FailoverForecast = msgNoFailoverWithoutDCS
 	o.Summary = fmt.Sprintf("No member is known to accept writes: %s has been unable to reach the DCS or the last "+
 		"leader, %s, since about %s",
 		o.By, u.Leader, o.Outages[0].Began.Format("15:04:05 MST"))
@@ -86,7 +86,7 @@ func (s *clusterView) showNewLeader(o *health.Overview, leader string) {
 	unknown := "unknown, because " + o.By + " cannot reach the DCS"
 	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
 	o.Since, o.Why = History{Leaderships: o.Leaderships, Outages: o.Outages}.LeaderSince(leader)
-	o.Commits, o.LostLeader = unknown, unknown
+	o.Commits, o.FailoverForecast = unknown, unknown
 	o.Summary = fmt.Sprintf("%s reports that it is the leader and accepts writes; %s cannot confirm this because it "+
 		"cannot reach the DCS",
 		leader, o.By)

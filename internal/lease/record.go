@@ -60,8 +60,6 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 }
 
 // Record is the value of the lease key. It is changed only by compare-and-swap and is never deleted.
-//
-// Members of different builds read and rewrite the record, so its JSON names must not change.
 type Record struct {
 	Epoch    uint64  `json:"epoch"`              // incremented by every acquisition
 	Holder   string  `json:"holder"`             // member name
@@ -76,7 +74,7 @@ type Record struct {
 	RestoredAt Stamp `json:"restored_at,omitzero"`
 	// Paused indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
 	// expire.
-	Paused  bool     `json:"endless,omitempty"`
+	Paused  bool     `json:"paused,omitempty"`
 	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), sorted
 	// Unanimous indicates that the list contains a Patroni member, so all members must consent (rule R12). It is stored
 	// in the record because holder and candidate must use the same quorums.
@@ -85,7 +83,7 @@ type Record struct {
 	Proof     string `json:"proof,omitempty"` // set if State is StateReleased
 	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.
 	Void     bool            `json:"void,omitempty"`
-	Metadata json.RawMessage `json:"note,omitempty"` // lease metadata, opaque to this package
+	Metadata json.RawMessage `json:"metadata,omitempty"` // lease metadata, opaque to this package
 }
 
 // ParseRecord parses and validates a lease record. On error, the caller must treat the lease as held by an unknown

@@ -15,7 +15,7 @@ type Voter struct {
 }
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
-// that Boot identifies. The JSON names must not change, or an upgrade or downgrade would forget a grant.
+// that Boot identifies.
 type VoterState struct {
 	Boot string `json:"boot"`
 	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
@@ -23,9 +23,9 @@ type VoterState struct {
 	Joined bool  `json:"joined"`
 	Closed Stamp `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
 	Known  Stamp `json:"known,omitzero"`  // the newest stamp for which a grant was given
-	Grant  Grant `json:"promise,omitzero"`
+	Grant  Grant `json:"grant,omitzero"`
 	// Disconnected is the stamp of a record from whose holder this member must not stream until the record changes (R15).
-	Disconnected Stamp `json:"barred,omitzero"`
+	Disconnected Stamp `json:"disconnected,omitzero"`
 }
 
 // Grant is the most recent failsafe grant.

@@ -26,8 +26,8 @@ func roles() Options {
 // For every endpoint and role, a request without the required role is rejected and changes nothing.
 func TestRolesOverAllEndpoints(t *testing.T) {
 	bodies := map[string]string{"/config": `{"ttl":9}`, "/switchover": `{"leader":"a","candidate":"b"}`,
-		"/failover":         `{"candidate":"b"}`,
-		"/pgregent/promise": validGrant, "/pgregent/vote": validVote,
+		"/failover":       `{"candidate":"b"}`,
+		"/pgregent/grant": validGrant, "/pgregent/vote": validVote,
 		"/failsafe": `{"name":"p","conn_url":"c","api_url":"u"}`}
 	for _, protect := range []bool{false, true} {
 		o := roles()

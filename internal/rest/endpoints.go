@@ -202,7 +202,7 @@ func memberEndpoints() []Endpoint {
 	return []Endpoint{
 		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",
 			"200 500 502", false, (*API).postFailsafe),
-		e("/pgregent/promise", "Used by the leader to request a failsafe grant during a DCS outage.",
+		e("/pgregent/grant", "Used by the leader to request a failsafe grant during a DCS outage.",
 			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).postGrantOrVote),
 		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter, ttl",
 			"200 409", true, (*API).postGrantOrVote),

@@ -60,10 +60,10 @@ func parseFailsafeRequest(b []byte, isGrant bool) (failsaferpc.Request, error) {
 	return q, nil
 }
 
-// postGrantOrVote handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
+// postGrantOrVote handles POST /pgregent/grant and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
 // a malformed request, or 409 for a request addressed to another member.
 func (a *API) postGrantOrVote(x *exchange) *textResponse {
-	isGrant := x.req.URL.Path == "/pgregent/promise"
+	isGrant := x.req.URL.Path == "/pgregent/grant"
 	if !isGrant && x.req.URL.Path != "/pgregent/vote" {
 		return &textResponse{http.StatusNotFound, "unknown endpoint"}
 	}
@@ -102,7 +102,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (fai
 		LSN: r.Server.Position().LSN}, nil
 }
 
-// HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if isGrant is false,
+// HandleFailsafeRequest returns the response to POST /pgregent/grant, or to POST /pgregent/vote if isGrant is false,
 // without using HTTP.
 func HandleFailsafeRequest(n Voter, r *Report, isGrant bool, body []byte) (text string, code int) {
 	v, rejection := evaluateFailsafeRequest(n, r, isGrant, body)

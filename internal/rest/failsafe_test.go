@@ -128,12 +128,12 @@ func TestInvalidFailsafeRequests(t *testing.T) {
 		strings.Replace(validGrant, `"ttl":8`, `"ttl":8,"more":1`, 1),
 	} {
 		n := primaryNode()
-		code, _, _ := call(n, Options{}, "POST", "/pgregent/promise", bad)
+		code, _, _ := call(n, Options{}, "POST", "/pgregent/grant", bad)
 		require.Equal(t, 400, code, bad)
 		require.Empty(t, n.grants)
 	}
 	for body, want := range map[string]int{"": 411, validGrant + strings.Repeat(" ", maxRequestSize): 413} {
-		code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/promise", body)
+		code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/grant", body)
 		require.Equal(t, want, code)
 	}
 	code, _, _ := call(primaryNode(), Options{}, "POST", "/pgregent/other", validVote)
@@ -147,7 +147,7 @@ func FuzzQuestion(f *testing.F) {
 	f.Add(validVote)
 	f.Add(`{"name":"p","conn_url":"c","api_url":"a","slots":{}}`)
 	f.Fuzz(func(t *testing.T, body string) {
-		for _, path := range []string{"/pgregent/promise", "/pgregent/vote", "/failsafe"} {
+		for _, path := range []string{"/pgregent/grant", "/pgregent/vote", "/failsafe"} {
 			n := primaryNode()
 			n.voterResponse = lease.VoterResponse{Yes: true}
 			code, _, _ := call(n, Options{}, "POST", path, body)

@@ -173,8 +173,8 @@ func (n *fakeNode) Overview(context.Context) (Overview, error) {
 	return Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
 }
 func (n *fakeNode) Events(since time.Time, newest int) (lines events.Lines) {
-	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", What: events.Started},
-		{At: time.Unix(200, 0).UTC(), Member: "a", What: events.BecamePrimary, Epoch: 3}}
+	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", Kind: events.Started},
+		{At: time.Unix(200, 0).UTC(), Member: "a", Kind: events.BecamePrimary, Epoch: 3}}
 	all = slices.DeleteFunc(all, func(e events.Event) bool { return e.At.Before(since) })
 	for _, e := range all[max(0, len(all)-cmp.Or(newest, 2)):] {
 		line, _ := json.Marshal(e)
@@ -453,7 +453,7 @@ func TestAccess(t *testing.T) {
 	}{{nil, 401, "no auth header received"}, {[]string{"admin", "wrong"}, 401, "not authenticated"},
 		{[]string{"x", "secret"}, 401, "not authenticated"}} {
 		for _, path := range []string{"/switchover", "/failover", "/reload", "/failsafe", "/sigterm",
-			"/pgregent/promise", "/pgregent/vote"} {
+			"/pgregent/grant", "/pgregent/vote"} {
 			code, text, header := call(n, o, "POST", path, `{"leader":"a"}`, c.user...)
 			require.Equal(t, c.code, code, path)
 			require.Equal(t, c.text, text)

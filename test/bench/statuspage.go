@@ -150,7 +150,7 @@ func (c *cluster) fillEventLogs() error {
 			if file < eventLogFiles {
 				name += fmt.Sprintf(".%d", file)
 			}
-			head := fmt.Appendf(nil, `{"file":%d,"over":true}`+"\n", file)
+			head := fmt.Appendf(nil, `{"sequence":%d,"clean_exit":true}`+"\n", file)
 			whole := append(head, bytes.Join(lines[from:], nil)...)
 			if err := os.WriteFile(filepath.Join(dir, name), whole, 0o600); err != nil {
 				return err
@@ -175,31 +175,31 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 		Version: uint64(i), AcquiredAt: at.Add(-100 * time.Millisecond), From: end}
 	if i%2 == 0 {
 		was.Released, was.Complete = true, true
-		emit(-time.Second, events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Other: next,
+		emit(-time.Second, events.Event{Member: last, Kind: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Other: next,
 			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was requested"})
 	} else {
-		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent had exited unexpectedly",
+		emit(time.Minute, events.Event{Member: last, Kind: events.Started, Detail: "the agent had exited unexpectedly",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: at.Add(-30 * time.Second)}})
 	}
 	for _, member := range []string{next, other} {
-		emit(-200*time.Millisecond, events.Event{Member: member, What: events.NoLeader, Other: last, Epoch: epoch - 1,
+		emit(-200*time.Millisecond, events.Event{Member: member, Kind: events.NoLeader, Other: last, Epoch: epoch - 1,
 			Last: &was})
-		emit(-200*time.Millisecond, events.Event{Member: member, What: events.Decided, Reason: "no-leader",
+		emit(-200*time.Millisecond, events.Event{Member: member, Kind: events.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
 			Detail: "no leader: polling the other members for their WAL positions"})
 	}
-	emit(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
+	emit(-100*time.Millisecond, events.Event{Member: next, Kind: events.Decided, Reason: "promoting", Epoch: epoch,
 		Detail: "acquiring the lease: this member is the best of 2 candidates and has all WAL of the previous leader"})
-	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
+	emit(0, events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
-	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
+	emit(time.Second, events.Event{Member: next, Kind: events.Operation, Reason: "promote", Epoch: epoch,
 		Took: events.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
 			{Name: "take the lease", Took: events.Seconds(13 * time.Millisecond)},
 			{Name: "promote", Took: events.Seconds(87 * time.Millisecond)},
 			{Name: "prepare", Took: events.Seconds(time.Second)}}})
-	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: timeline,
+	emit(2*time.Second, events.Event{Member: other, Kind: events.Follows, Other: next, Epoch: epoch, Timeline: timeline,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
-	emit(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,
+	emit(time.Minute+time.Second, events.Event{Member: last, Kind: events.Follows, Other: next, Epoch: epoch,
 		Timeline: timeline, Began: at, Divergence: &events.Divergence{Fork: end, End: end}})
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	return all

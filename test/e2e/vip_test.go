@@ -300,7 +300,7 @@ func (v *virtual) paused() {
 	var version uint64
 	renewed := func() bool { // with a lease that does not expire
 		k, err := v.Store.Get("lease")
-		changed := err == nil && k.Version != version && strings.Contains(k.Value, `"endless":true`)
+		changed := err == nil && k.Version != version && strings.Contains(k.Value, `"paused":true`)
 		version = k.Version
 		return changed
 	}

@@ -131,7 +131,7 @@ func (a *app) printLeader(o rest.Overview) {
 
 func (a *app) printClusterFacts(o rest.Overview) {
 	a.printFact("Commits", o.Commits)
-	a.printFact("Leader failure", o.LostLeader)
+	a.printFact("Leader failure", o.FailoverForecast)
 	a.printFact("Machine loss", o.Survival)
 	for _, site := range o.Sites {
 		a.printFact("Site loss", site.Name+": "+site.IfLost)
@@ -154,7 +154,7 @@ func (a *app) printMember(m rest.MemberOverview) {
 		a.printFact("Replay backlog", fmt.Sprintf("%d MB, which must be replayed before a promotion", m.ReplayBacklog>>20))
 	}
 	a.printFact("Progress", memberTask{m.Name, m.Task, m.Progress}.describe(false))
-	for _, text := range m.Due {
+	for _, text := range m.Pending {
 		a.printFact("Pending", text)
 	}
 	a.printFact("Candidate", m.Next)

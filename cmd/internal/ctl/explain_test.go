@@ -55,7 +55,7 @@ func TestExplainWithoutMembers(t *testing.T) {
 func TestExplainKeepsCaseOfMemberNames(t *testing.T) {
 	responses := statuses()
 	at := time.Now().Add(-time.Minute)
-	log, err := json.Marshal([]events.Event{{At: at, Member: "pg2", What: events.DCSUnreachable}})
+	log, err := json.Marshal([]events.Event{{At: at, Member: "pg2", Kind: events.DCSUnreachable}})
 	require.NoError(t, err)
 	responses["pg2 /events"] = string(log)
 	require.Contains(t, program(t, responses)("explain"), "\n  pg2 could not reach the DCS")

@@ -49,7 +49,7 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 	a.printFact("Duration", outageDuration(o, now))
 	a.printFact("Cause", o.Cause)
 	a.printFact("Data loss", o.Loss.Text)
-	a.printFact("Uncertainty", o.Between)
+	a.printFact("Uncertainty", o.Caveat)
 	a.printFact("Election", o.Why)
 	a.printFact("Phases", o.PhaseSummary)
 	a.printFact("Afterward", o.After)
@@ -58,7 +58,7 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 
 // printDecisions prints the decisions made around an outage.
 func (a *app) printDecisions(o events.Outage) {
-	for _, n := range o.Notes {
+	for _, n := range o.Decisions {
 		prefix := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
 		a.printWrapped(prefix, factIndent, n.Detail)
 	}

@@ -51,8 +51,8 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 		}
 		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
 	}
-	if o.Gone != "" {
-		a.printNote(" ", o.Gone+"; check the host and agent, or run pgregent member remove if this is intended")
+	if o.Departed != "" {
+		a.printNote(" ", o.Departed+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
 	if o.Leader == "" || s.clusterState.LeaderIsStarting() {
 		a.printNote(" ", o.Summary)

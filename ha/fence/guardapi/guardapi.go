@@ -29,7 +29,7 @@ type Term struct {
 	LoopWait time.Duration `json:"loop_wait,omitempty"` // for the watchdog
 	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
 	// deadline.
-	NoCandidates bool `json:"alone,omitempty"`
+	NoCandidates bool `json:"no_candidates,omitempty"`
 	// Memo is kept for the next agent, which finds it in the guard's state. The guard does not interpret it.
 	Memo string `json:"memo,omitempty"`
 	// MemoOnly means that an extension replaces the memo and nothing else.
@@ -46,12 +46,12 @@ type Postmaster struct {
 	Primary bool   `json:"primary"` // started as primary, or allowed to be promoted
 	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
 	// Adopted means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
-	Adopted bool `json:"foreign,omitempty"`
+	Adopted bool `json:"adopted,omitempty"`
 	// Stopping means that an agent has requested a shutdown. PostgreSQL cannot cancel one.
 	Stopping bool `json:"stopping,omitempty"`
 	// StandbySignalWritten means that standby.signal was written after the server came up as a primary. Any later start that bypasses
 	// the guard is then read-only.
-	StandbySignalWritten bool `json:"at_rest,omitempty"`
+	StandbySignalWritten bool `json:"standby_signal_written,omitempty"`
 }
 
 // Exit is the exit status of a postmaster.

@@ -43,8 +43,8 @@ type knownPeers struct {
 	// PatroniSenders may send POST /failsafe.
 	PatroniSenders []string `json:"patroni_senders"`
 	// LeaseHolder and LeaseNonce are those of the last readable lease record.
-	LeaseHolder string `json:"holder"`
-	LeaseNonce  string `json:"nonce"`
+	LeaseHolder string `json:"lease_holder"`
+	LeaseNonce  string `json:"lease_nonce"`
 	// Epoch is that of the lease record's stamp, or 0 if the record is absent, unreadable or outdated.
 	Epoch uint64 `json:"epoch"`
 	// MaxTTL is the longest grant that a lease holder can request.

@@ -29,9 +29,9 @@ func (r *recorder) recordConditions(m Cycle) {
 	switch on := m.Dynamic.Pause; {
 	case on && r.pausedSince.IsZero():
 		r.pausedSince = now
-		r.emit(events.Event{What: events.Paused, At: now})
+		r.emit(events.Event{Kind: events.Paused, At: now})
 	case !on && !r.pausedSince.IsZero():
-		r.emit(events.Event{What: events.Paused, Since: r.pausedSince, At: now})
+		r.emit(events.Event{Kind: events.Paused, Since: r.pausedSince, At: now})
 		r.pausedSince = time.Time{}
 	}
 	r.recordDCSOutage(m, now)
@@ -64,7 +64,7 @@ func (r *recorder) recordDCSOutage(m Cycle, now time.Time) {
 // endDCSOutage ends the current DCS outage, if there is one.
 func (r *recorder) endDCSOutage(at time.Time) {
 	if !r.dcsDownSince.IsZero() && at.Sub(r.dcsDownSince) >= minRecordedOutage {
-		r.emit(events.Event{What: events.DCSUnreachable, Since: r.dcsDownSince, At: at})
+		r.emit(events.Event{Kind: events.DCSUnreachable, Since: r.dcsDownSince, At: at})
 	}
 	r.dcsDownSince = time.Time{}
 }
@@ -79,7 +79,7 @@ func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
 	for _, m := range members {
 		r.presentMembers = append(r.presentMembers, m.Name)
 		if since, was := r.absentSince[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
-			r.emit(events.Event{What: events.MemberAbsent, Other: m.Name, Since: since, At: now})
+			r.emit(events.Event{Kind: events.MemberAbsent, Other: m.Name, Since: since, At: now})
 		}
 		delete(r.absentSince, m.Name)
 	}

@@ -34,9 +34,9 @@ type fileRing struct {
 
 // fileHeader is the first line of a file.
 type fileHeader struct {
-	Sequence        uint64    `json:"file"`           // sequence number, starting at 1
-	LastHeartbeatAt time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
-	CleanExit       bool      `json:"over,omitempty"` // the agent exited gracefully
+	Sequence        uint64    `json:"sequence"`                   // sequence number, starting at 1
+	LastHeartbeatAt time.Time `json:"last_heartbeat_at,omitzero"` // last heartbeat; only in the current file
+	CleanExit       bool      `json:"clean_exit,omitempty"`       // the agent exited gracefully
 	recorderState
 }
 
@@ -157,7 +157,7 @@ func (j *fileRing) EventsSince(from time.Time, newest int) events.Lines {
 		parts, file = append(parts, parseEntries(lines)), file-1
 	}
 	j.mu.Unlock()
-	known := func(e logEntry) bool { return e.What != "" }
+	known := func(e logEntry) bool { return e.Kind != "" }
 	wanted := func(e logEntry) bool { return known(e) && !e.At.Before(from) }
 	maxEvents := cmp.Or(newest, math.MaxInt)
 	for n := uint64(1); n < eventsFileCount && n < file; n++ {
@@ -199,11 +199,11 @@ func markGaps(all []logEntry) (out []logEntry) {
 	last := time.Time{}
 	for i, one := range all {
 		switch {
-		case one.What != "":
+		case one.Kind != "":
 			last = one.At
-		case i+1 < len(all) && all[i+1].What != "":
-			one.Header = events.Header{What: events.LogGap, Member: all[i+1].Member, At: all[i+1].At}
-			one.text, _ = json.Marshal(events.Event{What: one.What, Member: one.Member, Since: last, At: one.At})
+		case i+1 < len(all) && all[i+1].Kind != "":
+			one.Header = events.Header{Kind: events.LogGap, Member: all[i+1].Member, At: all[i+1].At}
+			one.text, _ = json.Marshal(events.Event{Kind: one.Kind, Member: one.Member, Since: last, At: one.At})
 		default:
 			continue
 		}

@@ -47,7 +47,7 @@ func (h *memDisk) size() (sum int) {
 
 // incident returns the nth event of an hourly series.
 func incident(n int) events.Event {
-	return events.Event{At: time.Unix(int64(3600*n), 0).UTC(), Member: "a", What: events.StoppedWrites, Epoch: uint64(n),
+	return events.Event{At: time.Unix(int64(3600*n), 0).UTC(), Member: "a", Kind: events.StoppedWrites, Epoch: uint64(n),
 		Reason: "switchover", Detail: "a switchover is requested: handing over to b" + strings.Repeat(" and on", 20)}
 }
 
@@ -119,7 +119,7 @@ func TestJournalDamaged(t *testing.T) {
 	whole := j.EventsSince(time.Time{}, 0).Parse()
 	require.Len(t, whole, 400)
 	growing := disk.files[eventsFile]
-	for _, damage := range []string{"", "{", "\n\n\n", "nonsense\x00\n{}\n[]", `{"file": "x"}` + "\n" + `{"at": 7}`} {
+	for _, damage := range []string{"", "{", "\n\n\n", "nonsense\x00\n{}\n[]", `{"sequence": "x"}` + "\n" + `{"at": 7}`} {
 		disk.files[eventsFile] = []byte(damage)
 		j = &fileRing{disk: disk}
 		lost, since := j.open()
@@ -141,9 +141,9 @@ func TestJournalDamaged(t *testing.T) {
 	for _, damage := range [][]byte{nil, []byte("\x00"), bytes.Replace(second, []byte("epoch"), []byte("\x00"), 1)} {
 		disk.files[rotatedFileName(2)] = damage
 		left := opened(disk).EventsSince(time.Time{}, 0).Parse()
-		i := slices.IndexFunc(left, func(e events.Event) bool { return e.What == events.LogGap })
+		i := slices.IndexFunc(left, func(e events.Event) bool { return e.Kind == events.LogGap })
 		require.Positive(t, i)
-		gap := events.Event{What: events.LogGap, Member: "a", Since: left[i-1].At, At: left[i+1].At}
+		gap := events.Event{Kind: events.LogGap, Member: "a", Since: left[i-1].At, At: left[i+1].At}
 		require.Equal(t, gap, left[i])
 		inside := func(e events.Event) bool { return e.At.After(gap.Since) && e.At.Before(gap.At) }
 		require.Equal(t, slices.DeleteFunc(slices.Clone(whole), inside), slices.Delete(left, i, i+1))

@@ -46,7 +46,7 @@ func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
 // The outage is measured from the old leader's last lease renewal or replicated commit, so it is an upper bound.
 // `pgregent explain` narrows it with the old leader's events.
 func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
-	if e.What != events.BecamePrimary || e.Last == nil || e.Last.Member == "" || e.Last.Member == e.Member {
+	if e.Kind != events.BecamePrimary || e.Last == nil || e.Last.Member == "" || e.Last.Member == e.Member {
 		return
 	}
 	var outage any = "unknown"
@@ -71,7 +71,7 @@ func describeDataLoss(last events.PreviousLeader) string {
 		return "any commits after the recovery target (" + last.RestoredTo + ")"
 	case last.RolledBack != "":
 		return "possible: the data directory of " + last.RolledBack + " was rolled back"
-	case last.Complete, last.Kept:
+	case last.Complete, last.Lossless:
 		return "none"
 	case last.MissingBytes > 0:
 		return fmt.Sprintf("at least %d bytes of WAL", last.MissingBytes)

@@ -62,14 +62,14 @@ func ReadEvents(d component.Disk) []events.Event {
 func (d *Log) Open(wasRunning bool) {
 	lost, since := d.fileRing.open()
 	if d.previousHeader, d.recorderState = d.header, d.header.recorderState; lost || wasRunning && d.header.LastHeartbeatAt.IsZero() {
-		d.gapEvent = events.Event{What: events.LogGap, Since: since}
+		d.gapEvent = events.Event{Kind: events.LogGap, Since: since}
 	}
 }
 
 // agentStartEvents returns the events that mark the start of the agent.
 func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
-	e := events.Event{At: date.Round(time.Millisecond), Member: d.memberName, What: events.Started}
-	if d.gapEvent.What != "" {
+	e := events.Event{At: date.Round(time.Millisecond), Member: d.memberName, Kind: events.Started}
+	if d.gapEvent.Kind != "" {
 		d.gapEvent.At, d.gapEvent.Member = e.At, d.memberName
 		all = append(all, d.gapEvent)
 	}
@@ -162,7 +162,7 @@ func (d *Log) Close(ctx context.Context, why string, detaching bool) {
 	if detaching {
 		limit /= 10
 	}
-	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.memberName, What: events.AgentStopped, Detail: why})
+	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.memberName, Kind: events.AgentStopped, Detail: why})
 	d.flush(ctx, true, limit)
 }
 

@@ -37,16 +37,16 @@ type recorder struct {
 
 // recorderState is the part of the recorder's state that survives a restart.
 type recorderState struct {
-	WritableEpoch uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
-	WasLeader     bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
+	WritableEpoch uint64 `json:"writable_epoch,omitempty"` // the epoch in which this node accepts writes, or 0
+	WasLeader     bool   `json:"was_leader,omitempty"`     // it was the leader and has not followed another since
 	// Divergence describes what has happened since to WAL that the new leader lacks, or is nil.
-	Divergence *events.Divergence `json:"aside,omitempty"`
+	Divergence *events.Divergence `json:"divergence,omitempty"`
 	// WritableWALEnd is the end of the WAL when this node was last seen accepting writes.
-	WritableWALEnd wal.Position `json:"end,omitzero"`
+	WritableWALEnd wal.Position `json:"writable_wal_end,omitzero"`
 	// PatroniLastSeenAt is when a Patroni member was last present.
-	PatroniLastSeenAt time.Time `json:"patroni,omitzero"`
+	PatroniLastSeenAt time.Time `json:"patroni_last_seen_at,omitzero"`
 	// LastHistoryEntryAt is the time of the newest known entry of the history key.
-	LastHistoryEntryAt time.Time `json:"line,omitzero"`
+	LastHistoryEntryAt time.Time `json:"last_history_entry_at,omitzero"`
 }
 
 // Cycle is what the recorder receives from one HA cycle.
@@ -103,7 +103,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	}
 	if r.WritableEpoch != 0 && m.Lease.Open && r.WritableEpoch != m.Lease.Epoch {
 		r.WritableEpoch = m.Lease.Epoch
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.WritableEpoch,
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.ContinuedPrimary, Epoch: r.WritableEpoch,
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
 	if r.startupEpoch == 0 {
@@ -126,7 +126,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	}
 	r.recordDecision(m)
 	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.Operation, Reason: op.Kind,
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.Operation, Reason: op.Kind,
 			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: phasesOf(op)})
 	}
 	return r.cycleEvents
@@ -165,17 +165,17 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
 	switch {
 	case r.WritableEpoch == m.Lease.Epoch && c.earliestAt == 0: // the agent's first observation
-		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
+		e = events.Event{Kind: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
 	case c.earliestAt == 0:
 		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
 	case r.acquisitionEvent != nil && r.acquisitionEvent.Epoch < m.Lease.Epoch:
 		e = *r.acquisitionEvent
 	}
-	e.What, e.Epoch = cmp.Or(e.What, events.BecamePrimary), m.Lease.Epoch
+	e.Kind, e.Epoch = cmp.Or(e.Kind, events.BecamePrimary), m.Lease.Epoch
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
-	e.At, e.Unseen = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader
+	e.At, e.Unmonitored = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		e.Since = m.previousHeartbeatAt
 		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
@@ -206,7 +206,7 @@ func (r *recorder) recordCommitsResumed(m Cycle) {
 	case m.CommitsWait:
 		r.commitsWaitedAt = observedAt
 	default:
-		r.emit(events.Event{What: events.CommitsResumed, Since: r.commitsWaitedAt, At: observedAt, Epoch: r.WritableEpoch})
+		r.emit(events.Event{Kind: events.CommitsResumed, Since: r.commitsWaitedAt, At: observedAt, Epoch: r.WritableEpoch})
 		r.commitsWaitedAt = time.Time{}
 	}
 }
@@ -226,7 +226,7 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	case m.ExitReason != "":
 		e.Detail += ": " + m.ExitReason
 	}
-	e.What, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
+	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 { // Only the previous run saw it accept writes.
 		e.Since, e.Reason, e.Detail = m.previousHeartbeatAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
@@ -243,7 +243,7 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		last.AcquiredAt = m.wallTime.Round(time.Millisecond)
 		has := policy.AssessLoss(m.View, m.Config)
 		last.Complete = has.Complete && last.Member == m.LeaseRecord.Holder && last.Epoch == m.LeaseRecord.Epoch
-		last.Kept, last.MissingBytes = has.Synchronous, has.MissingBytes
+		last.Lossless, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
 		if restore := m.Server.Restore; restore.Present {
 			last.RestoredTo = cmp.Or(restore.Target, "the end of the restored WAL")
@@ -272,7 +272,7 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		if r.Divergence != nil {
 			divergence = *r.Divergence
 		}
-		divergence.Copied = true
+		divergence.Recloned = true
 		r.Divergence = &divergence
 	}
 }
@@ -290,7 +290,7 @@ func leaderAwaitsPromotion(m Cycle) bool {
 func (r *recorder) recordOtherLeader(m Cycle) {
 	switch m.Decision.Reason {
 	case policy.ReasonFollower:
-		e := events.Event{What: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
+		e := events.Event{Kind: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
 		if m.LeaseRecord.Holder == e.Other {
 			e.Epoch = m.LeaseRecord.Epoch
 		}
@@ -311,7 +311,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		r.lastFollowsEvent = e
 		e.At, e.Began = m.wallTimeOf(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
-			e.Unseen = m.hasObservationGap
+			e.Unmonitored = m.hasObservationGap
 			e.Divergence = cmp.Or(r.Divergence, r.detectReplacedData(m), &events.Divergence{})
 		}
 		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
@@ -320,7 +320,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 		policy.ReasonNotBest, policy.ReasonWaitVotes:
 		if last := r.previousLeader(m); !r.noLeaderRecorded && last.Member != "" {
 			r.noLeaderRecorded = true
-			r.emit(events.Event{What: events.NoLeader, At: m.wallTime.Round(time.Millisecond), Other: last.Member,
+			r.emit(events.Event{Kind: events.NoLeader, At: m.wallTime.Round(time.Millisecond), Other: last.Member,
 				Epoch: last.Epoch, Last: &last})
 		}
 	}
@@ -332,7 +332,7 @@ func (r *recorder) detectReplacedData(m Cycle) *events.Divergence {
 	if r.WritableWALEnd.LSN == 0 || m.Server.Branch.History.Contains(r.WritableWALEnd) || r.WritableWALEnd.Timeline == m.Server.Branch.End.Timeline {
 		return nil
 	}
-	return &events.Divergence{End: r.WritableWALEnd, Copied: true}
+	return &events.Divergence{End: r.WritableWALEnd, Recloned: true}
 }
 
 // recordPromotions records the new entries of the history key.
@@ -348,7 +348,7 @@ func (r *recorder) recordPromotions(m Cycle) {
 		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
 		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
 			r.LastHistoryEntryAt = at
-			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, What: events.Promoted,
+			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: events.Promoted,
 				Other: l.NewLeader, Timeline: timelineAfter(m, l)})
 		}
 	}
@@ -379,7 +379,7 @@ func (r *recorder) recordDecision(m Cycle) {
 	case isSteadyState(d.Reason), d.Reason == r.lastReason, d.Reason == policy.ReasonBusy, r.decisionCount == maxRecordedDecisions:
 	default:
 		r.decisionCount++
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.Decided, Reason: string(d.Reason),
 			Detail: d.Detail, Epoch: m.Lease.Epoch})
 	}
 	r.lastReason = d.Reason

@@ -24,26 +24,26 @@ type persistentState struct {
 	// BootstrapIncomplete reports whether this node created the cluster and has not created all its users yet. It is
 	// cleared by a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is
 	// in use.
-	BootstrapIncomplete bool `json:"unprepared,omitempty"`
+	BootstrapIncomplete bool `json:"bootstrap_incomplete,omitempty"`
 	// InitialTimeline is the timeline on which this node created the cluster.
-	InitialTimeline wal.Timeline `json:"born,omitempty"`
+	InitialTimeline wal.Timeline `json:"initial_timeline,omitempty"`
 	// RestoredFromBackup reports whether the data was restored from a backup and has been neither the leader nor its
 	// replica since.
-	RestoredFromBackup bool `json:"restored,omitempty"`
+	RestoredFromBackup bool `json:"restored_from_backup,omitempty"`
 	// AheadOfPrimaryTimeline is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is
 	// kept because positions no longer show that once the primary has written more.
-	AheadOfPrimaryTimeline wal.Timeline `json:"ahead_on,omitempty"`
+	AheadOfPrimaryTimeline wal.Timeline `json:"ahead_of_primary_timeline,omitempty"`
 	// OverwrittenTimeline is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
-	OverwrittenTimeline wal.Timeline `json:"overwrote_on,omitempty"`
+	OverwrittenTimeline wal.Timeline `json:"overwritten_timeline,omitempty"`
 	// DataFromRemoteCluster reports whether the data was cloned from or rewound to a remote cluster and has seen no local
 	// promotion since. The lease metadata must say so.
-	DataFromRemoteCluster bool `json:"outside,omitempty"`
+	DataFromRemoteCluster bool `json:"data_from_remote_cluster,omitempty"`
 	// FollowedRemote is the remote cluster that this one follows or last followed, if any.
-	FollowedRemote remoteAddress `json:"followed,omitzero"`
+	FollowedRemote remoteAddress `json:"followed_remote,omitzero"`
 	// RestartDue reports whether PostgreSQL was stopped for an operator's request and has not been started again.
-	RestartDue bool `json:"due,omitempty"`
+	RestartDue bool `json:"restart_due,omitempty"`
 	// RejectClients reports whether the primary rejects clients until its standbys have caught up.
-	RejectClients bool `json:"clients_out,omitempty"`
+	RejectClients bool `json:"reject_clients,omitempty"`
 	// Superseded reports whether the cluster has committed a major upgrade since this data was current.
 	Superseded bool `json:"superseded,omitempty"`
 	// Maintenance is zero unless the cluster is paused and this node was its last leader.

@@ -158,7 +158,7 @@ func (r *Reachability) isAlive(name string, t pollResult) bool {
 func (r *Reachability) reportProblem() {
 	text := ""
 	for _, m := range r.store.Members {
-		if why := m.Unreached[r.self.Name]; why != "" {
+		if why := m.Unreachable[r.self.Name]; why != "" {
 			text = fmt.Sprintf("%s cannot reach this member's REST API at %s (%s), so this member cannot win an "+
 				"election or give failsafe grants", m.Name, r.self.APIURL, why)
 			break

@@ -92,7 +92,7 @@ func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
 		return false
 	}
 	allowed := !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
-	connects := !m.Tags.NoStream() && m.Unreached[c.self.Name] == ""
+	connects := !m.Tags.NoStream() && m.Unreachable[c.self.Name] == ""
 	usable := !m.Stopping && !m.Incomplete && !m.DiskFull && !m.DiskFailed
 	return allowed && connects && usable
 }

@@ -48,7 +48,7 @@ type PlannedChange struct {
 	New    string `json:"new_value"`
 	Effect Effect `json:"effect"`
 	// Explanation optionally explains the effect.
-	Explanation string `json:"why,omitempty"`
+	Explanation string `json:"explanation,omitempty"`
 }
 
 // Plan describes what a configuration change would do on one member.
@@ -56,10 +56,10 @@ type Plan struct {
 	Changes []PlannedChange `json:"changes"` // sorted by name, parameters first
 	// NeedsReload reports whether PostgreSQL would reload its configuration, and NeedsRestart whether it would need a
 	// restart.
-	NeedsReload  bool `json:"reload"`
-	NeedsRestart bool `json:"restart"`
+	NeedsReload  bool `json:"needs_reload"`
+	NeedsRestart bool `json:"needs_restart"`
 	// InvalidValues lists the invalid values for which the whole change would be rejected.
-	InvalidValues []string `json:"refused,omitempty"`
+	InvalidValues []string `json:"invalid_values,omitempty"`
 	// Warnings lists clamped values, unknown names and unsupported settings in the new configuration.
 	Warnings []string `json:"warnings,omitempty"`
 }

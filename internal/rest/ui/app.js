@@ -57,7 +57,7 @@ const decodeCluster = raw => ({
 	members: (raw.members ?? []).map(decodeMember),
 	outages: (raw.outages ?? []).map(decodeOutage),
 	missingEvents: raw.missing_events ?? [],
-	remarks: (raw.remarks ?? []).map(decodeRemark),
+	incidents: (raw.incidents ?? []).map(decodeIncident),
 })
 
 const decodeSite = raw => ({
@@ -104,7 +104,7 @@ const decodeOutage = raw => ({
 	election: raw.why,
 	aftermath: raw.after,
 	advice: raw.advice,
-	breakdown: raw.breakdown,
+	phaseSummary: raw.phase_summary,
 	loss: decodeLoss(raw.loss),
 	phases: (raw.phases ?? []).map(decodePhase),
 	decisions: (raw.decisions ?? []).map(decodeDecision),
@@ -113,7 +113,7 @@ const decodeOutage = raw => ({
 const decodeLoss = raw => ({ bytes: raw.bytes, certain: raw.certain, text: raw.text })
 const decodePhase = raw => ({ name: raw.name, duration: raw.seconds * SECOND })
 const decodeDecision = raw => ({ time: parseTime(raw.at), member: raw.member, reason: raw.reason, detail: raw.detail })
-const decodeRemark = raw => ({ kind: raw.kind, start: parseTime(raw.from), end: parseTime(raw.until), text: raw.text })
+const decodeIncident = raw => ({ kind: raw.kind, start: parseTime(raw.from), end: parseTime(raw.until), text: raw.text })
 const decodeLeadership = raw => ({ member: raw.member, start: parseTime(raw.from), end: parseTime(raw.until) })
 
 const decodeHistory = raw => ({
@@ -541,7 +541,7 @@ function selectOutage(outage) {
 function renderOutageList() {
 	const outages = data.outages.filter(inTimeline)
 	const selected = selectedOutage()
-	const { missingEvents, remarks } = data.cluster
+	const { missingEvents, incidents } = data.cluster
 	const columns = [['Start'], ['Event'], ['Leader', 'not-phone'], ['Downtime', 'number'], ['Data loss', 'not-phone']]
 	const row = outage => h('tr', { 'aria-current': outage === selected && 'true' },
 		h('td', null, button('showOutage', dateTime(outage.start), { class: 'plain', value: outage.start })),
@@ -560,8 +560,8 @@ function renderOutageList() {
 		outages.length > view.outageRows && button('showMore', `Show more (${outages.length} in total)`),
 		missingEvents.length && h('p', { class: 'warning' },
 			`This history may be incomplete: no event log is available from ${missingEvents.join(', ')}.`),
-		remarks.filter(inTimeline).slice(0, view.outageRows).map(remark =>
-			h('p', { class: remark.kind === 'events-missing' ? 'warning' : 'muted' }, 'Note: ', remark.text, '.')))
+		incidents.filter(inTimeline).slice(0, view.outageRows).map(incident =>
+			h('p', { class: incident.kind === 'events-missing' ? 'warning' : 'muted' }, 'Note: ', incident.text, '.')))
 }
 
 function outageDetails(outage) {
@@ -584,7 +584,7 @@ function outageDetails(outage) {
 			[presumedBy ? 'Uncertainty' : 'During the outage', outage.meanwhile],
 			['Election', outage.newLeader && outage.election],
 			['Data loss', loss.text, (loss.bytes > 0 || !loss.certain) && 'critical'],
-			['Time spent', outage.breakdown],
+			['Time spent', outage.phaseSummary],
 			['Old leader', outage.aftermath],
 			['Recommendation', outage.advice],
 		]),

@@ -361,7 +361,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 		})
 	}
 	err = p.call(ctx, url, func(to *Node) {
-		switch isGrant := strings.HasSuffix(url, "/pgregent/promise"); {
+		switch isGrant := strings.HasSuffix(url, "/pgregent/grant"); {
 		case strings.HasSuffix(url, "/failsafe"):
 			text, code = "refused", 500
 			if to.agent.acceptFailsafe(p.a.n.name) {

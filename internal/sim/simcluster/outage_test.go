@@ -42,7 +42,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				if first == 0 {
 					first = w.now - lost
 				}
-				require.True(t, !writes || now.Between != "", "%+v\n%s", now, w.Status())
+				require.True(t, !writes || now.Caveat != "", "%+v\n%s", now, w.Status())
 				require.False(t, o.AcceptsWrites)
 				require.Regexp(t, "(?i)no member (is known to accept writes|can be promoted)|failover is impossible", o.Summary)
 				if !writes {

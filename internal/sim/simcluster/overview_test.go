@@ -157,7 +157,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		s.do(t, play, "run 1s")
 		o := overview(t, play.World())
 		require.Contains(t, o.Summary, want)
-		require.Equal(t, "no failover while the DCS is unreachable", o.LostLeader)
+		require.Equal(t, "no failover while the DCS is unreachable", o.FailoverForecast)
 		s.do(t, play, "run 60s")
 		require.Equal(t, failsafe == "on", play.World().Node("a").Writable())
 	}

@@ -144,20 +144,20 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 			continue
 		}
 		began = began || withinTolerance(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
-			l.Approximate && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 &&
+			l.ApproximateStart && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 &&
 				withinTolerance(s.until, from))
 		ended = ended || s.until != 0 && withinTolerance(s.until, until) ||
-			l.Presumed && (s.from <= until+reportTolerance || l.Approximate && s.from < until+maxTimeToFirstWrite) &&
+			l.PresumedEnd && (s.from <= until+reportTolerance || l.ApproximateStart && s.from < until+maxTimeToFirstWrite) &&
 				(s.until == 0 || s.until >= until-reportTolerance)
 	}
-	ended = ended || l.Presumed && slices.ContainsFunc(p.writesAfterAgentDeath, func(a ack) bool {
+	ended = ended || l.PresumedEnd && slices.ContainsFunc(p.writesAfterAgentDeath, func(a ack) bool {
 		return a.n.name == l.Member && (a.at-until).Abs() < maxTimeToFirstWrite // other members may have seen the write later
 	})
 	if !began {
 		errorf("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
 	}
 	if !ended {
-		errorf("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
+		errorf("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.PresumedEnd)
 	}
 	for _, a := range p.acks {
 		if a.n.name != l.Member && a.at > from+reportTolerance && a.at < until-reportTolerance && !p.twoWritersAt(a.at) {
@@ -237,7 +237,7 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 		after = before
 		before = p.intervalBefore(after, o)
 	}
-	if o.Unknown > 0 && before != nil && simTimeOf(o.Began) <= before.from {
+	if o.UnrecordedLeaders > 0 && before != nil && simTimeOf(o.Began) <= before.from {
 		return // the interval is among those reported as unknown
 	}
 	if o.Patroni && before != nil && simTimeOf(o.Began) <= before.from+time.Second {

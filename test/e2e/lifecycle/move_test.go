@@ -109,7 +109,7 @@ func TestMove(t *testing.T) {
 	g.awaitNotes(pg2, "a b c")
 
 	// A lease that was last renewed during the pause does not expire.
-	require.True(t, initrig.Await(func() bool { return !strings.Contains(getKey(t, external, "lease"), `"endless"`) }))
+	require.True(t, initrig.Await(func() bool { return !strings.Contains(getKey(t, external, "lease"), `"paused"`) }))
 	pg1.Kill()
 	g.Exec("INSERT INTO t VALUES ('failover')")
 }

@@ -37,9 +37,9 @@ func outage(o events.Outage, began time.Time, took time.Duration, notes map[time
 	o.Began, o.Ended = began.Truncate(time.Millisecond), began.Truncate(time.Millisecond).Add(took)
 	for at, n := range notes {
 		n.At = o.Began.Add(at)
-		o.Notes = append(o.Notes, n)
+		o.Decisions = append(o.Decisions, n)
 	}
-	slices.SortFunc(o.Notes, func(a, b events.Decision) int { return a.At.Compare(b.At) })
+	slices.SortFunc(o.Decisions, func(a, b events.Decision) int { return a.At.Compare(b.At) })
 	return o
 }
 
@@ -97,11 +97,11 @@ func member(name, host, role string, lag int64) health.MemberOverview {
 // data loss, and another switchover.
 func healthy() health.Overview {
 	o := health.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
-		Summary:    fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
-		Commits:    "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
-		LostLeader: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
-		Archive:    "complete up to 2B/5C000000",
-		Failsafe:   "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
+		Summary:          fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
+		Commits:          "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
+		FailoverForecast: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
+		Archive:          "complete up to 2B/5C000000",
+		Failsafe:         "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
 		Members: []health.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
 			member(fra2, "10.0.1.12:5432", "quorum standby", 0),
 			member(ams1, "10.8.0.7:5432", "quorum standby", 1_198_304)},
@@ -117,7 +117,7 @@ func healthy() health.Overview {
 	until := time.Time{}
 	for i, x := range o.Outages {
 		o.Leaderships = append(o.Leaderships, events.Leadership{Member: x.To, Epoch: uint64(9 - i), From: x.Ended,
-			Until: until, Presumed: i == 2})
+			Until: until, PresumedEnd: i == 2})
 		until = x.Began
 	}
 	o.Leaderships = append(o.Leaderships, events.Leadership{Member: fra1, Epoch: 5, From: now.Add(-41 * day),
@@ -132,8 +132,8 @@ func down() health.Overview {
 	o, began := healthy(), now.Add(-4*time.Minute-12*time.Second)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary, o.Commits = "The cluster has no leader and accepts no writes", "none, because there is no leader"
-	o.LostLeader = "no member can be promoted: the disk of " + fra2 + " is full"
-	o.Leaderships[0].Until, o.Leaderships[0].Presumed = began, true
+	o.FailoverForecast = "no member can be promoted: the disk of " + fra2 + " is full"
+	o.Leaderships[0].Until, o.Leaderships[0].PresumedEnd = began, true
 	lost := outage(events.Outage{Kind: events.KindVacancy, From: fra1, Phases: phases("wait-lease", 8.2),
 		Cause:  "PostgreSQL on " + fra1 + ` exited: could not write to file "pg_wal/xlogtemp.4711": No space left on device`,
 		Loss:   events.Loss{Text: "unknown until " + fra1 + " returns"},
@@ -147,7 +147,7 @@ func down() health.Overview {
 	for i := range o.Members {
 		m := &o.Members[i]
 		m.Role, m.LeaseLeft, m.Lag, m.Eligible, m.Problems = "replica", 0, nil, false, []string{full}
-		m.Upstream, m.IfLost = "", o.LostLeader
+		m.Upstream, m.IfLost = "", o.FailoverForecast
 		m.Next = "ineligible: the WAL file system is full"
 	}
 	gone := &o.Members[2]
@@ -170,7 +170,7 @@ func isolated() health.Overview {
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = fra2 + " can reach neither the last leader, " + fra1 + ", nor the DCS"
 	o.Commits = "none, because there is no known leader"
-	o.LostLeader = "failover is impossible while the DCS is unreachable"
+	o.FailoverForecast = "failover is impossible while the DCS is unreachable"
 	for i := range o.Members {
 		o.Members[i].Upstream = ""
 	}
@@ -202,12 +202,12 @@ func year(n int) health.Overview {
 	for range n {
 		x := samples[r.IntN(len(samples))]
 		shift := at.Sub(x.Ended)
-		x.Began, x.Ended, x.To, x.Notes = x.Began.Add(shift), at, leader, slices.Clone(x.Notes)
+		x.Began, x.Ended, x.To, x.Decisions = x.Began.Add(shift), at, leader, slices.Clone(x.Decisions)
 		if x.From = o.Members[r.IntN(len(o.Members))].Name; x.Kind == events.KindRestart {
 			x.From = x.To
 		}
-		for i := range x.Notes {
-			x.Notes[i].At = x.Notes[i].At.Add(shift)
+		for i := range x.Decisions {
+			x.Decisions[i].At = x.Decisions[i].At.Add(shift)
 		}
 		o.Outages = append(o.Outages, x)
 		o.Leaderships = append(o.Leaderships, events.Leadership{Member: leader, From: at, Until: until})

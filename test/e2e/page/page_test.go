@@ -64,7 +64,7 @@ func TestMembers(t *testing.T) {
 	require.NotContains(t, b.text(), forecast)
 	b.press(fra1)
 	b.untilText("#members", forecast)
-	require.Contains(t, b.textOf("#safety"), o.LostLeader)
+	require.Contains(t, b.textOf("#safety"), o.FailoverForecast)
 	require.Empty(t, b.consoleMessages())
 }
 
@@ -139,7 +139,7 @@ func TestText(t *testing.T) {
 	const evil = `<img src=x onerror="document.title='got in'"><script>alert(1)</script>`
 	o := down()
 	o.Scope, o.Summary, o.Members[0].Name, o.Members[0].Problems = evil, evil, evil, []string{evil}
-	o.Outages[0].Cause, o.Outages[0].Kind, o.Outages[0].Notes[0].Detail = evil, evil, evil
+	o.Outages[0].Cause, o.Outages[0].Kind, o.Outages[0].Decisions[0].Detail = evil, evil, evil
 	o.Leaderships[0].Member = evil
 	b := startBrowser(t)
 	b.open(o)
@@ -300,7 +300,7 @@ func TestLive(t *testing.T) {
 	b.untilText("h1", "according to "+fra2)
 	require.Regexp(t, `^No leader: no writes for about .*, according to pg-fra-2$`, b.textOf("#outage-title"),
 		"an ongoing outage opens automatically")
-	require.Contains(t, b.textOf("#outage"), "Uncertainty\n"+o.Outages[0].Between)
+	require.Contains(t, b.textOf("#outage"), "Uncertainty\n"+o.Outages[0].Caveat)
 
 	o = down()
 	n.setOverview(o, nil)
@@ -372,7 +372,7 @@ func TestAllOutages(t *testing.T) {
 		for _, p := range o.Phases {
 			want = append(want, fmt.Sprintf("%s%.3f s", p.Name, time.Duration(p.Took).Seconds()))
 		}
-		for _, n := range o.Notes {
+		for _, n := range o.Decisions {
 			want = append(want, exactly(n.At)+n.Member+n.Detail+" "+n.Reason)
 		}
 		rest := details[i]

@@ -36,7 +36,7 @@ const missingSuffix = ".pgregent-missing"
 const (
 	markerScriptIntoEmpty  = "a script fills it, and it was empty"
 	markerScriptOldMoved   = "a script fills it, and the old data is aside"
-	markerScriptOverwrites = "a script works over the old data" // keep_data
+	markerScriptOverwrites = "overwritten by a script" // keep_data
 )
 
 // cloneWithScript clones with a user's script.

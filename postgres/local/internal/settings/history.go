@@ -26,7 +26,7 @@ const settingsHistoryFile = "settings.json"
 type settingsHistory struct {
 	// LastWorking is the last configuration with which the server ran and accepted the agent's login. Parameters that are
 	// pending a restart have their old values.
-	LastWorking configItems `json:"ran,omitempty"`
+	LastWorking configItems `json:"last_working,omitempty"`
 	// Passed holds the digests of configurations that passed the dry run.
 	Passed []string `json:"passed,omitempty"`
 	// Tried is the digest of the last configuration that partly failed the dry run. Usable is the part that passed, and
@@ -35,11 +35,11 @@ type settingsHistory struct {
 	Usable  configItems    `json:"usable,omitempty"`
 	Refused []rejectedItem `json:"refused,omitempty"`
 	// Failures holds the items that passed the dry run but failed on the real server.
-	Failures map[string]itemFailure `json:"doomed,omitempty"`
+	Failures map[string]itemFailure `json:"failures,omitempty"`
 	// Unproven reports whether the files contain settings that the server has not run with yet.
 	Unproven bool `json:"unproven,omitempty"`
 	// StartFailed reports whether the last start failed. All settings are then tested before the next one.
-	StartFailed bool `json:"failed,omitempty"`
+	StartFailed bool `json:"start_failed,omitempty"`
 }
 
 // itemFailure describes an item that failed on the real server.
@@ -48,9 +48,9 @@ type itemFailure struct {
 	Reason string `json:"reason"`
 	// ConfigDigest is the digest of the configuration in which the item locked the agent out. It is retried in any other
 	// configuration. It is empty if the item broke a start; see Manager.retryFailedStart.
-	ConfigDigest string `json:"of,omitempty"`
+	ConfigDigest string `json:"config_digest,omitempty"`
 	// Transient reports whether the failure may have had another cause. The item is retried as soon as the server runs.
-	Transient bool `json:"once,omitempty"`
+	Transient bool `json:"transient,omitempty"`
 }
 
 func (l *settingsHistory) recordFailure(part string, d itemFailure) {

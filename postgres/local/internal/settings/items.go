@@ -94,7 +94,7 @@ func (p configItems) setting(name string) string {
 
 // rejectedItem is a rejected configuration item.
 type rejectedItem struct {
-	Item   string `json:"part"`
+	Item   string `json:"item"`
 	Reason string `json:"reason"`
 }
 
