@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -64,19 +65,20 @@ func (n *Node) Failover(ctx context.Context, candidate string) (leader string, e
 // returns when the setting is stored in the DCS; each member reports [Status.Paused] after its next HA cycle. Pausing a
 // paused cluster does nothing.
 func (n *Node) Pause(ctx context.Context) error {
-	return wrapError("pause", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": true}))
+	return wrapError("pause", ops.SetPaused(ctx, n.agent, true, author))
 }
 
 // Resume ends maintenance mode. Like [Node.Pause], it does not wait for the members.
 func (n *Node) Resume(ctx context.Context) error {
-	return wrapError("resume", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": nil}))
+	return wrapError("resume", ops.SetPaused(ctx, n.agent, false, author))
 }
 
 // PatchConfig merges patch into the cluster's dynamic configuration, like PATCH /config. Nested maps are merged, and a
 // nil value removes a setting. It returns when the result is stored in the DCS, or [ErrInvalid] if the patch introduces
 // an invalid or unsupported value.
 func (n *Node) PatchConfig(ctx context.Context, patch map[string]any) error {
-	return wrapError("patch configuration", rest.PatchConfig(ctx, n.agent, patch))
+	_, err := ops.ChangeConfig(ctx, n.agent, ops.ConfigChange{Patch: patch, Author: author, Check: n.agent.CheckConfigSupported})
+	return wrapError("patch configuration", err)
 }
 
 // RestartOptions configures [Node.Restart]. The zero value restarts unconditionally.
@@ -124,6 +126,9 @@ type ReinitializeOptions struct {
 func (n *Node) Reinitialize(o ReinitializeOptions) error {
 	return wrapError("reinitialize", n.agent.Reinitialize(rest.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
 }
+
+// author identifies a Node in the records that its methods write to the DCS.
+const author = "ha.Node"
 
 func wrapError(operation string, err error) error {
 	if err == nil {

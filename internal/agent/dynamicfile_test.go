@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -55,14 +56,7 @@ func (d *slowDisk) write(_ context.Context, _ string, b []byte) error {
 
 func (b *bubble) mark(mark string) {
 	b.t.Helper()
-	_, err := b.nodes["a"].node.ChangeConfig(b.t.Context(), false, func(c json.RawMessage) (json.RawMessage, error) {
-		var m map[string]any
-		if err := json.Unmarshal(c, &m); err != nil {
-			return nil, err
-		}
-		m["mark"] = mark
-		return json.Marshal(m)
-	})
+	_, err := ops.ChangeConfig(b.t.Context(), b.nodes["a"].node, ops.ConfigChange{Patch: map[string]any{"mark": mark}})
 	require.NoError(b.t, err)
 }
 

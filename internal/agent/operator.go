@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -13,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
@@ -184,11 +184,14 @@ func (n *Node) CancelReinitialize() (existed bool) {
 	return existed
 }
 
-// ChangeConfig updates the config key by compare-and-swap and wakes the loop; see rest.Operator. It rejects invalid
-// values. After dcs.ErrUnknown it reads the key once to find out whether the write succeeded.
-func (n *Node) ChangeConfig(ctx context.Context, once bool,
-	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	return sched.Do(n.host, func() (json.RawMessage, error) { return n.config.UpdateDynamicConfig(ctx, once, change) })
+// CheckConfigSupported implements rest.Operator.
+func (n *Node) CheckConfigSupported(before, after map[string]any) error {
+	var why string
+	n.host.Do(func() { why = n.config.WhyUnsupported(before, after) })
+	if why != "" {
+		return &api.Refusal{Text: why, Err: ops.ErrUnsupportedSetting}
+	}
+	return nil
 }
 
 // Reload rereads the local settings with Config.OnReload and waits until the loop has applied them or ctx is done. The

@@ -2,7 +2,6 @@ package agent_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"syscall"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -230,11 +230,8 @@ func TestReinitialize(t *testing.T) {
 func TestChangeConfig(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		r := b.replica()
-		set := func(value string) func(json.RawMessage) (json.RawMessage, error) {
-			return func(json.RawMessage) (json.RawMessage, error) { return json.RawMessage(value), nil }
-		}
-		_, err := r.node.ChangeConfig(t.Context(), true,
-			set(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":4711}`))
+		change := ops.ConfigChange{Patch: map[string]any{"maximum_lag_on_failover": 4711}}
+		_, err := ops.ChangeConfig(t.Context(), r.node, change)
 		require.NoError(t, err)
 		b.until("all members apply the change", 2*time.Second, func() bool {
 			for _, n := range b.nodes {
@@ -244,36 +241,8 @@ func TestChangeConfig(t *testing.T) {
 			}
 			return true
 		})
-		// Another client writes concurrently.
-		tries := 0
-		change := func(json.RawMessage) (json.RawMessage, error) {
-			tries++
-			if tries == 1 {
-				_, err := b.leader().node.ChangeConfig(t.Context(), true,
-					set(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":1}`))
-				require.NoError(t, err)
-			}
-			return json.RawMessage(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":2}`), nil
-		}
-		_, err = r.node.ChangeConfig(t.Context(), true, change)
-		require.ErrorIs(t, err, dcs.ErrConflict)
-		tries = 0
-		_, err = r.node.ChangeConfig(t.Context(), false,
-			set(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":5}`))
-		require.NoError(t, err)
-		_, err = r.node.ChangeConfig(t.Context(), false, change)
-		require.NoError(t, err)
-		require.Equal(t, 2, tries)
-		b.until("the change is applied", 2*time.Second, func() bool { return r.node.Report().MaxLag == 2 })
-		no := errors.New("no")
-		_, err = r.node.ChangeConfig(t.Context(), false, func(json.RawMessage) (json.RawMessage, error) {
-			return nil, no
-		})
-		require.ErrorIs(t, err, no)
 		// Parameters that are not a mapping are ignored, but the other settings apply.
 		const unusable = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":3,"postgresql":{"parameters":[1]}}`
-		_, err = r.node.ChangeConfig(t.Context(), false, set(unusable))
-		require.ErrorContains(t, err, "postgresql.parameters is a list, expected a mapping")
 		b.writeConfig(unusable) // another tool
 		b.until("the valid settings are applied", 5*time.Second, func() bool {
 			return r.node.Report().MaxLag == 3 && len(r.node.Report().Problems) == 1

@@ -1,7 +1,6 @@
 package agent_test
 
 import (
-	"encoding/json"
 	"errors"
 	"syscall"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // pause switches maintenance mode, and waits until every member knows.
@@ -29,14 +29,7 @@ func (b *bubble) pause(on bool) {
 
 func (b *bubble) writePause(on bool) {
 	b.t.Helper()
-	_, err := b.leader().node.ChangeConfig(b.t.Context(), false, func(c json.RawMessage) (json.RawMessage, error) {
-		var m map[string]any
-		if err := json.Unmarshal(c, &m); err != nil {
-			return nil, err
-		}
-		m["pause"] = on
-		return json.Marshal(m)
-	})
+	_, err := ops.ChangeConfig(b.t.Context(), b.leader().node, ops.ConfigChange{Patch: map[string]any{"pause": on}})
 	require.NoError(b.t, err)
 }
 

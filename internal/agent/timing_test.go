@@ -2,7 +2,6 @@ package agent_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"sync/atomic"
@@ -16,22 +15,22 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // timing holds the timing settings of the dynamic configuration.
 type timing struct {
-	TTL          int  `json:"ttl"`
-	LoopWait     int  `json:"loop_wait"`
-	RetryTimeout int  `json:"retry_timeout"`
-	FailsafeMode bool `json:"failsafe_mode"`
+	TTL          int
+	LoopWait     int
+	RetryTimeout int
+	FailsafeMode bool
 }
 
 func (b *bubble) set(p timing) {
 	b.t.Helper()
-	_, err := b.nodes["a"].node.ChangeConfig(b.t.Context(), false, func(json.RawMessage) (json.RawMessage, error) {
-		return json.Marshal(p)
-	})
+	config := map[string]any{"ttl": p.TTL, "loop_wait": p.LoopWait, "retry_timeout": p.RetryTimeout, "failsafe_mode": p.FailsafeMode}
+	_, err := ops.ChangeConfig(b.t.Context(), b.nodes["a"].node, ops.ConfigChange{Replace: config})
 	require.NoError(b.t, err)
 }
 

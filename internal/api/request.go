@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -57,17 +56,3 @@ type ReinitializeRequest struct {
 // ReinitDroppedPrefix begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted
 // and then could not be started.
 const ReinitDroppedPrefix = "the requested reinitialization was not carried out: "
-
-type authorKey struct{}
-
-// WithAuthor returns a context that attributes a configuration change made with it to author. The members log the
-// author together with the change.
-func WithAuthor(ctx context.Context, author string) context.Context {
-	return context.WithValue(ctx, authorKey{}, author)
-}
-
-// Author returns the author set by [WithAuthor], or the empty string.
-func Author(ctx context.Context) string {
-	author, _ := ctx.Value(authorKey{}).(string)
-	return author
-}

@@ -1,6 +1,10 @@
 package dynconfig
 
-import "github.com/pgregent/pgregent/internal/pyvalue"
+import (
+	"encoding/json"
+
+	"github.com/pgregent/pgregent/internal/pyvalue"
+)
 
 // ApplyPatch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an
 // existing key, mappings are merged, and other values are replaced if they differ as strings. A key that base lacks is
@@ -27,4 +31,17 @@ func ApplyPatch(base, patch map[string]any) (changed bool) {
 		}
 	}
 	return changed
+}
+
+// Clone returns a deep copy of a configuration or a patch that has the types of decoded JSON, with numbers as
+// json.Number. The copy of nil is empty. Clone fails if encoding/json cannot encode a value.
+func Clone(config map[string]any) (map[string]any, error) {
+	if config == nil {
+		return map[string]any{}, nil
+	}
+	encoded, err := json.Marshal(config)
+	if err != nil {
+		return nil, err
+	}
+	return pyvalue.ParseJSONObject(encoded)
 }

@@ -14,7 +14,7 @@ type textResponse struct {
 	text string
 }
 
-// Error returns the text, so that a rejection can pass through Operator.ChangeConfig as an error.
+// Error returns the text, so that a rejection can pass through ops.ChangeConfig as an error.
 func (w *textResponse) Error() string { return w.text }
 
 // user is a Credential with its name and password hashed.

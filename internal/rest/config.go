@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,9 +10,6 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -25,50 +21,13 @@ func (a *API) getConfig(x *exchange) *textResponse {
 	return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
-// PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
-// configuration; a nil value removes a setting. The change is attributed to api.Author(ctx). The error is a *Refusal.
-func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
-	body, err := json.Marshal(patch) // dynconfig.ApplyPatch expects the types of decoded JSON
-	if err == nil {
-		patch, err = parseObject(body)
-	}
-	if err != nil {
-		return invalidRequestError("invalid configuration patch: " + err.Error())
-	}
-	_, err = updateConfig(ctx, n, mergePatch(patch), nil)
-	var rejection *textResponse
-	switch {
-	case err == nil:
-		return nil
-	case !errors.As(err, &rejection):
-		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: ops.ClassifyWriteError(err)}
-	case rejection.code == http.StatusServiceUnavailable:
-		return &Refusal{Text: rejection.text}
-	}
-	return invalidRequestError(rejection.text)
-}
-
 // patchConfig handles PATCH /config.
 func (a *API) patchConfig(x *exchange) *textResponse {
 	patch, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
 	}
-	return a.changeConfig(x, http.StatusServiceUnavailable, mergePatch(patch))
-}
-
-// configChange computes the next dynamic configuration. It may modify current, which is nil if there is none.
-type configChange func(current map[string]any) (map[string]any, *textResponse)
-
-func mergePatch(patch map[string]any) configChange {
-	return func(current map[string]any) (map[string]any, *textResponse) {
-		if current == nil {
-			return nil, &textResponse{http.StatusServiceUnavailable,
-				"there is no dynamic configuration: the cluster is not initialized or the config key was deleted; create it with PUT /config"}
-		}
-		dynconfig.ApplyPatch(current, patch)
-		return current, nil
-	}
+	return a.changeConfig(x, http.StatusServiceUnavailable, ops.ConfigChange{Patch: patch})
 }
 
 // putConfig handles PUT /config.
@@ -77,88 +36,37 @@ func (a *API) putConfig(x *exchange) *textResponse {
 	if rejection != nil {
 		return rejection
 	}
-	return a.changeConfig(x, http.StatusBadGateway, func(map[string]any) (map[string]any, *textResponse) {
-		return config, nil
-	})
+	return a.changeConfig(x, http.StatusBadGateway, ops.ConfigChange{Replace: config})
 }
-
-// errConfigUnchanged aborts a configuration change that has no effect.
-var errConfigUnchanged = errors.New("configuration unchanged")
 
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
-func (a *API) changeConfig(x *exchange, failed int, change configChange) *textResponse {
-	config, err := updateConfig(api.WithAuthor(x.req.Context(), x.configAuthor()), a.node, change, x.authorizeConfigChange)
+func (a *API) changeConfig(x *exchange, failed int, change ops.ConfigChange) *textResponse {
+	change.Author = x.author()
+	change.Check = func(before, after map[string]any) error {
+		if rejection := x.authorizeConfigChange(before, after); rejection != nil {
+			return rejection
+		}
+		return a.node.CheckConfigSupported(before, after)
+	}
+	config, err := ops.ChangeConfig(x.req.Context(), a.node, change)
 	var rejection *textResponse
+	code := failed
 	switch {
 	case err == nil:
 		return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(config))
 	case errors.As(err, &rejection):
 		return rejection
+	case errors.Is(err, ops.ErrUnsupportedSetting):
+		code = http.StatusUnprocessableEntity
+	case errors.Is(err, ErrInvalid):
+		code = http.StatusBadRequest
+	case errors.Is(err, ops.ErrNoConfig):
+		code = http.StatusServiceUnavailable
 	case errors.Is(err, dcs.ErrConflict):
-		return &textResponse{http.StatusConflict, "the dynamic configuration was modified concurrently; try again"}
+		code = http.StatusConflict
 	}
-	return &textResponse{failed, "failed to write the configuration to the DCS: " + err.Error()}
-}
-
-// updateConfig applies change to the `config` key, retrying after a concurrent write, and returns the new value. It
-// rejects a change that introduces an invalid value, that authorize (if not nil) rejects, or that enables an unsupported
-// setting. The error is a *textResponse for a rejection.
-func updateConfig(ctx context.Context, n Node, change configChange,
-	authorize func(old, next map[string]any) *textResponse) (map[string]any, error) {
-	var now map[string]any
-	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	_, err := n.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
-		old, rejection := decodeConfig(stored)
-		if rejection != nil {
-			return nil, rejection
-		}
-		current, _ := decodeConfig(stored) // a second copy, which change may modify
-		next, rejection := change(current)
-		if rejection != nil {
-			return nil, rejection
-		}
-		next, err := dynconfig.Unredact(next, old)
-		if err != nil {
-			return nil, badRequest("%v", err)
-		}
-		if faults := dynconfig.ValidateChange(old, next); len(faults) > 0 {
-			return nil, badRequest("%s", formatInvalidValues(faults))
-		}
-		if authorize != nil {
-			if rejection := authorize(old, next); rejection != nil {
-				return nil, rejection
-			}
-		}
-		if rejection := rejectUnsupported(old, next); rejection != nil {
-			return nil, rejection
-		}
-		if now = next; stored != nil && len(diffConfigs(old, next)) == 0 {
-			return nil, errConfigUnchanged
-		}
-		return cluster.EncodeConfig(next), nil
-	})
-	switch {
-	case errors.Is(err, errConfigUnchanged):
-		err = nil
-	case errors.Is(err, ErrInvalid): // The node's controller does not support a setting.
-		err = &textResponse{http.StatusUnprocessableEntity, err.Error()}
-	}
-	return now, err
-}
-
-// decodeConfig decodes the stored configuration. It returns nil if there is none.
-func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
-	if stored == nil {
-		return nil, nil
-	}
-	m, err := parseObject(stored)
-	if err != nil {
-		return nil, &textResponse{http.StatusServiceUnavailable,
-			"the config key in the DCS is not a JSON object; inspect and replace it with the DCS's own client"}
-	}
-	return m, nil
+	return &textResponse{code, err.Error()}
 }
 
 // authorizeConfigChange records a configuration change for the audit log, and rejects it if it needs a role that the
@@ -167,41 +75,6 @@ func (x *exchange) authorizeConfigChange(old, next map[string]any) *textResponse
 	changes := diffConfigs(old, next)
 	x.auditDetails = configAuditDetails(changes)
 	return x.checkPrivileges(old, next, changes)
-}
-
-// rejectUnsupported rejects a configuration change that enables an unsupported setting.
-func rejectUnsupported(old, next map[string]any) *textResponse {
-	before := dynconfig.Parse(old).Unsupported
-	for _, u := range dynconfig.Parse(next).Unsupported {
-		if !slices.Contains(before, u) {
-			return &textResponse{http.StatusUnprocessableEntity, stripSettingValue(u)}
-		}
-	}
-	return nil
-}
-
-// formatInvalidValues lists several invalid values at once, so that the user does not have to find them one by one.
-func formatInvalidValues(faults []dynconfig.InvalidValue) string {
-	const limit = 10
-	var all []string
-	for _, f := range faults[:min(limit, len(faults))] {
-		all = append(all, f.Text)
-	}
-	if more := len(faults) - limit; more > 0 {
-		all = append(all, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(all, "\n")
-}
-
-// stripSettingValue removes the value, which could contain a password, from "key = value is not supported yet: reason".
-func stripSettingValue(s string) string {
-	const words = " is not supported yet: "
-	key, rest, ok := strings.Cut(s, " = ")
-	at := strings.LastIndex(rest, words)
-	if !ok || at < 0 {
-		return s
-	}
-	return key + rest[at:]
 }
 
 // configDiff is a changed setting. Mappings are compared recursively, other values as a whole.

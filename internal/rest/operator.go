@@ -2,7 +2,6 @@ package rest
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/pgregent/pgregent/internal/api"
 )
@@ -33,10 +32,7 @@ type Operator interface {
 	// CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member
 	// then creates its replica in the usual way.
 	CancelReinitialize() bool
-	// ChangeConfig updates the `config` key by compare-and-swap and wakes the HA loop. The function change receives the
-	// stored value, or nil if there is none, and returns the new value; its error is returned unchanged. After a
-	// concurrent write, change is called again, unless once is true, in which case the error is dcs.ErrConflict. The
-	// change is attributed to api.Author(ctx).
-	ChangeConfig(ctx context.Context, once bool,
-		change func(current json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error)
+	// CheckConfigSupported refuses a change of the dynamic configuration that enables a setting for which this node's
+	// controller lacks the capability. The error wraps ops.ErrUnsupportedSetting.
+	CheckConfigSupported(before, after map[string]any) error
 }

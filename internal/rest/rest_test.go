@@ -78,18 +78,7 @@ func (n *fakeNode) CancelRollingRestart(context.Context) (bool, error) {
 	return n.had, n.did("cancel rolling restart")
 }
 
-func (n *fakeNode) ChangeConfig(_ context.Context, _ bool,
-	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	if n.failWith != nil {
-		return nil, n.failWith
-	}
-	next, err := change(n.config)
-	if err == nil {
-		n.config = next
-		err = n.did("config %s", next)
-	}
-	return next, err
-}
+func (n *fakeNode) CheckConfigSupported(_, _ map[string]any) error { return nil }
 
 // changes returns the number of changes that requests have made.
 func (n *fakeNode) changes() int {
@@ -115,9 +104,22 @@ func (n *fakeNode) ReadCluster(context.Context) (cluster.Cluster, error) {
 }
 
 func (n *fakeNode) ReadSnapshot(context.Context) (dcs.Snapshot, error) {
-	return n.Report().Snapshot, nil
+	snapshot := n.Report().Snapshot
+	if n.config != nil {
+		snapshot.Items = []dcs.Item{{Key: cluster.KeyConfig, Value: n.config, Version: 1}}
+	}
+	return snapshot, nil
 }
-func (n *fakeNode) Commit(context.Context, dcs.Txn) error { return errors.ErrUnsupported }
+
+func (n *fakeNode) Commit(_ context.Context, txn dcs.Txn) error {
+	if err := n.did("commit %s", txn.Then[0].Key); err != nil {
+		return err
+	}
+	if op := txn.Then[0]; op.Key == cluster.KeyConfig {
+		n.config = op.Value
+	}
+	return nil
+}
 
 func (n *fakeNode) WriteFailover(_ context.Context, f cluster.Failover, version *uint64) error {
 	n.mu.Lock()

@@ -48,8 +48,8 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDif
 	return nil
 }
 
-// configAuthor describes the caller for the record of a configuration change.
-func (x *exchange) configAuthor() string {
+// author describes the caller for the record of a configuration change or an operation.
+func (x *exchange) author() string {
 	user := "anonymous"
 	if x.caller.name != "" {
 		user = x.caller.name

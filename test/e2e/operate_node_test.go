@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -38,14 +36,7 @@ func (n *libNode) show(t *testing.T, name string) string {
 
 // configure merges a patch into the dynamic configuration.
 func (n *libNode) configure(t *testing.T, patch map[string]any) {
-	_, err := n.node.API().ChangeConfig(t.Context(), false, func(current json.RawMessage) (json.RawMessage, error) {
-		var config map[string]any
-		if err := json.Unmarshal(current, &config); err != nil {
-			return nil, err
-		}
-		dynconfig.ApplyPatch(config, patch)
-		return json.Marshal(config)
-	})
+	err := n.node.PatchConfig(t.Context(), patch)
 	require.NoError(t, err)
 }
 

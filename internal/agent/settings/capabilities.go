@@ -1,12 +1,10 @@
 package settings
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
@@ -60,22 +58,17 @@ func describeRequirements(unmet []requirement) string {
 	return strings.Join(all, "; ")
 }
 
-// checkChangeSupported refuses a change of the dynamic configuration that turns on a setting whose capability is
-// missing.
-func checkChangeSupported(caps postgres.Capabilities, current, next json.RawMessage) error {
-	unmet := func(text json.RawMessage) []requirement {
-		var raw map[string]any
-		if json.Unmarshal(text, &raw) != nil {
-			return nil
-		}
-		return UnmetRequirements(caps, postgres.Settings{}, dynconfig.Parse(raw))
+// WhyUnsupported returns which settings a change of the dynamic configuration turns on although their capability is
+// missing, or "".
+func (c *Config) WhyUnsupported(before, after map[string]any) string {
+	unmet := func(raw map[string]any) []requirement {
+		return UnmetRequirements(c.options.Capabilities, postgres.Settings{}, dynconfig.Parse(raw))
 	}
-	before := unmet(current)
-	added := slices.DeleteFunc(unmet(next), func(r requirement) bool { return slices.Contains(before, r) })
-	if len(added) > 0 {
-		return &api.Refusal{Text: describeRequirements(added), Err: api.ErrInvalid}
+	var tolerated []requirement
+	if before != nil {
+		tolerated = unmet(before)
 	}
-	return nil
+	return describeRequirements(slices.DeleteFunc(unmet(after), func(r requirement) bool { return slices.Contains(tolerated, r) }))
 }
 
 // reportUnsupported reports the settings that need a missing capability. Another member or tool can write them to the

@@ -1,0 +1,199 @@
+package ops
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+)
+
+// Kinds of refusals of a configuration change, for callers that treat them specially.
+var (
+	// ErrUnsupportedSetting means that the change enables a setting with which no member could be the leader.
+	ErrUnsupportedSetting = fmt.Errorf("%w: unsupported setting", api.ErrInvalid)
+	// ErrNoConfig means that the stored configuration is missing or unreadable.
+	ErrNoConfig = fmt.Errorf("%w: no dynamic configuration", api.ErrRejected)
+)
+
+// ConfigChange is a request to change the dynamic configuration. Its maps may hold any values that encoding/json can
+// encode, and are not modified.
+type ConfigChange struct {
+	// Replace, if not nil, replaces the whole configuration. A value that dynconfig.Redact has hidden is kept as it is stored.
+	Replace map[string]any
+	// Patch is then merged into the configuration by dynconfig.ApplyPatch.
+	Patch map[string]any
+	// Author is logged by the members together with the change.
+	Author string
+	// Check, if not nil, can refuse a change whose values are valid. Its error is returned unchanged.
+	Check func(before, after map[string]any) error
+	// With holds further writes for the same transaction. They are applied even if the configuration stays the same.
+	With []dcs.Op
+}
+
+// PausePatch returns the patch that enters or leaves maintenance mode.
+func PausePatch(paused bool) map[string]any {
+	if paused {
+		return map[string]any{"pause": true}
+	}
+	return map[string]any{"pause": nil}
+}
+
+// SetPaused enters or leaves maintenance mode. It does not wait for the members, and does nothing if the cluster is
+// already in that mode.
+func SetPaused(ctx context.Context, c Cluster, paused bool, author string) error {
+	_, err := ChangeConfig(ctx, c, ConfigChange{Patch: PausePatch(paused), Author: author})
+	return err
+}
+
+// ChangeConfig applies a change to the current configuration within [DCSTimeout], and returns the result. After a
+// concurrent write, it starts again.
+func ChangeConfig(ctx context.Context, c Cluster, change ConfigChange) (map[string]any, error) {
+	ctx, cancel := context.WithTimeout(ctx, DCSTimeout)
+	defer cancel()
+	for {
+		snapshot, err := c.ReadSnapshot(ctx)
+		if err != nil {
+			return nil, configWriteError(err)
+		}
+		stored := NewState(snapshot).Config
+		if stored.Err != nil {
+			return nil, errUnreadableConfig // The caller has not seen the value that it would destroy.
+		}
+		next, err := WriteConfig(ctx, c, stored, change)
+		if !errors.Is(err, dcs.ErrConflict) || ctx.Err() != nil {
+			return next, err
+		}
+	}
+}
+
+// WriteConfig applies a change to stored, which the caller has read, and returns the result. If the configuration has
+// been modified since, it writes nothing, and the error wraps dcs.ErrConflict.
+func WriteConfig(ctx context.Context, c Cluster, stored cluster.Config, change ConfigChange) (map[string]any, error) {
+	next, err := NextConfig(stored, change)
+	if err != nil {
+		return nil, err
+	}
+	if err := ValidateConfigChange(stored.Raw, next, change.Check); err != nil {
+		return nil, err
+	}
+	txn := dcs.Txn{If: []dcs.Cond{{Key: cluster.KeyConfig, Version: dcs.Version(stored.Version)}}, Then: slices.Clone(change.With)}
+	value := cluster.EncodeConfig(next)
+	if !IsStored(stored, next) {
+		author := cluster.EncodeConfigAuthor(change.Author, stored.Version, value)
+		txn.Then = append(txn.Then, dcs.Put(cluster.KeyConfig, value), dcs.Put(cluster.KeyConfigAuthor, author))
+	}
+	if len(txn.Then) == 0 {
+		return next, nil
+	}
+	err = c.Commit(ctx, txn)
+	// The configuration cannot show whether the further writes were applied: another client may have made the same change.
+	canVerify := errors.Is(err, dcs.ErrUnknown) && len(change.With) == 0
+	if err == nil || canVerify && holdsConfig(ctx, c, value) {
+		return next, nil
+	}
+	return nil, configWriteError(err)
+}
+
+// IsStored reports whether writing config over stored would change nothing.
+func IsStored(stored cluster.Config, config map[string]any) bool {
+	isReadable := stored.Present && stored.Err == nil
+	return isReadable && bytes.Equal(cluster.EncodeConfig(stored.Raw), cluster.EncodeConfig(config))
+}
+
+// holdsConfig reports whether the DCS can be read and has the given configuration.
+func holdsConfig(ctx context.Context, c Cluster, value []byte) bool {
+	snapshot, err := c.ReadSnapshot(ctx)
+	item, _ := snapshot.Item(cluster.KeyConfig)
+	return err == nil && bytes.Equal(item.Value, value)
+}
+
+func configWriteError(err error) error {
+	if errors.Is(err, dcs.ErrConflict) {
+		return &api.Refusal{Text: "the dynamic configuration was modified concurrently; try again", Conflict: true,
+			Err: ClassifyWriteError(err)}
+	}
+	return &api.Refusal{Text: "failed to write the configuration to the DCS: " + err.Error(), Err: ClassifyWriteError(err)}
+}
+
+var (
+	errUnreadableConfig = &api.Refusal{Err: ErrNoConfig,
+		Text: "the config key in the DCS is not a JSON object; inspect and replace it with the DCS's own client"}
+	errMissingConfig = &api.Refusal{Err: ErrNoConfig, Text: "there is no dynamic configuration: the cluster is not " +
+		"initialized or the config key was deleted; create it with PUT /config"}
+)
+
+// NextConfig returns the configuration that a change makes of stored. It does not validate the values.
+func NextConfig(stored cluster.Config, change ConfigChange) (map[string]any, error) {
+	base := change.Replace
+	switch {
+	case base != nil:
+	case !stored.Present:
+		return nil, errMissingConfig
+	case stored.Err != nil:
+		return nil, errUnreadableConfig
+	default:
+		base = stored.Raw
+	}
+	next, baseErr := dynconfig.Clone(base)
+	patch, patchErr := dynconfig.Clone(change.Patch)
+	if err := errors.Join(baseErr, patchErr); err != nil {
+		return nil, &api.Refusal{Text: "invalid configuration: " + err.Error(), Err: api.ErrInvalid}
+	}
+	dynconfig.ApplyPatch(next, patch)
+	next, err := dynconfig.Unredact(next, stored.Raw)
+	if err != nil {
+		return nil, &api.Refusal{Text: err.Error(), Err: api.ErrInvalid}
+	}
+	return next, nil
+}
+
+// ValidateConfigChange refuses a change that introduces an invalid value, that check refuses unless it is nil, or that
+// enables an unsupported setting. Faults that before already has are tolerated, so that they do not prevent a pause.
+func ValidateConfigChange(before, after map[string]any, check func(before, after map[string]any) error) error {
+	if faults := dynconfig.ValidateChange(before, after); len(faults) > 0 {
+		return &api.Refusal{Text: formatInvalidValues(faults), Err: api.ErrInvalid}
+	}
+	if check != nil {
+		if err := check(before, after); err != nil {
+			return err
+		}
+	}
+	tolerated := dynconfig.Parse(before).Unsupported
+	for _, u := range dynconfig.Parse(after).Unsupported {
+		if !slices.Contains(tolerated, u) {
+			return &api.Refusal{Text: stripSettingValue(u), Err: ErrUnsupportedSetting}
+		}
+	}
+	return nil
+}
+
+// formatInvalidValues lists several invalid values at once, so that the user does not have to find them one by one.
+func formatInvalidValues(faults []dynconfig.InvalidValue) string {
+	const limit = 10
+	var all []string
+	for _, f := range faults[:min(limit, len(faults))] {
+		all = append(all, f.Text)
+	}
+	if more := len(faults) - limit; more > 0 {
+		all = append(all, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(all, "\n")
+}
+
+// stripSettingValue removes the value, which could contain a password, from "key = value is not supported yet: reason".
+func stripSettingValue(s string) string {
+	const words = " is not supported yet: "
+	key, rest, ok := strings.Cut(s, " = ")
+	at := strings.LastIndex(rest, words)
+	if !ok || at < 0 {
+		return s
+	}
+	return key + rest[at:]
+}
