@@ -97,7 +97,7 @@ func (f *fixture) burst() {
 
 // cutover stops the primary for a major upgrade.
 func (f *fixture) cutover() {
-	f.keys["upgrade"] = `{"id":"u","state":"cutover","to":18,"leader":"pg1","epoch":1}`
+	f.keys["upgrade"] = `{"format":1,"id":"u","state":"cutover","to":18,"leader":"pg1","epoch":1}`
 	f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
 	f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
 	report(f.pg2, problem.NotStreaming)
@@ -380,7 +380,7 @@ var evaluateTests = []struct {
 		f.keys["members/pg2"] = strings.Replace(f.keys["members/pg2"], "{", `{"new_binaries":{"running":170004,"installed":170005},`, 1)
 	}, Warning, "new_binaries_installed:pg2"},
 	{"failed rolling restart", func(f *fixture) {
-		f.keys["rolling_restart"] = `{"state":"failed","error":"pg2 has not caught up"}`
+		f.keys["rolling_restart"] = `{"format":1,"state":"failed","errors":["pg2 has not caught up"]}`
 	}, Warning, "rolling_restart_failed"},
 
 	{"slots", func(f *fixture) {

@@ -1,11 +1,13 @@
 package cluster
 
 import (
-	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // OperationKind identifies a kind of operation that an operator can request.
@@ -67,16 +69,35 @@ func (o *Operation) operation() *Operation { return o }
 
 // Operations returns the latest operation of each kind that has a readable record.
 func (c Cluster) Operations() []Operation {
-	all := []Operation{c.RollingRestart.Operation, c.Upgrade.Operation, c.MemberRemoval.Operation, c.DCSMove.Operation,
-		c.DCSRecovery.Operation}
-	return slices.DeleteFunc(all, func(o Operation) bool { return o.State == "" })
+	return slices.DeleteFunc(c.operationRecords(), func(o Operation) bool { return o.State == "" })
 }
+
+// CheckOperationFormats returns an error that wraps versioned.ErrUnsupported if another release has written the record of
+// an operation in a format that this one cannot read. That operation may be in progress.
+func (c Cluster) CheckOperationFormats() error {
+	for _, o := range c.operationRecords() {
+		if errors.Is(o.Err, versioned.ErrUnsupported) {
+			return o.Err
+		}
+	}
+	return nil
+}
+
+func (c Cluster) operationRecords() []Operation {
+	return []Operation{c.RollingRestart.Operation, c.Upgrade.Operation, c.MemberRemoval.Operation, c.DCSMove.Operation,
+		c.DCSRecovery.Operation}
+}
+
+var operationFormat = versioned.Format{Name: "the record", Version: 1}
 
 // record is a type that embeds Operation.
 type record interface{ Active() bool }
 
 // EncodeOperation returns the value of the key that holds a record, such as an [Upgrade].
-func EncodeOperation(r record) []byte { return encodePatroniJSON(r) }
+func EncodeOperation(r record) []byte {
+	value, _ := operationFormat.Marshal(r) // A record is a struct of plain values, so this cannot fail.
+	return value
+}
 
 // decodeOperation decodes the record of type R. If that fails, the record is empty apart from its Key.
 func decodeOperation[R any, P interface {
@@ -84,7 +105,7 @@ func decodeOperation[R any, P interface {
 	operation() *Operation
 }](kind OperationKind, k Key, value []byte) R {
 	var r, empty R
-	if err := json.Unmarshal(value, &r); err != nil {
+	if err := operationFormat.Unmarshal(value, &r); err != nil {
 		r, k = empty, k.withParseError(kind.Key(), err)
 	}
 	P(&r).operation().Key = k

@@ -128,6 +128,12 @@ var exclusions = []activity{
 // WhyExcluded returns which operation under way keeps op from beginning, with a remedy, or "" if none does. now is the
 // wall clock time. If it is zero, no scheduled switchover counts as due.
 func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
+	// A record that this release cannot read may describe any activity, and a new operation could overwrite it. Switchovers
+	// and restarts stay possible, because the operator needs them to install the right release.
+	writesRecord := op != OpSwitchover && op != OpMemberRestart
+	if err := c.CheckOperationFormats(); err != nil && writesRecord {
+		return err.Error()
+	}
 	for _, a := range exclusions {
 		if slices.Contains(a.refuses, op) && a.isUnderWay(c, now) {
 			return a.describeTo(op)

@@ -38,6 +38,7 @@ func TestExclusions(t *testing.T) {
 		"rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running, Members: []string{"a"}}},
 			".xxxx.x"},
 		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x"},
+		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx"},
 		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx."},
 	} {
 		refused := ""

@@ -49,11 +49,11 @@ func TestMemberRemoveRefusals(t *testing.T) {
 		{"pg3 --force", "no leader", func(f *fixture) { f.commit(dcs.Delete("leader")) }},
 		{"pg3 --force", "paused", func(f *fixture) { f.put("config", `{"pause":true}`) }},
 		{"pg3 --force", "does not run pgregent", func(f *fixture) { f.put("members/pg1", `{"role":"primary"}`) }},
-		{"pg3 --force", "removal of pg4", func(f *fixture) { f.put(cluster.KeyMemberRemoval, `{"state":"running","member":"pg4"}`) }},
+		{"pg3 --force", "removal of pg4", func(f *fixture) { f.put(cluster.KeyMemberRemoval, `{"format":1,"state":"running","member":"pg4"}`) }},
 		{"pg3 --force", "has rejoined", func(f *fixture) { f.afterRead = func() { f.put("members/pg3", "{}") } }},
 		{"pg3 --force", "still streaming from pg1", func(f *fixture) {
 			f.respond = func(string, string) (int, string) {
-				return http.StatusOK, `{"state":"running","replication":[{"application_name":"pg3","state":"streaming"}]}`
+				return http.StatusOK, `{"format":1,"state":"running","replication":[{"application_name":"pg3","state":"streaming"}]}`
 			}
 		}},
 	} {
