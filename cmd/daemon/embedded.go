@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // runWithEmbeddedEtcd runs the member while it supervises the embedded etcd. If the member is removed from the etcd

@@ -15,11 +15,11 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/cmd/internal/join"
-	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 func (o Options) setupEnv(out io.Writer) setup.Env {

@@ -9,10 +9,10 @@ import (
 	"strconv"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // openStore opens the configured DCS at the cluster's prefix, /<namespace>/<scope>. member is set for a daemon, which

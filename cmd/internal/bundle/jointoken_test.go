@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/internal/join"
 )
 
 // The output of init has a join token, which the scrubber cannot know by value: only its hash is stored.

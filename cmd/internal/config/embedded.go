@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // EmbeddedSection is the name of the section that configures the embedded DCS.

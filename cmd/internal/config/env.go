@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
 // treeFromEnv converts PATRONI_* variables into a configuration tree. Invalid values are errors, and unknown names are

@@ -3,7 +3,7 @@ package config
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // PKI holds the pki section.

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
 // parseTree parses a configuration document as Patroni does.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
 	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // dcsCommand returns the command that groups the operations on the DCS itself. patronictl has no equivalent.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/join"
 )
 
 // removeEmbeddedMember removes a member from the embedded DCS, and then drops its slot. Each of the two steps is atomic,

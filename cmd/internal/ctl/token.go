@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/cmd/internal/join"
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // tokenResult is the JSON form of a token. Only token create knows the token itself.

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // SetAddress changes the address of the stopped member that c, loaded from file, describes. It returns the previous

@@ -12,10 +12,10 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // backupFormat is the version of the file format: a Backup as JSON, compressed with gzip.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // AsOwner calls f as the owner of dir, or of its parent if dir does not exist. It changes the user only if the caller is

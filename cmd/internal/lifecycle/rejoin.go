@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // Rejoin makes the next start of a stopped member join the DCS at the client URLs as a new voter. It returns the

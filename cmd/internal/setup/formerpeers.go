@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/internal/join"
 )
 
 // formerPeerTimeout is how long init listens for the members of an existing cluster. etcd dials a missing peer ten times

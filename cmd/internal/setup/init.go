@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
-	"github.com/pgregent/pgregent/cmd/internal/join"
-	"github.com/pgregent/pgregent/cmd/internal/pki"
-	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
 // DefaultClusterName is the name of a cluster unless --cluster is given.

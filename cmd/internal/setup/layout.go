@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // Directories of a member that root creates without --dir. The systemd unit pgregent@NAME reads NAME.yml.

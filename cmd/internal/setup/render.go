@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/join"
+	"github.com/pgregent/pgregent/internal/join"
 )
 
 // fileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker keep

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/testserver/certs"
 	"github.com/pgregent/pgregent/internal/testserver/process"
 )

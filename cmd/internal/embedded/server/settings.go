@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // quotaBytes limits the database. A cluster's keys and their retained history take about 2 MB.

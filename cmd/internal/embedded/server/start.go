@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/cmd/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // restoreRevisionBump is added to the revision of a restored snapshot, so that no version of a key is used twice.

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 const (

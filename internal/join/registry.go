@@ -13,9 +13,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/pki"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // registryKey is the DCS key that holds the registry.

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // Dir is the directory that holds a member's certificates and secrets (pki.dir). Its methods create it with mode 0700

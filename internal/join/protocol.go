@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/pki"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // PathPrefix begins the paths of all endpoints of this package.
