@@ -36,9 +36,9 @@ type SwitchoverOptions struct {
 // after a ttl, is withdrawn unless ctx is done.
 func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader string, err error) {
 	if o.Leader == "" {
-		c, err := n.agent.ReadCluster(ctx)
+		c, err := ops.Read(ctx, n.agent)
 		if err != nil {
-			return "", fmt.Errorf("ha: switchover: %w: %w", ErrUnavailable, err)
+			return "", wrapError("switchover", err)
 		}
 		if c.Leader.Name == "" {
 			return "", fmt.Errorf("ha: switchover: %w: the cluster has no leader", ErrRejected)
@@ -49,16 +49,21 @@ func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader stri
 	if o.Candidate == "" {
 		request.Site = o.Site
 	}
-	leader, err = rest.Switchover(ctx, n.agent, request)
-	return leader, wrapError("switchover", err)
+	return n.changeLeader(ctx, ops.Switchover, request)
 }
 
 // Failover promotes candidate even if the cluster has no leader, or if the candidate lags or is not a synchronous
 // standby. Commits that the candidate has not received are lost; prefer [Node.Switchover] while the primary is healthy.
 // The results are those of Switchover. If there is no leader, Failover may also wait for the lease to expire.
 func (n *Node) Failover(ctx context.Context, candidate string) (leader string, err error) {
-	leader, err = rest.Failover(ctx, n.agent, candidate)
-	return leader, wrapError("failover", err)
+	return n.changeLeader(ctx, ops.Failover, cluster.Failover{Candidate: candidate})
+}
+
+func (n *Node) changeLeader(ctx context.Context, kind ops.ChangeKind, request cluster.Failover) (leader string, err error) {
+	if err = ops.ValidateLeaderChange(kind, request, n.agent.Report().Paused, time.Now()); err == nil {
+		leader, err = ops.ChangeLeader(ctx, n.agent, kind, request)
+	}
+	return leader, wrapError(string(kind), err)
 }
 
 // Pause puts the cluster into maintenance mode, in which no member is promoted, started or stopped automatically. It

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -134,7 +135,7 @@ func TestScriptsOfOthers(t *testing.T) {
 			require.NoError(t, err)
 			f := c.Failover
 			f.Leader = old.name
-			require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
+			require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
 			b.until("the other member is the leader", 15*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 			old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
 			b.until("the cluster is healthy again", 20*time.Second, b.healthy)

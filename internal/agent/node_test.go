@@ -34,6 +34,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -324,7 +325,7 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader = old.name
-		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
+		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
 		took := b.until("another member is the leader", 10*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 2*time.Second)
 		require.EqualValues(t, 2, b.leader().fake.State().Timeline)

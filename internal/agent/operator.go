@@ -54,16 +54,6 @@ func (n *Node) Commit(ctx context.Context, txn dcs.Txn) (err error) {
 	return err
 }
 
-// WriteFailover writes the failover key and wakes the loop. If version is not nil and the key has changed since, it
-// returns dcs.ErrConflict. An empty f clears the request.
-func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error {
-	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f))}}
-	if version != nil {
-		txn.If = []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(*version)}}
-	}
-	return n.Commit(ctx, txn)
-}
-
 // Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a
 // *api.Refusal with Patroni's message. Canceling ctx does not cancel an accepted restart. A primary keeps its epoch, lease and
 // timeline; see policy.Restart.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -18,7 +19,7 @@ func (b *bubble) requestSlowSwitchover(checkpoint time.Duration) (result <-chan 
 	leader.fake.DelayMethod("Checkpoint", checkpoint)
 	request := cluster.Failover{Leader: leader.name, Candidate: b.replica().name}
 	done := make(chan error, 1)
-	go func() { _, err := rest.Switchover(b.t.Context(), leader.node, request); done <- err }()
+	go func() { _, err := ops.ChangeLeader(b.t.Context(), leader.node, ops.Switchover, request); done <- err }()
 	b.until("the progress is published", 5*time.Second, func() bool {
 		m, _ := leader.node.Report().Cluster.Member(leader.name)
 		return m.Preparing == "switchover to "+request.Candidate+": checkpoint 1"

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -38,7 +39,7 @@ func (b *bubble) ask(leader, candidate string) {
 	require.NoError(b.t, err)
 	f := c.Failover
 	f.Leader, f.Candidate = leader, candidate
-	require.NoError(b.t, n.node.WriteFailover(b.t.Context(), f, nil))
+	require.NoError(b.t, ops.WriteFailover(b.t.Context(), n.node, f, nil))
 }
 
 func refuse(n *bubbleNode) {

@@ -13,7 +13,6 @@ import (
 // comparer is a Node that compares members.
 type comparer interface {
 	Comparison(ctx context.Context) api.Comparison
-	RefreshComparisons(ctx context.Context, candidate string)
 }
 
 // getComparison handles GET /comparison.

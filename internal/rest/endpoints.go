@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // Endpoint describes one endpoint of the REST API. The same table drives request routing and the reference
@@ -159,12 +160,12 @@ func changeEndpoints() []Endpoint {
 			"200 409 422 502", (*API).putConfig),
 		e("POST", "/switchover", "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
 			"leader, candidate, member, site, scheduled_at, allow_degraded", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
-				return a.postFailover(x, "switchover")
+				return a.postFailover(x, ops.Switchover)
 			}),
 		e("DELETE", "/switchover", "Cancels the scheduled switchover or, on the leader, one that is being prepared.", "", "200 404 409 503", (*API).deleteSwitchover),
 		e("POST", "/failover", "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
 			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
-				return a.postFailover(x, "failover")
+				return a.postFailover(x, ops.Failover)
 			}),
 		e("POST", "/restart", "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
 			"schedule, role, postgres_version, timeout, restart_pending; optional", "200 202 409 422 500 503",

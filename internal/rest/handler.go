@@ -19,7 +19,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // Request limits.
@@ -241,6 +243,15 @@ func (a *API) getCluster(x *exchange) *textResponse {
 		return rejection
 	}
 	return x.writeJSON(NewClusterView(c, x.report.Scope))
+}
+
+// readCluster reads the DCS. The argument failed is the status code for a failed read.
+func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textResponse) {
+	s, err := ops.Read(x.req.Context(), a.node)
+	if err != nil {
+		return cluster.Cluster{}, &textResponse{failed, err.Error()}
+	}
+	return s.Cluster, nil
 }
 
 // getOverview handles GET /overview.

@@ -24,8 +24,6 @@ type Operator interface {
 	// CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
 	// either. The error is a *Refusal.
 	CancelRollingRestart(ctx context.Context) (existed bool, err error)
-	// CancelSwitchover cancels the switchover that this node is preparing, and reports whether there was one.
-	CancelSwitchover() bool
 	// Reinitialize moves the data directory aside and clones another member. It returns as soon as the request is
 	// accepted. The error is a *Refusal if it was rejected.
 	Reinitialize(r ReinitializeRequest) error

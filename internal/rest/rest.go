@@ -2,8 +2,8 @@
 // members use to query each other.
 //
 // Status requests are served from the node's latest [Report] and never wait for PostgreSQL or the HA loop. The package
-// makes no HA decisions: it validates switchover and failover requests and writes them to the DCS, where the policy
-// acts on them. Package ha/rest exposes the part that programs that embed a node need.
+// makes no decisions: a handler parses and authorizes a request, calls package ops or the node, and renders the result.
+// Package ha/rest exposes the part that programs that embed a node need.
 package rest
 
 import (
@@ -21,17 +21,9 @@ import (
 
 // Node is the node that a handler serves. All methods are safe for concurrent use.
 type Node interface {
-	ops.Cluster
+	ops.Member
 	Voter
 	Operator
-	// Report returns the node's latest observations and decision. It never blocks. The caller may keep the result but
-	// must not modify it.
-	Report() *Report
-	// ReadCluster reads the current state from the DCS.
-	ReadCluster(ctx context.Context) (cluster.Cluster, error)
-	// WriteFailover writes the `failover` key and wakes the HA loop. If version is not nil and the key has changed, the
-	// error wraps dcs.ErrConflict. An empty f clears the request.
-	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The messages
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (messages []string, err error)

@@ -97,36 +97,52 @@ func (n *fakeNode) setLeader(name, role string) {
 }
 
 func (n *fakeNode) Report() *Report { n.mu.Lock(); defer n.mu.Unlock(); r := n.report; return &r }
-func (n *fakeNode) ReadCluster(context.Context) (cluster.Cluster, error) {
+
+// ReadSnapshot encodes the records that the tests set in n.cluster.
+func (n *fakeNode) ReadSnapshot(context.Context) (snapshot dcs.Snapshot, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.cluster, nil
-}
-
-func (n *fakeNode) ReadSnapshot(context.Context) (dcs.Snapshot, error) {
-	snapshot := n.Report().Snapshot
-	if n.config != nil {
-		snapshot.Items = []dcs.Item{{Key: cluster.KeyConfig, Value: n.config, Version: 1}}
+	c := n.cluster
+	add := func(key string, value []byte, version uint64) {
+		snapshot.Items = append(snapshot.Items, dcs.Item{Key: key, Value: value, Version: dcs.Version(version)})
 	}
+	if n.config != nil {
+		add(cluster.KeyConfig, n.config, 1)
+	}
+	add(cluster.KeyFailover, cluster.EncodeFailover(c.Failover), c.Failover.Version)
+	if c.Leader.Name != "" {
+		add(cluster.KeyLeader, []byte(c.Leader.Name), 1)
+	}
+	for _, m := range c.Members {
+		add("members/"+m.Name, cluster.EncodeMember(m), 1)
+	}
+	add(cluster.KeyStatus, cluster.EncodeStatus(c.Status), 1)
 	return snapshot, nil
 }
 
+func (n *fakeNode) RefreshComparisons(context.Context, string) {}
+
 func (n *fakeNode) Commit(_ context.Context, txn dcs.Txn) error {
-	if err := n.did("commit %s", txn.Then[0].Key); err != nil {
+	op := txn.Then[0]
+	if op.Key == cluster.KeyFailover {
+		return n.commitFailover(txn)
+	}
+	if err := n.did("commit %s", op.Key); err != nil {
 		return err
 	}
-	if op := txn.Then[0]; op.Key == cluster.KeyConfig {
+	if op.Key == cluster.KeyConfig {
 		n.config = op.Value
 	}
 	return nil
 }
 
-func (n *fakeNode) WriteFailover(_ context.Context, f cluster.Failover, version *uint64) error {
+func (n *fakeNode) commitFailover(txn dcs.Txn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if version != nil && *version != n.cluster.Failover.Version {
+	if len(txn.If) > 0 && uint64(txn.If[0].Version) != n.cluster.Failover.Version {
 		return dcs.ErrConflict
 	}
+	f := cluster.Decode([]cluster.Item{{Key: txn.Then[0].Key, Value: txn.Then[0].Value}}).Failover
 	n.written = append(n.written, f)
 	f.Key = cluster.Key{Present: true, Version: n.cluster.Failover.Version + 1}
 	n.cluster.Failover = f

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // A member serves its last DCS snapshot, without the lease holder's nonce.
@@ -41,7 +40,7 @@ func TestDCSSnapshot(t *testing.T) {
 // refusing is a node whose DCS rejects writes.
 type refusing struct{ *fakeNode }
 
-func (refusing) WriteFailover(context.Context, cluster.Failover, *uint64) error {
+func (refusing) Commit(context.Context, dcs.Txn) error {
 	return errors.New("the role lacks a right")
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 func pgregentPrimary() *fakeNode {
@@ -41,7 +41,7 @@ func TestWithdrawalAfterTimeout(t *testing.T) {
 			code, text, _ := call(n, Options{}, "POST", "/switchover", `{"leader":"a","candidate":"b"}`)
 			require.Equal(t, http.StatusServiceUnavailable, code, name)
 			require.Contains(t, text, "Switchover status unknown", name)
-			require.Equal(t, c.withdrawn, strings.Contains(text, WithdrawnText), name)
+			require.Equal(t, c.withdrawn, strings.Contains(text, ops.WithdrawnText), name)
 			require.Equal(t, !c.withdrawn, n.cluster.Failover.Requested(), name)
 			require.InDelta(t, c.took, time.Since(began), float64(time.Second), name)
 		})
@@ -51,8 +51,8 @@ func TestWithdrawalAfterTimeout(t *testing.T) {
 // losingResponses is a node whose DCS applies writes without confirming them.
 type losingResponses struct{ *fakeNode }
 
-func (n losingResponses) WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error {
-	_ = n.fakeNode.WriteFailover(ctx, f, version)
+func (n losingResponses) Commit(ctx context.Context, txn dcs.Txn) error {
+	_ = n.fakeNode.Commit(ctx, txn)
 	return dcs.ErrUnknown
 }
 
@@ -60,5 +60,5 @@ func TestWithdrawalAfterUnconfirmedWrite(t *testing.T) {
 	n := pgregentPrimary()
 	code, _, _ := call(losingResponses{n}, Options{}, "POST", "/switchover", `{"leader":"a","scheduled_at":"2100-01-01T00:00:00+00:00"}`)
 	require.Equal(t, http.StatusServiceUnavailable, code)
-	require.Equal(t, WithdrawnText, n.cluster.Failover.Refused)
+	require.Equal(t, ops.WithdrawnText, n.cluster.Failover.Refused)
 }

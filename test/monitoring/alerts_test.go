@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -35,7 +36,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			before := c.requireLeader()
 			request := cluster.Failover{Leader: before.Report().Name}
-			require.NoError(c.t, before.API().WriteFailover(c.t.Context(), request, nil))
+			require.NoError(c.t, ops.WriteFailover(c.t.Context(), before.API(), request, nil))
 			c.advance(5 * time.Minute)
 			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},

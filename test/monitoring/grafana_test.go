@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 type dashboard struct {
@@ -49,7 +50,7 @@ func TestDashboard(t *testing.T) {
 	seen := run(t, nil, func(c *testCluster) {
 		c.advance(5 * time.Minute)
 		request := cluster.Failover{Leader: c.requireLeader().Report().Name}
-		require.NoError(t, c.requireLeader().API().WriteFailover(c.t.Context(), request, nil))
+		require.NoError(t, ops.WriteFailover(c.t.Context(), c.requireLeader().API(), request, nil))
 		c.advance(5 * time.Minute)
 		c.lose(c.requireLeader())
 		c.advance(5 * time.Minute)

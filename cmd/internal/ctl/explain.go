@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -123,7 +124,7 @@ func verdictOf(o rest.Overview) (color, string) {
 func (a *app) printLeader(o rest.Overview) {
 	leader := cmp.Or(o.Leader, "none")
 	if !o.Since.IsZero() {
-		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), formatDuration(o.At.Sub(o.Since)))
+		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), humanize.Duration(o.At.Sub(o.Since)))
 	}
 	a.printFact("Leader", leader)
 	a.printFact("Election", o.Why)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -83,9 +84,9 @@ func outageTitle(o events.Outage) string {
 
 // outageDuration formats how long the cluster did not accept writes.
 func outageDuration(o events.Outage, now time.Time) string {
-	text := formatDuration(o.Ended.Sub(o.Began))
+	text := humanize.Duration(o.Ended.Sub(o.Began))
 	if o.Ended.IsZero() {
-		text = formatDuration(now.Sub(o.Began)) + " so far"
+		text = humanize.Duration(now.Sub(o.Began)) + " so far"
 	}
 	if o.AtMost {
 		text = "at most " + text
@@ -95,18 +96,3 @@ func outageDuration(o events.Outage, now time.Time) string {
 
 // formatTime formats t in the local time zone.
 func formatTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
-
-// formatDuration formats d with a unit and precision that suit its size.
-func formatDuration(d time.Duration) string {
-	switch {
-	case d < 10*time.Second:
-		return fmt.Sprintf("%.1f s", d.Seconds())
-	case d < 2*time.Minute:
-		return fmt.Sprintf("%.0f s", d.Seconds())
-	case d < 2*time.Hour:
-		return fmt.Sprintf("%.0f minutes", d.Minutes())
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%.0f hours", d.Hours())
-	}
-	return fmt.Sprintf("%.0f days", d.Hours()/24)
-}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -94,7 +95,7 @@ func (s *session) awaitLeaderChange(ctx context.Context, m leaderChange, wait ti
 		case leader == "":
 		case m.candidate != "" && leader != m.candidate, leader == previous:
 			return fmt.Errorf("%s failed: %s is the leader", m.action, leader)
-		case s.app.patronictlMode || rest.LeaderIsPromoted(s.clusterState):
+		case s.app.patronictlMode || ops.LeaderIsPromoted(s.clusterState):
 			return nil
 		}
 		select {
@@ -115,11 +116,11 @@ func (s *session) withdrawLeaderChange(ctx context.Context, m leaderChange, prev
 	if !request.Requested() {
 		return fmt.Errorf("%s result unknown: no new leader accepts writes yet; see `pgregent explain`", m.action)
 	}
-	if !rest.CanWithdraw(c, m.request(time.Time{}), previous) {
+	if !ops.CanWithdraw(c, m.request(time.Time{}), previous) {
 		return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
 	}
-	if err := s.writeFailover(ctx, cluster.Failover{Refused: rest.WithdrawnText}, request.Version); err != nil {
+	if err := s.writeFailover(ctx, cluster.Failover{Refused: ops.WithdrawnText}, request.Version); err != nil {
 		return fmt.Errorf("%s result unknown: the request could not be withdrawn; see `pgregent explain`: %w", m.action, err)
 	}
-	return fmt.Errorf("%s failed: %s; see `pgregent explain`", m.action, rest.WithdrawnText)
+	return fmt.Errorf("%s failed: %s; see `pgregent explain`", m.action, ops.WithdrawnText)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -131,7 +132,7 @@ func describeTransactions(member string, transactions []postgres.Session) (texts
 			return append(texts, fmt.Sprintf("further long transactions on %s will be rolled back: %d", member, len(transactions)-i))
 		}
 		texts = append(texts, fmt.Sprintf("a transaction that has been open for %s in database %q on %s (%s) will be rolled back",
-			formatDuration(time.Duration(t.Seconds)*time.Second), t.Database, member, describeSession(t)))
+			humanize.Duration(time.Duration(t.Seconds)*time.Second), t.Database, member, describeSession(t)))
 	}
 	return texts
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -102,7 +103,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 			statuses = s.fetchStatuses(ctx, s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode))
 		}
 		s.printFailoverLoss(m.candidate, statuses)
-		if why := rest.WhyNotReplaceLeader(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
+		if why := ops.WhyNotReplaceLeader(s.clusterState, m.candidate, statuses); why != "" && m.isDryRun {
 			a.printDryRun("refuse the %s: %s", m.action, why)
 			return nil
 		}
@@ -137,7 +138,7 @@ func (s *session) warnOfUnreadySlots(ctx context.Context, m leaderChange) {
 	}
 	statuses := s.fetchStatuses(ctx, c.Members)
 	f := health.Forecast{Leader: m.candidate}
-	for _, p := range rest.EvaluateCandidates(c, m.request(time.Time{}), statuses) {
+	for _, p := range ops.EvaluateCandidates(c, m.request(time.Time{}), statuses) {
 		if f.Leader == "" && p.Eligible && p.Connected && (m.site == "" || p.Site == m.site) {
 			f.Leader = p.Name
 		}
@@ -304,7 +305,7 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange, w
 		a.printDryRun("refuse the %s: %s", m.action, why)
 		return
 	}
-	for _, p := range rest.EvaluateCandidates(s.clusterState, m.request(time.Time{}), statuses) {
+	for _, p := range ops.EvaluateCandidates(s.clusterState, m.request(time.Time{}), statuses) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
 			a.printLine("  %s: not the requested candidate", p.Name)

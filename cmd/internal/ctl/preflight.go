@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -27,11 +26,11 @@ func (s *session) isReplayStuck(ctx context.Context, candidate string) bool {
 	m, _ := s.clusterState.Member(candidate)
 	members := []cluster.Member{m}
 	first := s.fetchStatuses(ctx, members)[0].Status
-	if s.clusterState.Config.StandbyCluster || pgserver.HasReplayed(first.Replayed, first.Received) {
+	if s.clusterState.Config.StandbyCluster || api.HasReplayed(first.Replayed, first.Received) {
 		return false
 	}
 	// The status of a member can be as old as its last HA cycle.
-	deadline := time.Now().Add(max(pgserver.CandidateReplayTimeout, s.clusterState.Config.LoopWait+time.Second))
+	deadline := time.Now().Add(max(api.CandidateReplayTimeout, s.clusterState.Config.LoopWait+time.Second))
 	for time.Now().Before(deadline) {
 		select {
 		case <-ctx.Done():

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -90,7 +91,7 @@ func (t memberTask) timeLeft() string {
 	if left <= 0 {
 		return ""
 	}
-	return ", about " + formatDuration(left) + " left"
+	return ", about " + humanize.Duration(left) + " left"
 }
 
 // progressDisplay shows the tasks that a command waits for. On a terminal it redraws one bar per member. Otherwise it

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -148,7 +149,7 @@ func (s *session) awaitUpgrade(ctx context.Context, id string) error {
 	}
 	switch u.State {
 	case cluster.UpgradeChecked:
-		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", u.To, formatDuration(u.PredictedOutage))
+		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", u.To, humanize.Duration(u.PredictedOutage))
 	case cluster.OperationDone:
 		if old := membersInUpgradeState(s.clusterState, cluster.MemberOld); len(old) > 0 {
 			return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", u.To,
@@ -215,7 +216,7 @@ func describeUpgrade(c cluster.Cluster) string {
 		add("waiting for %s", cluster.MemberChecking)
 	case u.State == cluster.UpgradeCutover:
 		return fmt.Sprintf("cutover to PostgreSQL %d: %s runs pg_upgrade (predicted outage: %s)", u.To, u.Leader,
-			formatDuration(u.PredictedOutage))
+			humanize.Duration(u.PredictedOutage))
 	case u.Committed() && c.Leader.Name == "" && u.RevertTo != "":
 		return "returning to the old version on " + u.RevertTo + " once the lease has expired"
 	case u.Committed() && c.Leader.Name == "" && len(old) > 0:

@@ -9,15 +9,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
-
-// CandidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
-const CandidateReplayTimeout = 5 * time.Second
 
 // AwaitCandidateReplay returns nil once the candidate of a switchover has replayed, within policy.MaxReplayLag, all the WAL
 // that it had received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni
@@ -47,12 +45,12 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 				goal = sender.Flushed
 				goalAt = s.host.Now()
 			}
-			if goal != 0 && HasReplayed(sender.Replayed, goal) {
+			if goal != 0 && api.HasReplayed(sender.Replayed, goal) {
 				return nil
 			}
 		}
 		switch {
-		case s.host.Now()-began < CandidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
+		case s.host.Now()-began < api.CandidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
@@ -61,13 +59,6 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 			return &replayLagError{sender: sender, advancing: sender.Replayed > firstReplayed}
 		}
 	}
-}
-
-// HasReplayed reports whether replay has reached a receive position, as far as it can. An idle primary can flush and send
-// the first pages of a record long before the rest.
-func HasReplayed(replayed, received wal.LSN) bool {
-	const maxPartialRecord = 32 << 10
-	return replayed >= received || !received.IsRecordEnd() && received-replayed <= maxPartialRecord
 }
 
 // replayLagError reports that the replay of a candidate is behind.
@@ -83,7 +74,7 @@ func (e *replayLagError) Error() string {
 		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed)
 }
 
-// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within CandidateReplayTimeout.
+// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within api.CandidateReplayTimeout.
 const maxWaitsWithoutGain = 3
 
 // AwaitCandidateCatchUp is like AwaitCandidateReplay but keeps waiting while replay advances and its backlog shrinks.

@@ -1,8 +1,9 @@
-package rest
+package ops
 
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 )
@@ -10,13 +11,13 @@ import (
 // EvaluateCandidates evaluates policy.EvaluateCandidates outside the HA loop: which of the polled members could replace
 // the leader if f were written to the DCS now. If statuses lacks the leader's status, it trusts each member's claim to
 // be streaming.
-func EvaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []PollResult) []policy.Candidate {
+func EvaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []api.PollResult) []policy.Candidate {
 	c.Failover = f
 	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}
 	if c.Leader.Name != "" {
 		v.Server = policy.Server{Process: policy.ProcessRunning, Role: policy.RolePrimary}
 	}
-	leader := slices.IndexFunc(statuses, func(a PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
+	leader := slices.IndexFunc(statuses, func(a api.PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
 	if leader >= 0 {
 		v.Server.Branch.End = statuses[leader].Peer(cluster.Member{}).End
 	}

@@ -1,4 +1,4 @@
-package rest
+package ops
 
 import (
 	"context"
@@ -24,13 +24,19 @@ func CanWithdraw(c cluster.Cluster, f cluster.Failover, leader string) bool {
 	return isOwn && !mayHaveBegun
 }
 
-// withdrawFailover removes the request f, so that it is not carried out long after its sender has received an error. It
-// reports whether it did. before is the state of the cluster before the request was written.
-func withdrawFailover(ctx context.Context, n Node, before cluster.Cluster, f cluster.Failover) bool {
-	c, err := readCluster(ctx, n)
-	wasWritten := err == nil && c.Failover.Version != before.Failover.Version
-	if !wasWritten || !CanWithdraw(c, f, before.Leader.Name) {
+// Withdraw replaces the request in the failover key, provided that the key still has the given version. The request would
+// otherwise be carried out long after its sender has received an error.
+func Withdraw(ctx context.Context, c Cluster, version uint64) error {
+	return WriteFailover(ctx, c, cluster.Failover{Refused: WithdrawnText}, &version)
+}
+
+// withdrawIfNotBegun withdraws the request f if it can, and reports whether it did. before is the state of the cluster before
+// the request was written.
+func withdrawIfNotBegun(ctx context.Context, c Cluster, before cluster.Cluster, f cluster.Failover) bool {
+	s, err := Read(ctx, c)
+	wasWritten := err == nil && s.Failover.Version != before.Failover.Version
+	if !wasWritten || !CanWithdraw(s.Cluster, f, before.Leader.Name) {
 		return false
 	}
-	return writeFailover(ctx, n, cluster.Failover{Refused: WithdrawnText}, &c.Failover.Version) == nil
+	return Withdraw(ctx, c, s.Failover.Version) == nil
 }

@@ -1,4 +1,4 @@
-package rest
+package ops
 
 import (
 	"fmt"
@@ -13,17 +13,17 @@ import (
 
 // WhyNotReplaceLeader returns why a candidate cannot replace a leader whose agent is gone, with the remedy, or "". statuses
 // must include every known member that responds.
-func WhyNotReplaceLeader(c cluster.Cluster, candidate string, statuses []PollResult) string {
+func WhyNotReplaceLeader(c cluster.Cluster, candidate string, statuses []api.PollResult) string {
 	if p := api.FindOtherPrimary(c, statuses...); p.Code != "" {
 		return p.String()
 	}
-	return WhyVotesMissing(c, candidate, statuses)
+	return whyVotesMissing(c, candidate, statuses)
 }
 
-// WhyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without
+// whyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without
 // a leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
 // include every member of c.Known(true) that responds.
-func WhyVotesMissing(c cluster.Cluster, candidate string, statuses []PollResult) string {
+func whyVotesMissing(c cluster.Cluster, candidate string, statuses []api.PollResult) string {
 	own := failsafeStatusOf(candidate, statuses)
 	if c.Leader.Name != "" || !c.Config.FailsafeMode || own == nil {
 		return ""
@@ -50,8 +50,8 @@ func WhyVotesMissing(c cluster.Cluster, candidate string, statuses []PollResult)
 }
 
 // whyNoVote returns why a member will not vote within one ttl, as a predicate, or "" if it may.
-func whyNoVote(member string, statuses []PollResult, ttl time.Duration) string {
-	i := slices.IndexFunc(statuses, func(a PollResult) bool { return a.Member == member && a.Err == nil })
+func whyNoVote(member string, statuses []api.PollResult, ttl time.Duration) string {
+	i := slices.IndexFunc(statuses, func(a api.PollResult) bool { return a.Member == member && a.Err == nil })
 	if i < 0 {
 		return "is unreachable"
 	}
@@ -70,7 +70,7 @@ func whyNoVote(member string, statuses []PollResult, ttl time.Duration) string {
 }
 
 // failsafeStatusOf returns the failsafe state that a member reported, or nil.
-func failsafeStatusOf(member string, statuses []PollResult) *FailsafeStatus {
+func failsafeStatusOf(member string, statuses []api.PollResult) *api.FailsafeStatus {
 	for _, a := range statuses {
 		if a.Member == member && a.Err == nil && a.Status.Pgregent != nil {
 			return a.Status.Pgregent.Failsafe

@@ -1,0 +1,146 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// interruption is what a planned operation does to the server of one member.
+type interruption int
+
+const (
+	restarted interruption = iota + 1 // it returns in the same role
+	demoted                           // it returns as a standby of another leader
+	upgraded                          // it returns as another database system
+)
+
+const (
+	// inspectionTimeout limits the time by which an unreachable member delays a plan.
+	inspectionTimeout = 3 * time.Second
+	// maxListedTransactions is the number of long transactions that are named for one member.
+	maxListedTransactions = 5
+)
+
+// impactWarnings names what an operation will end besides ordinary sessions. plan is keyed by member. A warning never stops
+// the operation, which may be the remedy for a server that cannot be inspected.
+func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[string]interruption) []string {
+	warnings := make([][]string, len(s.Members))
+	var wg sync.WaitGroup
+	for i, m := range s.Members {
+		reconnects := m.Name != s.Leader.Name && (plan[m.Name] != 0 || plan[s.Leader.Name] != 0)
+		if reconnects && m.ApplyDelay > 0 {
+			warnings[i] = []string{fmt.Sprintf("%s will not stream for up to %v, because it first replays the WAL that "+
+				"recovery_min_apply_delay holds back", m.Name, m.ApplyDelay)}
+		}
+		if plan[m.Name] != 0 {
+			wg.Go(func() { warnings[i] = append(warnings[i], c.fetchImpact(ctx, s, m, plan[m.Name])...) })
+		}
+	}
+	wg.Wait()
+	return slices.Concat(warnings...)
+}
+
+// inspectServer returns the facts that a member collects from its server on request.
+func (c *Client) inspectServer(ctx context.Context, m cluster.Member) (postgres.Inspection, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectionTimeout)
+	defer cancel()
+	d, err := c.rest.Diagnostics(ctx, m.APIURL)
+	if d.Inspection == nil {
+		return postgres.Inspection{}, cmp.Or(err, errors.New(cmp.Or(d.InspectionError, "its agent cannot inspect PostgreSQL")))
+	}
+	return *d.Inspection, nil
+}
+
+// fetchImpact returns a sentence for each dependent of a member that the interruption affects.
+func (c *Client) fetchImpact(ctx context.Context, s ops.State, m cluster.Member, how interruption) []string {
+	inspection, err := c.inspectServer(ctx, m)
+	d := inspection.Dependents
+	if d == nil {
+		return []string{fmt.Sprintf("it is unknown which slots, replication clients and transactions on %s are affected: %v",
+			m.Name, cmp.Or(err, errors.New("its agent does not report them")))}
+	}
+	return slices.Concat(
+		describeLostSlots(s.Cluster, m.Name, d.Slots, how),
+		describeReceivers(s.Cluster, m.Name, d.Receivers, how),
+		describeTransactions(m.Name, d.Transactions))
+}
+
+func describeLostSlots(c cluster.Cluster, member string, slots []postgres.DependentSlot, how interruption) (texts []string) {
+	onLeader := member == c.Leader.Name
+	for _, slot := range slots {
+		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
+		switch {
+		case c.DeclaresSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
+		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
+		case how == restarted && (onLeader || keepsUnusedSlot(c, slot)):
+		default:
+			texts = append(texts, fmt.Sprintf("replication slot %q on %s is not listed in slots and will not be preserved, so its "+
+				"consumer cannot resume; to declare it, run `%s`", slot.Name, member, declaration.DeclareCommand(slot.Name)))
+		}
+	}
+	return texts
+}
+
+// keepsUnusedSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
+func keepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
+	slot := postgres.Slot{Name: d.Name, Type: "physical", Database: d.Database, Plugin: d.Plugin}
+	if d.Plugin != "" {
+		slot.Type = "logical"
+	}
+	ignores := func(m dynconfig.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+	return !d.Active || slices.ContainsFunc(c.Config.IgnoreSlots, ignores)
+}
+
+func describeReceivers(c cluster.Cluster, member string, receivers []postgres.Session, how interruption) (texts []string) {
+	consequence := map[interruption]string{
+		restarted: "will be disconnected until the restart has ended",
+		demoted:   "will be disconnected, and finds the new leader only if its connection string leads there",
+		upgraded:  "cannot follow the upgrade and must be created again",
+	}[how]
+	for _, r := range receivers {
+		isMember := func(m cluster.Member) bool { return postgres.ApplicationName(m.Name) == r.ApplicationName }
+		switch {
+		case r.Backup:
+			texts = append(texts, fmt.Sprintf("a base backup from %s (%s) will fail", member, describeSession(r)))
+		case !slices.ContainsFunc(c.Members, isMember):
+			texts = append(texts, fmt.Sprintf("a standby cluster or other client that streams from %s (%s) %s", member,
+				describeSession(r), consequence))
+		}
+	}
+	return texts
+}
+
+func describeTransactions(member string, transactions []postgres.Session) (texts []string) {
+	for i, t := range transactions {
+		if i == maxListedTransactions {
+			return append(texts, fmt.Sprintf("further long transactions on %s will be rolled back: %d", member, len(transactions)-i))
+		}
+		texts = append(texts, fmt.Sprintf("a transaction that has been open for %s in database %q on %s (%s) will be rolled back",
+			humanize.Duration(time.Duration(t.Seconds)*time.Second), t.Database, member, describeSession(t)))
+	}
+	return texts
+}
+
+func describeSession(s postgres.Session) string {
+	return fmt.Sprintf("PID %d, user %q, application %q, client %s", s.PID, s.User, s.ApplicationName, cmp.Or(s.ClientAddr, "local"))
+}
+
+// interruptAll returns the plan of an operation that does the same to each of the members.
+func interruptAll(members []cluster.Member, how interruption) map[string]interruption {
+	plan := map[string]interruption{}
+	for _, m := range members {
+		plan[m.Name] = how
+	}
+	return plan
+}
