@@ -99,7 +99,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			o.joinCommand(),
 			withDefaultFile(o.validateCommand(in), env),
 			withDefaultFile(o.detachCommand(), env),
-			demo.Command(env.NewClient),
+			demo.Command(env.AdminConfig),
 			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)

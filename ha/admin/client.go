@@ -36,6 +36,8 @@ type Config struct {
 	// OpenDCS, if not nil, opens the DCS at the cluster's prefix, for example with etcd.Open. The client calls it when it
 	// first needs the DCS, and again after a failure. ctx limits only the call. [Client.Close] closes the store.
 	OpenDCS func(ctx context.Context) (dcs.Store, error)
+	// EmbeddedDCS reports that the members run the DCS themselves. It only selects the advice for a DCS outage.
+	EmbeddedDCS bool
 
 	// Author identifies the operator in the records that the client writes to the DCS. It defaults to the names of the
 	// user and the host. For a request to a member, the member records the authenticated user instead.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -27,6 +29,8 @@ type CachedCopy struct {
 	// Error is the error of the member's last read, which may be a rejection rather than an outage. It is empty if the
 	// read succeeded.
 	Error string
+	// Remedy tells how to restore an embedded DCS. It is empty unless Stale and [Config.EmbeddedDCS] are set.
+	Remedy string
 
 	url string // of the member's REST API
 }
@@ -35,6 +39,9 @@ type CachedCopy struct {
 type OutageError struct {
 	DCS     error
 	Members error // nil if the client knows no member
+	// Remedy tells how to restore an embedded DCS if it has lost its majority. It is empty unless [Config.EmbeddedDCS]
+	// is set.
+	Remedy string
 }
 
 // Error returns both causes, one per line.
@@ -62,7 +69,7 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	if len(c.config.Members) == 0 {
 		status, err := c.Status(limited)
 		if err != nil && limited.Err() != nil {
-			err = &OutageError{DCS: err}
+			err = c.outageError(err, nil)
 		}
 		return status, err
 	}
@@ -87,9 +94,17 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	}
 	<-done
 	if dcsErr != nil {
-		return Status{}, &OutageError{DCS: dcsErr, Members: membersErr}
+		return Status{}, c.outageError(dcsErr, membersErr)
 	}
 	return status, nil
+}
+
+func (c *Client) outageError(dcsErr, membersErr error) error {
+	err := &OutageError{DCS: dcsErr, Members: membersErr}
+	if c.config.EmbeddedDCS {
+		err.Remedy = check.LostMajorityRemedy(dcs.Snapshot{}, "")
+	}
+	return err
 }
 
 // cachedStatus returns the status according to the first member that provides its cached copy of the DCS.
@@ -121,5 +136,8 @@ func (c *Client) statusOfCopy(cached rest.DCSSnapshot, url string) (Status, erro
 	}
 	status := newStatus(name, ops.NewState(cached.Snapshot()))
 	status.Cached = &CachedCopy{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, url: url}
+	if cached.Stale && c.config.EmbeddedDCS {
+		status.Cached.Remedy = check.LostMajorityRemedy(status.Snapshot, cached.By)
+	}
 	return status, nil
 }

@@ -17,7 +17,7 @@ type Member struct {
 	// ServerRole is the role of the member's PostgreSQL server: "primary", "replica", "standby_leader", "demoted" or
 	// "uninitialized". It lags behind Role during a leader change. Patroni before version 4 says "master" for "primary".
 	ServerRole string
-	// State is the state of the server, such as [StateRunning], "starting", "stopped" or "creating replica".
+	// State is the state of the server, such as [StateRunning].
 	State string
 	// ReplicationState tells how a standby receives WAL: [ReplicationStreaming], "in archive recovery", or "" if it
 	// receives none.
@@ -26,11 +26,12 @@ type Member struct {
 	// running replica, and otherwise the leader. It is empty for the leader.
 	Upstream string
 
-	Host   string // PostgreSQL's address
-	Port   int
-	APIURL string         // the URL of the member's REST API
-	Site   string         // the failure domain, such as a zone
-	Tags   map[string]any // such as nofailover and replicatefrom, with the values that the configuration file has
+	Host    string // PostgreSQL's address
+	Port    int
+	ConnURL string         // the URL that Host and Port are taken from
+	APIURL  string         // the URL of the member's REST API
+	Site    string         // the failure domain, such as a zone
+	Tags    map[string]any // such as nofailover and replicatefrom, with the values that the configuration file has
 
 	Timeline wal.Timeline
 	// Position is the end of the member's WAL. Received and Replayed are a standby's positions, which older versions of
@@ -67,11 +68,19 @@ const (
 // IsLeader reports whether r is [RoleLeader] or [RoleStandbyLeader].
 func (r Role) IsLeader() bool { return r == RoleLeader || r == RoleStandbyLeader }
 
-// The values of [Member.State] and [Member.ReplicationState] in a healthy cluster.
+// The usual values of [Member.State], which are Patroni's.
 const (
+	StateInitializing    = "initializing new cluster"
+	StateCreatingReplica = "creating replica"
+	StateStarting        = "starting"
 	StateRunning         = "running"
-	ReplicationStreaming = "streaming"
+	StateStopping        = "stopping"
+	StateStopped         = "stopped"
+	StateCrashed         = "crashed"
 )
+
+// ReplicationStreaming is the [Member.ReplicationState] of a standby that streams WAL.
+const ReplicationStreaming = "streaming"
 
 // Position is a member's position in the WAL.
 type Position struct {
@@ -105,6 +114,7 @@ func newMember(c *cluster.Cluster, m cluster.Member) Member {
 		ServerRole:       m.Role,
 		State:            m.State,
 		ReplicationState: m.ReplicationState,
+		ConnURL:          m.ConnURL,
 		APIURL:           m.APIURL,
 		Site:             m.Site,
 		Tags:             m.Tags,

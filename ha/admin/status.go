@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -27,6 +28,10 @@ type Status struct {
 	SynchronousMode SynchronousMode
 	// Moved reports whether the cluster has left this DCS for another one. The other fields are then out of date.
 	Moved bool
+
+	// DCSVoters names the machines that vote in an embedded DCS, and UnreachableDCSVoters those whose vote is missing.
+	// Both are empty if the DCS is external.
+	DCSVoters, UnreachableDCSVoters []string
 
 	// Switchover is the switchover or failover that has been requested and not yet carried out, or nil.
 	Switchover *PendingSwitchover
@@ -90,6 +95,9 @@ func newStatus(name string, s ops.State) Status {
 		Moved:           s.Moved(),
 		Snapshot:        s.Snapshot,
 	}
+	voters := forecast.Voters(s.Snapshot)
+	status.DCSVoters = voters.Names
+	status.UnreachableDCSVoters = voters.Unreachable
 	for _, m := range s.Members {
 		status.Members = append(status.Members, newMember(&s.Cluster, m))
 	}
@@ -110,6 +118,12 @@ func (s Status) Member(name string) (Member, bool) {
 		return Member{}, false
 	}
 	return s.Members[i], true
+}
+
+// Sites returns the sorted names of the members' sites.
+func (s Status) Sites() []string {
+	state := s.state()
+	return state.Sites()
 }
 
 // state returns the records that s was made from.

@@ -12,8 +12,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// The codes of the findings that change how a [CheckResult] is summarized.
+// The codes of the findings that programs commonly treat specially. Package problem has those that members detect.
 const (
+	CodeCheckFailed        problem.Code = "check_failed"        // the check itself could not be run
 	CodeFailoverImpossible problem.Code = "failover_impossible" // no member would take over from the leader
 	CodePlannedOperation   problem.Code = "planned_operation"   // a switchover or restart explains the cluster's state
 )

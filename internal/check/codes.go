@@ -8,7 +8,7 @@ import (
 // The codes of conditions that only a check detects. The others are in package problem. Scripts depend on the codes, so
 // they never change.
 const (
-	codeCheckFailed          problem.Code = "check_failed"
+	codeCheckFailed          problem.Code = health.CodeCheckFailed
 	codeClusterNotFound      problem.Code = "cluster_not_found"
 	codeDCSSlow              problem.Code = "dcs_slow"
 	codeDCSReadFailed        problem.Code = "dcs_read_failed"

@@ -1,7 +1,9 @@
 package check
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +25,9 @@ type Facts struct {
 	DCSLatency time.Duration // of one read over an established connection
 	// EmbeddedDCS reports whether the configuration file selects the embedded DCS. The caller of Collect sets it.
 	EmbeddedDCS bool
+	// ThroughMembers reports that the members were asked to read the DCS, because this host has no access to it. The
+	// caller of Collect sets it.
+	ThroughMembers bool
 	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
 	Copy    *rest.DCSSnapshot
 	Members []Member
@@ -48,12 +53,13 @@ type Member struct {
 
 // Source tells Collect how to reach a cluster.
 type Source struct {
-	Cluster string
-	OpenDCS func(context.Context) (dcs.Store, error)
+	Cluster string // may be empty if it is not known yet
+	ReadDCS func(context.Context) (dcs.Snapshot, error)
 	Client  *rest.Client
-	// LocalName and LocalURL identify the member that the configuration file describes, if there is one. It is queried
-	// even if the DCS does not list it, and is the way into the cluster if the DCS is unreachable.
-	LocalName, LocalURL string
+	// MemberURLs are the way into the cluster if the DCS is unreachable.
+	MemberURLs []string
+	// Expected maps names to the URLs of members that are queried even if the DCS does not list them.
+	Expected map[string]string
 }
 
 // Collect queries the DCS and all members, and returns within the timeout. The DCS gets the first half of it. Failures
@@ -62,12 +68,13 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	facts := Facts{Cluster: source.Cluster}
-	read := readDCS(ctx, source.OpenDCS, timeout/2)
+	read := readDCS(ctx, source.ReadDCS, timeout/2)
 	facts.Snapshot = read.snapshot
 	facts.DCSLatency = read.latency
 	facts.DCSErr = read.err
-	if read.err != nil && source.LocalURL != "" {
+	if read.err != nil {
 		if facts.Copy = fetchCachedSnapshot(ctx, source, timeout/8); facts.Copy != nil {
+			facts.Cluster = facts.Copy.Scope
 			facts.Snapshot = facts.Copy.Snapshot()
 		}
 	}
@@ -76,9 +83,10 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	for _, m := range state.KnownMembers(state.Config.FailsafeMode) {
 		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
 	}
-	listed := slices.ContainsFunc(facts.Members, func(m Member) bool { return m.Name == source.LocalName })
-	if !listed && source.LocalName != "" && source.LocalURL != "" {
-		facts.Members = append(facts.Members, Member{Name: source.LocalName, APIURL: source.LocalURL})
+	for _, name := range slices.Sorted(maps.Keys(source.Expected)) {
+		if !slices.ContainsFunc(facts.Members, func(m Member) bool { return m.Name == name }) {
+			facts.Members = append(facts.Members, Member{Name: name, APIURL: source.Expected[name]})
+		}
 	}
 	// The end of the time is reserved for the last poll.
 	deadline, _ := ctx.Deadline()
@@ -104,66 +112,73 @@ type dcsReadResult struct {
 	err      error
 }
 
-// readDCS connects to the DCS and reads the cluster's keys. It does not wait for a backend that ignores its context.
-func readDCS(ctx context.Context, open func(context.Context) (dcs.Store, error), timeout time.Duration) dcsReadResult {
+// readDCS reads the cluster's keys. It does not wait for a backend that ignores its context.
+func readDCS(ctx context.Context, read func(context.Context) (dcs.Snapshot, error), timeout time.Duration) dcsReadResult {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	done := make(chan dcsReadResult, 1)
 	go func() {
-		store, err := open(ctx)
-		if err != nil {
-			done <- dcsReadResult{err: err}
-			return
-		}
-		defer func() { _ = store.Close() }()
-		snapshot, err := store.Read(ctx)
+		snapshot, err := read(ctx)
 		if err != nil {
 			done <- dcsReadResult{err: err}
 			return
 		}
 		// The first read may include connecting and authenticating, so a second one is timed.
 		began := time.Now()
-		_, _ = store.Read(ctx)
+		_, _ = read(ctx)
 		done <- dcsReadResult{snapshot: snapshot, latency: time.Since(began)}
 	}()
 	select {
-	case read := <-done:
-		return read
+	case result := <-done:
+		return result
 	case <-time.After(timeout + timeout/8): // a backend's own error says more than the context's
 		return dcsReadResult{err: context.DeadlineExceeded}
 	}
 }
 
-// fetchCachedSnapshot returns the local member's copy of the DCS, or nil. If that copy is stale, the local member may
-// be the only one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at
-// most timeout.
+// fetchCachedSnapshot returns a known member's copy of the DCS, or nil. If that copy is stale, its member may be the only
+// one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at most timeout.
 func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
-	fetch := func(apiURL string) *rest.DCSSnapshot {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		cached, err := source.Client.DCSSnapshot(ctx, apiURL)
-		if err != nil || cached.By == "" { // Patroni serves an unknown path as a health check
-			return nil
-		}
-		return &cached
+	known := fetchBestCopy(ctx, source, source.MemberURLs, timeout)
+	if known == nil || !known.Stale {
+		return known
 	}
-	local := fetch(source.LocalURL)
-	if local == nil || !local.Stale {
-		return local
+	var urls []string
+	for _, m := range cluster.FromSnapshot(known.Snapshot()).Members {
+		urls = append(urls, m.APIURL)
 	}
-	members := cluster.FromSnapshot(local.Snapshot()).Members
-	copies := make([]*rest.DCSSnapshot, len(members))
+	if other := fetchBestCopy(ctx, source, urls, timeout); other != nil && !other.Stale {
+		return other
+	}
+	return known
+}
+
+// fetchBestCopy asks the members concurrently for their copies of the DCS. It returns the first current copy, or else
+// the first stale one, or nil.
+func fetchBestCopy(ctx context.Context, source Source, urls []string, timeout time.Duration) *rest.DCSSnapshot {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	copies := make([]*rest.DCSSnapshot, len(urls))
 	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() { copies[i] = fetch(m.APIURL) })
+	for i, url := range urls {
+		wg.Go(func() {
+			cached, err := source.Client.DCSSnapshot(ctx, url)
+			isCopy := err == nil && cached.By != "" // Patroni serves an unknown path as a health check.
+			isSameCluster := source.Cluster == "" || cached.Scope == source.Cluster
+			if isCopy && isSameCluster {
+				copies[i] = &cached
+			}
+		})
 	}
 	wg.Wait()
-	for _, other := range copies {
-		if other != nil && !other.Stale {
-			return other
+	var stale *rest.DCSSnapshot
+	for _, cached := range copies {
+		if cached != nil && !cached.Stale {
+			return cached
 		}
+		stale = cmp.Or(stale, cached)
 	}
-	return local
+	return stale
 }
 
 func (m *Member) query(ctx context.Context, client *rest.Client) {

@@ -41,13 +41,13 @@ func TestCollectWithoutDCS(t *testing.T) {
 		for _, name := range []string{"pg1", "pg2", "pg3"} {
 			keys = append(keys, rest.DCSKey{Key: "members/" + name, Value: `{"api_url":"http://` + name + `/patroni"}`, Version: 1})
 		}
-		members := network{"pg1": {By: "pg1", Stale: true, Keys: keys}, "pg2": {By: "pg2", Keys: keys}}
+		members := network{"pg1": {By: "pg1", Scope: "demo", Stale: true, Keys: keys}, "pg2": {By: "pg2", Scope: "demo", Keys: keys}}
 		source := Source{
-			Cluster: "demo", LocalName: "pg1", LocalURL: "http://pg1/patroni",
+			Cluster: "demo", MemberURLs: []string{"http://pg1/patroni"},
 			Client: rest.NewClient(rest.ClientOptions{Transport: members}),
-			OpenDCS: func(context.Context) (dcs.Store, error) {
+			ReadDCS: func(context.Context) (dcs.Snapshot, error) {
 				<-t.Context().Done()
-				return nil, errRefused
+				return dcs.Snapshot{}, errRefused
 			},
 		}
 		const timeout = 8 * time.Second

@@ -113,6 +113,8 @@ func (e *evaluation) isDCSOutage() bool {
 func (e *evaluation) checkDCS() {
 	remedy := e.dcsRemedy()
 	switch {
+	case e.ThroughMembers && e.DCSErr != nil:
+		e.reportFailedReadThroughMembers(remedy)
 	case e.isDCSOutage():
 		e.addFinding(Critical, problem.DCSUnreachable, "",
 			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
@@ -131,6 +133,20 @@ func (e *evaluation) checkDCS() {
 			fmt.Sprintf("reading the DCS took %v, more than half of retry_timeout (%v), so lease renewals may time out",
 				e.DCSLatency.Round(time.Millisecond), e.clusterState.Config.RetryTimeout),
 			"check the disks, load and network of the DCS servers")
+	}
+}
+
+// reportFailedReadThroughMembers reports that no member has read the DCS for this host. If none responds at all, nothing
+// is known about the DCS.
+func (e *evaluation) reportFailedReadThroughMembers(remedy string) {
+	switch {
+	case e.isDCSOutage():
+		e.addFinding(Critical, problem.DCSUnreachable, "", e.DCSErr.Error(), remedy)
+	case e.Copy != nil:
+		e.addFinding(Warning, problem.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
+	default:
+		e.addFinding(Unknown, codeCheckFailed, "", fmt.Sprintf("no member provided the state of the cluster: %v", e.DCSErr),
+			"check the members' URLs, their agents and the network")
 	}
 }
 

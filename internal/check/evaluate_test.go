@@ -218,6 +218,7 @@ var evaluateTests = []struct {
 		f.pg2.Status.Pgregent.DCSReadError = "timeout"
 	}, Critical, "dcs_unreachable"},
 	{"wrong cluster name", func(f *fixture) { f.keys, f.Members = nil, nil }, Unknown, "cluster_not_found"},
+	{"no member responds", func(f *fixture) { f.Facts = Facts{ThroughMembers: true, DCSErr: errRefused} }, Unknown, "check_failed"},
 	{"slow DCS", func(f *fixture) { f.DCSLatency = 2 * time.Second }, Warning, "dcs_slow"},
 	{"a replica is cut off from the DCS", func(f *fixture) {
 		f.pg3.Status.Pgregent.DCSReadError = "timeout"
@@ -525,7 +526,7 @@ func TestCodes(t *testing.T) {
 	source = append(source, exported...)
 	guide, err := os.ReadFile("../../docs/tasks/check.md")
 	require.NoError(t, err)
-	tested := string(FailedResult(errRefused, time.Time{}).Findings[0].Code)
+	tested := ""
 	for _, test := range evaluateTests {
 		tested += " " + test.want
 	}

@@ -7,7 +7,6 @@ package check
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/ha/health"
 )
@@ -31,13 +30,6 @@ type (
 	Finding  = health.Finding
 	Failover = health.Failover
 )
-
-// FailedResult returns the result of a check that could not be run, for example because of an invalid option.
-func FailedResult(err error, at time.Time) Result {
-	finding := Finding{Code: codeCheckFailed, Severity: Unknown, Cause: oneLine(err.Error()),
-		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}
-	return Result{Verdict: Unknown, At: at, Members: []string{}, Findings: []Finding{finding}}
-}
 
 // oneLine joins the lines of an error message.
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -7,33 +7,26 @@ package bundle
 
 import (
 	"archive/tar"
-	"bytes"
 	"cmp"
 	"compress/gzip"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"path"
 	"path/filepath"
 	"runtime"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/redact"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // Input is what a bundle is made from.
@@ -41,8 +34,7 @@ type Input struct {
 	Version       string // of pgregent
 	Config        *config.Config
 	Environ       []string // not included; its secrets are removed from the other files
-	Facts         check.Facts
-	Client        *rest.Client
+	Diagnostics   admin.Diagnostics
 	ExtraLogFiles []string // log files to include in addition to those of the local member
 }
 
@@ -58,9 +50,9 @@ type file struct {
 	content []byte
 }
 
-// Write writes a gzip-compressed tar archive with the single directory dir to w. It queries the members until ctx is
-// done. The result omitted explains each part that is unavailable, and is also in the archive.
-func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []string, err error) {
+// Write writes a gzip-compressed tar archive with the single directory dir to w. The result omitted explains each
+// part that is unavailable, and is also in the archive.
+func Write(w io.Writer, dir string, in Input) (omitted []string, err error) {
 	b := &bundle{}
 	local := in.Config.Redacted()
 	b.scrubber.addRedactedValues(in.Config.Tree(), local)
@@ -74,21 +66,23 @@ func Write(ctx context.Context, w io.Writer, dir string, in Input) (omitted []st
 			b.scrubber.addRedactedValues(original, dynconfig.Redact(original))
 		}
 	}
-	keys := b.redactKeys(in.Facts.Snapshot) // the scrubber now knows all secrets
+	keys := b.redactKeys(in.Diagnostics.Snapshot) // the scrubber now knows all secrets
 
-	result := check.Evaluate(in.Facts, check.DefaultOptions())
+	result := in.Diagnostics.Check
 	b.addText("check.txt", result.Text())
 	b.addJSON("check.json", result)
 	b.addJSON("versions.json", collectVersions(in))
 	b.addJSON("config.json", local)
 	b.addJSON("dcs.json", keys)
-	if err := in.Facts.DCSErr; err != nil {
+	if err := in.Diagnostics.DCSErr; err != nil {
 		b.recordOmission("current DCS state", err)
 	}
-	b.addMembers(ctx, in)
+	for _, m := range in.Diagnostics.Members {
+		b.addMember(m)
+	}
 	b.addLogs(in)
 	b.addText("omitted.txt", strings.Join(append(b.omissions, ""), "\n"))
-	return b.omissions, b.writeArchive(w, dir, in.Facts.At)
+	return b.omissions, b.writeArchive(w, dir, result.At)
 }
 
 func (b *bundle) addText(name, text string) {
@@ -118,7 +112,7 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 		case item.Key == cluster.KeyConfigAuthor: // digests of the unredacted configuration
 		case isObject:
 			redacted := dynconfig.Redact(object)
-			if item.Key == lease.KeyLease {
+			if item.Key == cluster.KeyLease {
 				redacted["nonce"] = redact.Placeholder
 			}
 			b.scrubber.addRedactedValues(object, redacted)
@@ -136,9 +130,9 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 
 func collectVersions(in Input) map[string]any {
 	members := map[string]any{}
-	for _, m := range in.Facts.Members {
-		if m.Err == nil {
-			members[m.Name] = map[string]string{"agent": m.AgentVersion(), "postgresql": m.PostgresVersion()}
+	for _, m := range in.Diagnostics.Members {
+		if m.Agent != "" {
+			members[m.Name] = map[string]string{"agent": m.Agent, "postgresql": m.PostgreSQL}
 		}
 	}
 	return map[string]any{
@@ -147,31 +141,22 @@ func collectVersions(in Input) map[string]any {
 	}
 }
 
-// endpointResponse is the response of one endpoint of a member.
-type endpointResponse struct {
-	name string
-	body any
-	err  error
-}
-
-func (b *bundle) addMembers(ctx context.Context, in Input) {
-	documents := make([][]endpointResponse, len(in.Facts.Members))
-	var wg sync.WaitGroup
-	for i, m := range in.Facts.Members {
-		wg.Go(func() { documents[i] = fetchEndpoints(ctx, in.Client, m) })
-	}
-	wg.Wait()
-	for i, m := range in.Facts.Members {
-		for _, d := range documents[i] {
-			// The name comes from the DCS and must not lead out of the directory.
-			name := "members/" + strings.ReplaceAll(url.PathEscape(m.Name), "..", "%2E%2E") + "/" + d.name
-			if d.err != nil {
-				b.recordOmission(name, d.err)
-			} else {
-				b.addJSON(name, redactByName(d.body))
-			}
+func (b *bundle) addMember(m admin.MemberDiagnostics) {
+	// The name comes from the DCS and must not lead out of the directory.
+	dir := "members/" + strings.ReplaceAll(url.PathEscape(m.Name), "..", "%2E%2E") + "/"
+	add := func(name string, d admin.Document, filter func(any) any) {
+		switch {
+		case d.Err != nil:
+			b.recordOmission(dir+name, d.Err)
+		case d.JSON != nil:
+			body, _ := decodeJSON(d.JSON) // The client has validated it.
+			b.addJSON(dir+name, filter(body))
 		}
 	}
+	add("status.json", m.Status, redactByName)
+	add("diagnostics.json", m.Diagnostics, func(body any) any { return body }) // Its field names are not those of settings.
+	add("decisions.json", m.Decisions, redactByName)
+	add("events.json", m.Events, redactByName)
 }
 
 // redactByName redacts the settings in a member's response, such as the old value of a parameter, in place.
@@ -192,45 +177,6 @@ func redactByName(value any) any {
 		}
 	}
 	return value
-}
-
-func fetchEndpoints(ctx context.Context, client *rest.Client, m check.Member) []endpointResponse {
-	if m.Err != nil {
-		return []endpointResponse{{name: "status.json", err: m.Err}}
-	}
-	get := func(name, endpoint string) endpointResponse {
-		body, err := fetchJSON(ctx, client, m.APIURL, endpoint)
-		return endpointResponse{name, body, err}
-	}
-	documents := []endpointResponse{get("status.json", "/patroni")}
-	if m.Status.Pgregent == nil { // Patroni has none of the other endpoints
-		return documents
-	}
-	documents = append(documents, endpointResponse{"diagnostics.json", m.Diagnostics, m.DiagnosticsErr},
-		get("decisions.json", "/decisions"))
-	lines, err := client.Events(ctx, m.APIURL, time.Time{}, 0)
-	events := []any{}
-	for line := range bytes.Lines(lines) {
-		event, _ := decodeJSON(line) // the client has validated it
-		events = append(events, event)
-	}
-	return append(documents, endpointResponse{"events.json", events, err})
-}
-
-func fetchJSON(ctx context.Context, client *rest.Client, apiURL, endpoint string) (any, error) {
-	u, err := api.EndpointURL(apiURL, endpoint)
-	if err != nil {
-		return nil, err
-	}
-	text, code, err := client.Do(ctx, http.MethodGet, u, nil)
-	if err != nil {
-		return nil, err
-	}
-	body, err := decodeJSON([]byte(text))
-	if err != nil {
-		return nil, fmt.Errorf("status %d: %w", code, err)
-	}
-	return body, nil
 }
 
 // addLogs adds the logs of the member that the configuration describes, and those that the user has named.

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -22,8 +20,8 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/check"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
 )
 
 // Every secret in these tests contains the word "canary".
@@ -118,29 +116,31 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	write("pgregent.log", leak)
 	write("data.pgregent/guard.log", leak)
 	write("data.pgregent/postgresql.log", serverLog+"FATAL:  "+known+"\n")
-	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var body any = []any{map[string]any{"member": leak, "config": map[string]any{"archive_command": "canary-view"},
-			"Key": map[string]any{"Version": 7}}}
-		if r.URL.Path == "/patroni" {
-			body = map[string]any{"detail": leak, "pending_restart_reason": map[string]any{
-				"ext.secret": map[string]any{"old_value": "canary-old"}}}
-		}
-		_ = json.NewEncoder(w).Encode(body)
-	}))
-	defer api.Close()
-
-	facts := check.Facts{Cluster: "demo", DCSErr: errors.New(known), Members: []check.Member{
-		{Name: "pg1", APIURL: api.URL, Status: rest.Status{Pgregent: &rest.PgregentStatus{Problems: []string{known}}},
-			Diagnostics: rest.Diagnostics{InspectionError: leak}},
-		{Name: "../pg2", APIURL: api.URL},
-		{Name: "pg3", Err: errors.New(known)},
-	}}
+	document := func(body any) admin.Document {
+		encoded, err := json.Marshal(body)
+		require.NoError(t, err)
+		return admin.Document{JSON: encoded}
+	}
+	status := document(map[string]any{"detail": leak, "pending_restart_reason": map[string]any{
+		"ext.secret": map[string]any{"old_value": "canary-old"}}})
+	records := document([]any{map[string]any{"member": leak, "config": map[string]any{"archive_command": "canary-view"},
+		"Key": map[string]any{"Version": 7}}})
+	facts := admin.Diagnostics{
+		Check:  health.CheckResult{Cluster: "demo", Findings: []health.Finding{{Code: "member_unreachable", Member: "pg3", Cause: known}}},
+		DCSErr: errors.New(known),
+		Members: []admin.MemberDiagnostics{
+			{Name: "pg1", Status: status, Diagnostics: document(map[string]any{"inspection_error": leak}), Decisions: records,
+				Events: records},
+			{Name: "../pg2", Status: status},
+			{Name: "pg3", Status: admin.Document{Err: errors.New(known)}},
+		},
+	}
 	for _, key := range slices.Sorted(maps.Keys(dcsKeys)) {
 		facts.Snapshot.Items = append(facts.Snapshot.Items, dcs.Item{Key: key, Value: []byte(dcsKeys[key]), Version: 1})
 	}
 	var archive bytes.Buffer
-	omitted, err := Write(t.Context(), &archive, "report", Input{Config: c, Environ: environ, Facts: facts,
-		Client: rest.NewClient(rest.ClientOptions{}), ExtraLogFiles: []string{write("journal", leak)}})
+	omitted, err := Write(&archive, "report", Input{Config: c, Environ: environ, Diagnostics: facts,
+		ExtraLogFiles: []string{write("journal", leak)}})
 	require.NoError(t, err)
 	require.NotContains(t, strings.Join(omitted, "\n"), "canary")
 

@@ -10,8 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // ExitStatus is an error that makes the program exit with that status and print nothing more.
@@ -19,15 +20,13 @@ type ExitStatus int
 
 func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
-// checkTimeout leaves a margin below the 10 s after which Nagios plugins are commonly killed.
-const checkTimeout = 8 * time.Second
-
 // checkCommand holds the options of `pgregent check`.
 type checkCommand struct {
 	app     *app
 	format  string
 	timeout time.Duration
-	options check.Options
+	limits  health.Thresholds
+	ignore  []string
 	deep    deepOptions
 
 	maxLagMB, maxRetainedMB uint32
@@ -37,7 +36,7 @@ type checkCommand struct {
 // checkCommand returns the command that gives one verdict on the cluster. All its errors, including usage errors, are
 // reported as the verdict UNKNOWN, because the usual exit statuses 1 and 2 would mean WARNING and CRITICAL.
 func (a *app) checkCommand() *cobra.Command {
-	k := &checkCommand{app: a, options: check.DefaultOptions()}
+	k := &checkCommand{app: a, limits: health.DefaultThresholds()}
 	c := &cobra.Command{
 		Use:   "check [CLUSTER]",
 		Short: "Check the health of the cluster and whether a failover would work",
@@ -47,55 +46,68 @@ func (a *app) checkCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			result, err := k.run(c.Context(), args)
 			if err != nil {
-				result = check.FailedResult(err, time.Now())
+				result = failedCheck(err)
 			}
 			return k.print(result)
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return k.print(check.FailedResult(FlagError(c, err), time.Now()))
+		return k.print(failedCheck(FlagError(c, err)))
 	})
 	k.deep.addFlags(c)
 	f := c.Flags()
 	f.StringVarP(&k.format, "format", "f", "pretty", "output `format`: pretty or json")
-	f.DurationVar(&k.timeout, "timeout", checkTimeout, "maximum `time` to wait for the DCS and the members")
-	f.StringSliceVar(&k.options.IgnoredCodes, "ignore", nil, "`codes` of findings to leave out, separated by commas")
-	f.Uint32Var(&k.maxLagMB, "max-lag", uint32(k.options.MaxLag>>20), "warn if a replica lags by more `MB` of WAL")
-	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.options.MaxRetainedWAL>>20),
+	f.DurationVar(&k.timeout, "timeout", admin.DefaultCheckTimeout, "maximum `time` to wait for the DCS and the members")
+	f.StringSliceVar(&k.ignore, "ignore", nil, "`codes` of findings to leave out, separated by commas")
+	f.Uint32Var(&k.maxLagMB, "max-lag", uint32(k.limits.MaxLag>>20), "warn if a replica lags by more `MB` of WAL")
+	f.Uint32Var(&k.maxRetainedMB, "max-retained-wal", uint32(k.limits.MaxRetainedWAL>>20),
 		"warn if a replication slot retains more `MB` of WAL")
-	f.DurationVar(&k.options.MaxConsumerDelay, "max-consumer-delay", k.options.MaxConsumerDelay,
+	f.DurationVar(&k.limits.MaxConsumerDelay, "max-consumer-delay", k.limits.MaxConsumerDelay,
 		"warn if a logical slot with a backlog does not advance for this `time`")
-	f.Uint64Var(&k.options.MinFreePercent, "min-free-disk", k.options.MinFreePercent,
+	f.Uint64Var(&k.limits.MinFreePercent, "min-free-disk", k.limits.MinFreePercent,
 		"warn if free disk space is below this `percentage` and below 20 GB")
-	f.Uint16Var(&k.certificateDays, "min-certificate-days", uint16(k.options.MinCertificateValidity.Hours()/24),
+	f.Uint16Var(&k.certificateDays, "min-certificate-days", uint16(k.limits.MinCertificateValidity.Hours()/24),
 		"warn if a certificate expires in fewer `days`")
 	return c
 }
 
-func (k *checkCommand) run(ctx context.Context, args []string) (check.Result, error) {
+func (k *checkCommand) run(ctx context.Context, args []string) (health.CheckResult, error) {
 	switch {
 	case k.format != "pretty" && k.format != "json":
-		return check.Result{}, fmt.Errorf("--format is %q, expected pretty or json", k.format)
-	case k.options.MinFreePercent > 100:
-		return check.Result{}, fmt.Errorf("--min-free-disk is %d, expected 0 to 100", k.options.MinFreePercent)
+		return health.CheckResult{}, fmt.Errorf("--format is %q, expected pretty or json", k.format)
+	case k.limits.MinFreePercent > 100:
+		return health.CheckResult{}, fmt.Errorf("--min-free-disk is %d, expected 0 to 100", k.limits.MinFreePercent)
 	}
-	k.options.MaxLag = uint64(k.maxLagMB) << 20
-	k.options.MaxRetainedWAL = uint64(k.maxRetainedMB) << 20
-	k.options.MinCertificateValidity = time.Duration(k.certificateDays) * 24 * time.Hour
-	verifications, err := k.verifyData(ctx, args)
+	k.limits.MaxLag = uint64(k.maxLagMB) << 20
+	k.limits.MaxRetainedWAL = uint64(k.maxRetainedMB) << 20
+	k.limits.MinCertificateValidity = time.Duration(k.certificateDays) * 24 * time.Hour
+	deep, err := k.deep.options()
 	if err != nil {
-		return check.Result{}, err
+		return health.CheckResult{}, err
 	}
-	_, facts, err := k.app.collectFacts(ctx, args, k.timeout)
+	s, options, err := k.app.newCheckSession(args, k.timeout)
 	if err != nil {
-		return check.Result{}, err
+		return health.CheckResult{}, err
 	}
-	facts.Verifications = verifications
-	return check.Evaluate(facts, k.options), nil
+	defer s.close()
+	options.Thresholds = &k.limits
+	options.Deep = deep
+	for _, code := range k.ignore {
+		options.Ignore = append(options.Ignore, problem.Code(code))
+	}
+	return s.admin.Check(ctx, options)
+}
+
+// failedCheck returns the result of a check that could not be run, for example because of an invalid option.
+func failedCheck(err error) health.CheckResult {
+	finding := health.Finding{Code: health.CodeCheckFailed, Severity: health.SeverityUnknown,
+		Cause:  strings.Join(strings.Fields(err.Error()), " "),
+		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}
+	return health.CheckResult{Verdict: finding.Severity, At: time.Now(), Members: []string{}, Findings: []health.Finding{finding}}
 }
 
 // print writes the result and returns its exit status.
-func (k *checkCommand) print(result check.Result) error {
+func (k *checkCommand) print(result health.CheckResult) error {
 	var err error
 	if k.format == "json" {
 		encoder := json.NewEncoder(k.app.Out)
@@ -108,39 +120,33 @@ func (k *checkCommand) print(result check.Result) error {
 	}
 	switch {
 	case err != nil:
-		return ExitStatus(check.Unknown.ExitStatus())
-	case result.Verdict != check.OK:
+		return ExitStatus(health.SeverityUnknown.ExitStatus())
+	case result.Verdict != health.SeverityOK:
 		return ExitStatus(result.Verdict.ExitStatus())
 	}
 	return nil
 }
 
-// collectFacts loads the configuration and queries the cluster that args names, or the configured one. It fails only
-// for invalid input; the facts record what is unreachable.
-func (a *app) collectFacts(ctx context.Context, args []string, timeout time.Duration) (*session, check.Facts, error) {
+// newCheckSession returns a session for the cluster that args names, or for the configured one, and the options that check
+// and report share.
+func (a *app) newCheckSession(args []string, timeout time.Duration) (*session, admin.CheckOptions, error) {
+	options := admin.CheckOptions{Timeout: timeout}
 	name := ""
 	switch {
 	case timeout <= 0:
-		return nil, check.Facts{}, usageError{errors.New("--timeout must be positive, for example 8s")}
+		return nil, options, usageError{errors.New("--timeout must be positive, for example 8s")}
 	case len(args) > 1:
-		return nil, check.Facts{}, usageError{fmt.Errorf("expected at most one cluster name, got %d arguments", len(args))}
+		return nil, options, usageError{fmt.Errorf("expected at most one cluster name, got %d arguments", len(args))}
 	case len(args) == 1:
 		name = args[0]
 	}
 	s, err := a.newSession(name)
 	if err != nil {
-		return nil, check.Facts{}, err
+		return nil, options, err
 	}
-	source := check.Source{
-		Cluster: s.config.Scope,
-		Client:  s.client,
-		OpenDCS: func(ctx context.Context) (dcs.Store, error) { return a.OpenDCS(ctx, s.config) },
+	describesMember := s.config.Name != "" && s.config.RestAPI.ConnectAddress != ""
+	if describesMember && a.scope() == s.config.Scope {
+		options.ExpectedMembers = map[string]string{s.config.Name: s.config.RestAPI.URL()}
 	}
-	if describesMember := s.config.RestAPI.ConnectAddress != "" && a.scope() == s.config.Scope; describesMember {
-		source.LocalName = s.config.Name
-		source.LocalURL = s.config.RestAPI.URL()
-	}
-	facts := check.Collect(ctx, source, timeout)
-	facts.EmbeddedDCS = s.config.Embedded != nil
-	return s, facts, nil
+	return s, options, nil
 }

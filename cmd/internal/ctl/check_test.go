@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -56,9 +56,9 @@ func TestCheckFailureIsUnknown(t *testing.T) {
 	}
 
 	out, _ := runWithoutCluster(t, "check", "--format", "json")
-	var result check.Result
+	var result health.CheckResult
 	require.NoError(t, json.Unmarshal([]byte(out), &result))
-	require.Equal(t, check.Unknown, result.Verdict)
+	require.Equal(t, health.SeverityUnknown, result.Verdict)
 }
 
 // A bundle is most needed when nothing works. It is private, and never replaces a file.

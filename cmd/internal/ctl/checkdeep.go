@@ -1,15 +1,12 @@
 package ctl
 
 import (
-	"context"
 	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/check"
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 // deepOptions holds the options of `pgregent check --deep`.
@@ -24,13 +21,12 @@ func (o *deepOptions) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&o.enabled, "deep", false, "also run a checkpoint and verify the data files of every member")
 	f.Uint32Var(&o.maxRate, "deep-rate", 0, "`MB` per second that each member verifies; 0 is unlimited (default: deep_check_rate)")
-	f.DurationVar(&o.timeout, "deep-timeout", 24*time.Hour, "maximum `time` for verifying the data files")
+	f.DurationVar(&o.timeout, "deep-timeout", admin.DefaultDeepCheckTimeout, "maximum `time` for verifying the data files")
 	o.isSet = f.Changed
 }
 
-// verifyData returns the value for check.Facts.Verifications, which is nil without --deep.
-func (k *checkCommand) verifyData(ctx context.Context, args []string) (map[string]postgres.Verification, error) {
-	o := k.deep
+// options returns the options of the deep check, or nil without --deep.
+func (o *deepOptions) options() (*admin.DeepCheck, error) {
 	switch tuned := o.isSet("deep-rate") || o.isSet("deep-timeout"); {
 	case !o.enabled && tuned:
 		return nil, errors.New("--deep-rate and --deep-timeout require --deep")
@@ -39,15 +35,9 @@ func (k *checkCommand) verifyData(ctx context.Context, args []string) (map[strin
 	case o.timeout <= 0:
 		return nil, errors.New("--deep-timeout must be positive, for example 2h")
 	}
-	s, facts, err := k.app.collectFacts(ctx, args, k.timeout)
-	if err != nil {
-		return nil, err
-	}
-	var maxRate *uint32
+	deep := &admin.DeepCheck{Timeout: o.timeout}
 	if o.isSet("deep-rate") {
-		maxRate = &o.maxRate
+		deep.MaxRate = &o.maxRate
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout, errors.New("--deep-timeout has expired"))
-	defer cancel()
-	return check.VerifyData(ctx, s.client, facts.Members, ha.Decode(facts.Snapshot).Leader.Name, maxRate), nil
+	return deep, nil
 }

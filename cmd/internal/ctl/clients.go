@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -27,7 +27,7 @@ func (a *app) configHAProxyCommand() *cobra.Command {
 			if s.config.Ctl.Insecure {
 				caFile = ""
 			}
-			text, err := haproxyConfig(s.config.Scope, s.clusterState.Members, primary, replicas, caFile)
+			text, err := haproxyConfig(s.config.Scope, s.status.Members, primary, replicas, caFile)
 			if err == nil {
 				a.jsonResult = map[string]string{"config": text}
 				fmt.Fprint(a.Out, text)
@@ -70,25 +70,24 @@ listen %s
 
 // haproxyConfig returns the configuration. Health checks over TLS verify the members' certificates against caFile,
 // unless it is empty.
-func haproxyConfig(scope string, members []cluster.Member, primary, replicas, caFile string) (string, error) {
+func haproxyConfig(scope string, members []admin.Member, primary, replicas, caFile string) (string, error) {
 	verify := "verify none"
 	if caFile != "" {
 		verify = fmt.Sprintf("verify required ca-file %q", caFile)
 	}
 	servers := ""
 	for _, m := range members {
-		host, port := m.HostPort()
 		api, err := url.Parse(m.APIURL)
-		if host == "" || err != nil || api.Port() == "" {
+		if m.Host == "" || err != nil || api.Port() == "" {
 			return "", fmt.Errorf("member %s has no usable addresses in the DCS (conn_url %q, api_url %q)", m.Name,
 				m.ConnURL, m.APIURL)
 		}
 		// These values come from the DCS. White space in one would add directives to the configuration.
-		if strings.ContainsFunc(m.Name+host+api.Hostname(), unicode.IsSpace) {
+		if strings.ContainsFunc(m.Name+m.Host+api.Hostname(), unicode.IsSpace) {
 			return "", fmt.Errorf("member %q has white space in its name or address, which HAProxy does not allow", m.Name)
 		}
-		servers += fmt.Sprintf("    server %s %s check port %s", m.Name, hostPort(host, port), api.Port())
-		if api.Hostname() != host {
+		servers += fmt.Sprintf("    server %s %s check port %s", m.Name, hostPort(m.Host, m.Port), api.Port())
+		if api.Hostname() != m.Host {
 			servers += " addr " + api.Hostname()
 		}
 		if api.Scheme == "https" { // add "crt FILE" where restapi.verify_client is required
@@ -113,7 +112,7 @@ func (a *app) configDSNCommand() *cobra.Command {
 	var replicas bool
 	c := a.newReadOnlyCommand("dsn", "Generate a multi-host connection string that finds the primary",
 		func(_ context.Context, s *session) error {
-			text, err := multiHostDSN(s.clusterState.Members, replicas)
+			text, err := multiHostDSN(s.status.Members, replicas)
 			if err == nil {
 				a.jsonResult = map[string]string{"dsn": text}
 				a.printLine("%s", text)
@@ -126,11 +125,12 @@ func (a *app) configDSNCommand() *cobra.Command {
 
 // multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
 // connect_timeout.
-func multiHostDSN(members []cluster.Member, replicas bool) (string, error) {
+func multiHostDSN(members []admin.Member, replicas bool) (string, error) {
 	var hosts, ports []string
 	for _, m := range members {
-		if host, port := m.HostPort(); host != "" {
-			hosts, ports = append(hosts, host), append(ports, strconv.Itoa(port))
+		if m.Host != "" {
+			hosts = append(hosts, m.Host)
+			ports = append(ports, strconv.Itoa(m.Port))
 		}
 	}
 	if len(hosts) == 0 {

@@ -6,15 +6,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 // TestConfigurationsForClients covers members with separate API addresses and TLS. test/e2e/operate runs the generated
 // configurations with the real programs.
 func TestConfigurationsForClients(t *testing.T) {
-	members := []cluster.Member{
-		{Name: "pg1", ConnURL: "postgres://10.0.0.1:5432/postgres", APIURL: "http://10.0.0.1:8008/patroni"},
-		{Name: "pg2", ConnURL: "postgres://[fd00::2]:5433/postgres", APIURL: "https://10.1.0.2:8009/patroni"},
+	members := []admin.Member{
+		{Name: "pg1", Host: "10.0.0.1", Port: 5432, APIURL: "http://10.0.0.1:8008/patroni"},
+		{Name: "pg2", Host: "fd00::2", Port: 5433, APIURL: "https://10.1.0.2:8009/patroni"},
 	}
 	text, err := haproxyConfig("demo", members, "*:5000", "", "")
 	require.NoError(t, err)
@@ -33,7 +33,7 @@ func TestConfigurationsForClients(t *testing.T) {
 
 	forged := members[0]
 	forged.Name = "pg1\n# another line"
-	_, err = haproxyConfig("demo", []cluster.Member{forged}, "*:5000", "", "")
+	_, err = haproxyConfig("demo", []admin.Member{forged}, "*:5000", "", "")
 	require.Error(t, err)
 
 	members[1].APIURL = ""

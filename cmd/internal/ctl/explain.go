@@ -9,9 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/humanize"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // explainOptions are the options of the explain command.
@@ -47,17 +48,17 @@ func (a *app) explainCommand() *cobra.Command {
 
 // fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
 // member that the configuration file describes.
-func (s *session) fetchOverview(ctx context.Context) (o rest.Overview, err error) {
+func (s *session) fetchOverview(ctx context.Context) (o health.Overview, err error) {
 	if err = s.openReadOnly(ctx); err != nil {
 		return o, err
 	}
 	defer s.close()
-	return s.buildOverview(ctx, true)
+	return s.admin.Overview(ctx, s.status, admin.OverviewOptions{History: true})
 }
 
-func (a *app) printExplanation(o rest.Overview, names []string, how explainOptions) error {
+func (a *app) printExplanation(o health.Overview, names []string, how explainOptions) error {
 	for _, name := range names {
-		if !slices.ContainsFunc(o.Members, func(m rest.MemberOverview) bool { return m.Name == name }) {
+		if !slices.ContainsFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == name }) {
 			var all []string
 			for _, m := range o.Members {
 				all = append(all, m.Name)
@@ -67,7 +68,7 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 	}
 	verdictColor, verdict := verdictOf(o)
 	if len(names) > 0 {
-		o.Members = slices.DeleteFunc(o.Members, func(m rest.MemberOverview) bool {
+		o.Members = slices.DeleteFunc(o.Members, func(m health.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
 		})
 		o.Outages = slices.DeleteFunc(o.Outages, func(out events.Outage) bool {
@@ -101,8 +102,8 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 }
 
 // verdictOf classifies the state of a cluster.
-func verdictOf(o rest.Overview) (color, string) {
-	var leader rest.MemberOverview
+func verdictOf(o health.Overview) (color, string) {
+	var leader health.MemberOverview
 	for _, m := range o.Members {
 		if m.Name == o.Leader {
 			leader = m
@@ -121,7 +122,7 @@ func verdictOf(o rest.Overview) (color, string) {
 	return red, "NOT WRITABLE"
 }
 
-func (a *app) printLeader(o rest.Overview) {
+func (a *app) printLeader(o health.Overview) {
 	leader := cmp.Or(o.Leader, "none")
 	if !o.Since.IsZero() {
 		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), humanize.Duration(o.At.Sub(o.Since)))
@@ -130,7 +131,7 @@ func (a *app) printLeader(o rest.Overview) {
 	a.printFact("Election", o.Why)
 }
 
-func (a *app) printClusterFacts(o rest.Overview) {
+func (a *app) printClusterFacts(o health.Overview) {
 	a.printFact("Commits", o.Commits)
 	a.printFact("Leader failure", o.FailoverForecast)
 	a.printFact("Machine loss", o.Survival)
@@ -142,7 +143,7 @@ func (a *app) printClusterFacts(o rest.Overview) {
 	a.printFact("Scheduled", o.Scheduled)
 }
 
-func (a *app) printMember(m rest.MemberOverview) {
+func (a *app) printMember(m health.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+cmp.Or(m.ReplicationState, m.State), ", ")
 	if !m.LastContact.IsZero() {
 		state += " since " + formatTime(m.LastContact)
@@ -163,7 +164,7 @@ func (a *app) printMember(m rest.MemberOverview) {
 }
 
 // printDistinctProblems prints each problem once, with the members that report it.
-func (a *app) printDistinctProblems(members []rest.MemberOverview) {
+func (a *app) printDistinctProblems(members []health.MemberOverview) {
 	all, reporters := groupProblems(members)
 	for _, p := range all {
 		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
@@ -176,7 +177,7 @@ func (a *app) printDistinctProblems(members []rest.MemberOverview) {
 const maxPrintedEvents = 5
 
 // printEvents prints past incidents other than outages.
-func (a *app) printEvents(o rest.Overview, all bool) {
+func (a *app) printEvents(o health.Overview, all bool) {
 	if len(o.Incidents) > 0 {
 		a.printHeading("Other events")
 	}

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/humanize"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // printOutages prints the selected outages in full and lists the others.
-func (a *app) printOutages(o rest.Overview, how explainOptions) {
+func (a *app) printOutages(o health.Overview, how explainOptions) {
 	if len(o.Outages) == 0 {
 		a.printLine("\nNo outages are recorded.")
 	}

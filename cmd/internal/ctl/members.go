@@ -89,7 +89,7 @@ func (a *app) listCommand() *cobra.Command {
 					return nil
 				}
 				s.printProgress(c.Context())
-				o, err := s.buildOverview(c.Context(), false)
+				o, err := s.admin.Overview(c.Context(), s.status, admin.OverviewOptions{})
 				s.printCurrentProblems(c.Context(), o)
 				if err != nil && s.status.Cached != nil && !verbose { // only the table is available
 					return nil
@@ -372,7 +372,7 @@ func cellColor(column, text string) color {
 		return noColor
 	case text == admin.StateRunning || text == admin.ReplicationStreaming:
 		return green
-	case text == "stopped" || text == "crashed" || strings.HasSuffix(text, "failed"):
+	case text == admin.StateStopped || text == admin.StateCrashed || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow

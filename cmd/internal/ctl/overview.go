@@ -7,10 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -32,9 +31,9 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 
 // printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
 // that recently left the DCS, and the reason why there is no primary.
-func (s *session) printMemberWarnings(o rest.Overview) {
+func (s *session) printMemberWarnings(o health.Overview) {
 	a := s.app
-	if s.clusterState.Moved() {
+	if s.status.Moved {
 		a.printNote(" "+a.colorize(yellow, "Warning:")+" ", errMoved.Error())
 	}
 	for _, m := range o.Members {
@@ -46,7 +45,7 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 			since = " since " + formatTime(m.LastContact)
 		}
 		consequence := "showing its last state from the DCS"
-		if _, listed := s.clusterState.Member(m.Name); !listed {
+		if _, listed := s.status.Member(m.Name); !listed {
 			consequence = "its DCS key has expired, but it is still in the failsafe list"
 		}
 		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
@@ -54,13 +53,18 @@ func (s *session) printMemberWarnings(o rest.Overview) {
 	if o.Departed != "" {
 		a.printNote(" ", o.Departed+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
-	if o.Leader == "" || s.clusterState.LeaderIsStarting() {
+	if o.Leader == "" || s.leaderIsStarting() {
 		a.printNote(" ", o.Summary)
 	}
 }
 
+func (s *session) leaderIsStarting() bool {
+	leader, _ := s.status.Member(s.status.Leader)
+	return leader.State == admin.StateStarting
+}
+
 // printGuarantees prints how each member is fenced, followed by the guarantees of the cluster's configuration.
-func (a *app) printGuarantees(o rest.Overview) {
+func (a *app) printGuarantees(o health.Overview) {
 	t := table{title: " Fencing ", columns: []string{"Member", "Version", "Time-bounded", "Mechanisms"}}
 	var guarantees []string
 	members := map[string][]string{} // by guarantee
@@ -89,7 +93,7 @@ func (a *app) printGuarantees(o rest.Overview) {
 }
 
 // describeWarmth lists how much of the primary's hot set each standby has in its shared buffers.
-func describeWarmth(o rest.Overview) string {
+func describeWarmth(o health.Overview) string {
 	var all []string
 	for _, m := range o.Members {
 		switch {
@@ -102,37 +106,4 @@ func describeWarmth(o rest.Overview) string {
 		}
 	}
 	return strings.Join(all, ", ")
-}
-
-// buildOverview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
-// During a DCS outage it returns the overview of the configured member, which knows more about the outage.
-func (s *session) buildOverview(ctx context.Context, withEvents bool) (rest.Overview, error) {
-	if s.status.Cached != nil {
-		timeout := memberFallbackTimeout
-		if withEvents {
-			timeout = memberTimeout
-		}
-		call, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		return s.client.Overview(call, s.config.RestAPI.URL())
-	}
-	members := s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode)
-	statuses := s.fetchStatuses(ctx, members)
-	var wg sync.WaitGroup
-	for i, a := range statuses {
-		if withEvents && a.Err == nil && a.Status.Pgregent != nil {
-			wg.Go(func() {
-				call, cancel := context.WithTimeout(ctx, memberTimeout)
-				defer cancel()
-				// If this fails, the overview lists the member's events as missing.
-				if eventLog, err := s.client.Events(call, members[i].APIURL, time.Time{}, 0); err == nil {
-					statuses[i].Events = eventLog.Parse()
-				}
-			})
-		}
-	}
-	wg.Wait()
-	o := forecast.NewOverview(s.config.Scope, s.snap, statuses, time.Now())
-	o.SetVerdict(check.Judge(ctx, s.client, api.Observation{Scope: o.Scope, At: o.At, Snapshot: s.snap, Statuses: statuses}))
-	return o, nil
 }

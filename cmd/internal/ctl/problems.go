@@ -4,21 +4,23 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // printCurrentProblems prints the problems that the members report themselves. It falls back on the member keys only
 // for members that did not respond: the keys are out of date while a member cannot write to the DCS.
-func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
+func (s *session) printCurrentProblems(ctx context.Context, o health.Overview) {
 	members := slices.Clone(o.Members)
 	includes := func(name string) bool {
-		return slices.ContainsFunc(members, func(m rest.MemberOverview) bool { return m.Name == name })
+		return slices.ContainsFunc(members, func(m health.MemberOverview) bool { return m.Name == name })
 	}
-	for _, m := range s.clusterState.Members {
+	for _, m := range s.status.Members {
 		if !includes(m.Name) {
-			members = append(members, rest.MemberOverview{Name: m.Name, Problems: m.Problems})
+			members = append(members, health.MemberOverview{Name: m.Name, ProblemDetails: m.Problems})
 		}
 	}
 	all, reporters := groupProblems(members)
@@ -31,7 +33,7 @@ func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
 }
 
 // groupProblems returns the distinct problems of the members, and which members report each.
-func groupProblems(members []rest.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
+func groupProblems(members []health.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
 	reporters = map[problem.Problem][]string{}
 	for _, m := range members {
 		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {
@@ -50,13 +52,11 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 	if s.config.Name == "" || s.config.RestAPI.ConnectAddress == "" {
 		return
 	}
-	call, cancel := context.WithTimeout(ctx, memberFallbackTimeout)
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	status, err := s.client.Status(call, s.config.RestAPI.URL())
-	if err != nil || status.Pgregent == nil || status.Scope != s.config.Scope {
-		return
+	if live := s.admin.Poll(ctx, admin.Member{APIURL: s.config.RestAPI.URL()})[0]; live.Cluster == s.config.Scope {
+		s.printProblems(live.Name, live.Problems)
 	}
-	s.printProblems(status.Name, problem.Merge(status.Pgregent.ProblemDetails, status.Pgregent.Problems))
 }
 
 // printProblems prints a member's problems below the member table.

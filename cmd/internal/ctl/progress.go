@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -19,11 +19,11 @@ type memberTask struct {
 	progress     *postgres.Progress // nil if the task does not report any
 }
 
-// fetchTasks returns the tasks that are running on the members. It queries them, because tasks are not in the DCS.
-func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tasks []memberTask) {
-	for _, r := range s.fetchStatuses(ctx, members) {
-		if p := r.Status.Pgregent; r.Err == nil && p != nil && (p.Task != "" || p.Progress != nil) {
-			tasks = append(tasks, memberTask{r.Member, p.Task, p.Progress})
+// pollTasks returns the tasks that are running on the members. It queries them, because tasks are not in the DCS.
+func (s *session) pollTasks(ctx context.Context, members ...admin.Member) (tasks []memberTask) {
+	for _, live := range s.admin.Poll(ctx, members...) {
+		if live.Task != "" || live.Progress != nil {
+			tasks = append(tasks, memberTask{live.Name, live.Task, live.Progress})
 		}
 	}
 	return tasks
@@ -35,16 +35,16 @@ func (s *session) printProgress(ctx context.Context) {
 	if text := describeUpgrade(s.clusterState); text != "" {
 		s.app.printNote(" Major upgrade: ", text)
 	}
-	for _, m := range s.clusterState.Members {
+	for _, m := range s.status.Members {
 		if m.Preparing != "" {
 			s.app.printNote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)
 		}
 	}
-	busy := slices.DeleteFunc(slices.Clone(s.clusterState.Members), func(m cluster.Member) bool {
-		return !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing, cluster.StateStopped,
-			cluster.StateCrashed, cluster.StateStarting}, m.State)
+	busy := slices.DeleteFunc(slices.Clone(s.status.Members), func(m admin.Member) bool {
+		return !slices.Contains([]string{admin.StateCreatingReplica, admin.StateInitializing, admin.StateStopped,
+			admin.StateCrashed, admin.StateStarting}, m.State)
 	})
-	for _, t := range s.fetchTasks(ctx, busy) {
+	for _, t := range s.pollTasks(ctx, busy...) {
 		if t.progress == nil {
 			continue
 		}

@@ -26,13 +26,17 @@ func (a *app) supportBundleCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(c.Context(), timeout)
 			defer cancel()
-			s, facts, err := a.collectFacts(ctx, args, timeout/2)
+			s, options, err := a.newCheckSession(args, timeout/2)
 			if err != nil {
 				return err
 			}
-			return a.writeBundle(ctx, output, bundle.Input{
-				Version: a.Version, Config: s.config, Environ: a.Environ, Facts: facts, Client: s.client,
-				ExtraLogFiles: logs,
+			defer s.close()
+			diagnostics, err := s.admin.Diagnose(ctx, options)
+			if err != nil {
+				return err
+			}
+			return a.writeBundle(output, bundle.Input{
+				Version: a.Version, Config: s.config, Environ: a.Environ, Diagnostics: diagnostics, ExtraLogFiles: logs,
 			})
 		},
 	}
@@ -44,8 +48,8 @@ func (a *app) supportBundleCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) writeBundle(ctx context.Context, output string, in bundle.Input) error {
-	dir := "pgregent-report-" + in.Facts.At.UTC().Format("20060102T150405Z")
+func (a *app) writeBundle(output string, in bundle.Input) error {
+	dir := "pgregent-report-" + in.Diagnostics.Check.At.UTC().Format("20060102T150405Z")
 	if output == "" {
 		output = dir + ".tar.gz"
 	}
@@ -53,7 +57,7 @@ func (a *app) writeBundle(ctx context.Context, output string, in bundle.Input) e
 	if err != nil {
 		return fmt.Errorf("cannot create the bundle: %w; choose another file with --output", err)
 	}
-	omitted, err := bundle.Write(ctx, f, dir, in)
+	omitted, err := bundle.Write(f, dir, in)
 	if err := errors.Join(err, f.Close()); err != nil {
 		_ = os.Remove(output)
 		return fmt.Errorf("cannot write %s: %w", output, err)

@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/check"
 )
 
 // newClusterCommand returns a command of the form "NAME [CLUSTER]".
@@ -74,9 +72,6 @@ func (a *app) forEachSession(names []string, open, f func(*session) error) error
 	return nil
 }
 
-// memberFallbackTimeout limits a request to the configured member.
-const memberFallbackTimeout = time.Second
-
 // openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
 // of the member that the configuration file describes. Classic mode waits for the DCS, as patronictl does.
 func (s *session) openReadOnly(ctx context.Context) error {
@@ -113,24 +108,20 @@ func (s *session) warnOfCachedCopy(cached admin.CachedCopy) {
 	if cached.Error != "" {
 		fmt.Fprintf(s.app.Err, "warning: the last read by %s failed: %s\n", cached.Member, cached.Error)
 	}
-	if cached.Stale && s.config.Embedded != nil {
-		fmt.Fprintln(s.app.Err, "hint:", check.LostMajorityRemedy(s.snap, cached.Member))
+	if cached.Remedy != "" {
+		fmt.Fprintln(s.app.Err, "hint:", cached.Remedy)
 	}
 }
 
 // describeOutage adds advice to the error of an unreachable DCS of which no member has provided a copy.
 func (s *session) describeOutage(outage *admin.OutageError) error {
+	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
+	if outage.Remedy != "" {
+		hint += "\nIf the majority is lost, " + outage.Remedy + "."
+	}
 	if outage.Members == nil {
-		return fmt.Errorf("%w\n%s", outage, s.unreachableHint())
+		return fmt.Errorf("%w\n%s", outage, hint)
 	}
 	return fmt.Errorf("the DCS is unreachable: %w\n%s is also unreachable: %w\n%s",
-		outage.DCS, cmp.Or(s.config.Name, "the configured member"), outage.Members, s.unreachableHint())
-}
-
-func (s *session) unreachableHint() string {
-	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
-	if s.config.Embedded != nil {
-		hint += "\nIf the majority is lost, " + check.LostMajorityRemedy(s.snap, "") + "."
-	}
-	return hint
+		outage.DCS, cmp.Or(s.config.Name, "the configured member"), outage.Members, hint)
 }

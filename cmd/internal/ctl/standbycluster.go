@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 )
@@ -177,7 +178,7 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 			a.printLine("%s", text)
 			if !a.patronictlMode && old.Name != "" { // it may have to be rewound or cloned
 				call, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
-				progress.show(s.fetchTasks(call, []cluster.Member{old}))
+				progress.show(s.pollTasks(call, admin.Member{Name: old.Name, APIURL: old.APIURL}))
 				cancel()
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -14,10 +13,10 @@ import (
 // about single members do not give.
 func (a *app) printFindings(o health.Overview) {
 	v := o.Verdict
-	if v == nil || v.Severity == check.OK {
+	if v == nil || v.Severity == health.SeverityOK {
 		return
 	}
-	result := check.Result{Cluster: o.Scope, Findings: v.Findings}
+	result := health.CheckResult{Cluster: o.Scope, Findings: v.Findings}
 	a.printNote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
 		result.Summary()+"; run `pgregent check` for the remedies")
 	for _, f := range v.Findings {
@@ -42,6 +41,7 @@ func isShownElsewhere(o health.Overview, f health.Finding) bool {
 	return !m.Reachable || slices.ContainsFunc(problem.Merge(m.ProblemDetails, m.Problems), isSame)
 }
 
-func severityColor(s check.Severity) color {
-	return cmp.Or(map[check.Severity]color{check.OK: green, check.Warning: yellow, check.Critical: red}[s], bold)
+func severityColor(s health.Severity) color {
+	colors := map[health.Severity]color{health.SeverityOK: green, health.SeverityWarning: yellow, health.SeverityCritical: red}
+	return cmp.Or(colors[s], bold)
 }

@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/forecast"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // whatIfCommand returns the command that forecasts the effect of losing members.
@@ -38,52 +36,25 @@ func (a *app) whatIfCommand() *cobra.Command {
 	return c
 }
 
-// statusesForForecast polls the members. It fails if one withholds its status, which would make it count as lost.
-func (s *session) statusesForForecast(ctx context.Context) ([]rest.PollResult, error) {
-	if len(s.clusterState.Members) == 0 {
-		return nil, fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
+func (s *session) forecaster(ctx context.Context) (*admin.Forecaster, error) {
+	forecaster, err := s.admin.Forecaster(ctx, s.status)
+	if statusWithheld := err != nil && len(s.status.Members) > 0; statusWithheld && ctx.Err() == nil {
+		err = fmt.Errorf("%w; check ctl.authentication", err)
 	}
-	statuses := s.fetchStatuses(ctx, s.clusterState.Members)
-	for _, a := range statuses {
-		if errors.Is(a.Err, rest.ErrNoStatus) {
-			return nil, fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
-		}
-	}
-	s.addProbes(ctx, statuses)
-	return statuses, nil
-}
-
-// addProbes has each member run the probes of check, so that both commands forecast from the same facts. If that fails, the
-// forecast relies on its status.
-func (s *session) addProbes(ctx context.Context, statuses []rest.PollResult) {
-	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i, a := range statuses {
-		if a.Err != nil || a.Status.Pgregent == nil {
-			continue
-		}
-		m, _ := s.clusterState.Member(a.Member)
-		wg.Go(func() {
-			if probes, err := s.client.Probes(ctx, m.APIURL, memberTimeout/2); err == nil {
-				statuses[i] = a.WithProbes(probes)
-			}
-		})
-	}
-	wg.Wait()
+	return forecaster, err
 }
 
 func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
-	statuses, err := s.statusesForForecast(ctx)
+	forecaster, err := s.forecaster(ctx)
 	if err != nil {
 		return err
 	}
 	if len(cases) == 0 {
-		cases = forecast.Machines(s.snap)
+		cases = forecaster.Machines()
 	}
 	var forecasts []health.Forecast
 	for _, lost := range cases {
-		f, err := forecast.WhatIf(s.snap, statuses, s.lostMembers(lost)...)
+		f, err := forecaster.WhatIf(strings.Split(lost, ",")...)
 		if err != nil {
 			return err
 		}
@@ -104,7 +75,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 // printForecast prints the verdict for one case, followed by the details.
 func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailure(f.Lost)
-	leaderIsStarting := f.Leader == s.clusterState.Leader.Name && s.clusterState.LeaderIsStarting()
+	leaderIsStarting := f.Leader == s.status.Leader && s.leaderIsStarting()
 	resumesByItself := !f.Writes && len(f.Remedies) == 0
 	switch {
 	case leaderIsStarting && resumesByItself:
@@ -112,7 +83,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printFact("Leader", cmp.Or(f.Leader, "none"))
-	case f.Leader != s.clusterState.Leader.Name:
+	case f.Leader != s.status.Leader:
 		a.printVerdict(yellow, "FAILOVER", condition+", "+f.DescribeLeader()+" is promoted")
 	case f.Outage > 0:
 		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but writes stop for a while")
@@ -120,7 +91,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
 	}
 	switch {
-	case f.Writes && f.Leader != s.clusterState.Leader.Name && len(s.clusterState.Sites()) > 1:
+	case f.Writes && f.Leader != s.status.Leader && len(s.status.Sites()) > 1:
 		a.printFact("Write outage", fmt.Sprintf("%v s%s, plus the round trips between sites and any election in the DCS",
 			f.Outage.Seconds(), f.DescribeReplay()))
 	case f.Writes && f.Outage > 0:
@@ -142,7 +113,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {
-		if _, isMember := s.clusterState.Member(name); name == health.LostDCS && !isMember {
+		if _, isMember := s.status.Member(name); name == health.LostDCS && !isMember {
 			name = "the DCS"
 		}
 		names = append(names, name)
@@ -178,15 +149,6 @@ func forecastTable(forecasts []health.Forecast, format string) table {
 				list(f.OtherCandidates, ", "), f.ReplayBacklog})
 	}
 	return t
-}
-
-// lostMembers returns the members named in one --lost case, plus the DCS if it is already unreachable.
-func (s *session) lostMembers(lost string) []string {
-	all := strings.Split(lost, ",")
-	if s.status.Cached != nil && s.status.Cached.Stale {
-		all = append(all, health.LostDCS)
-	}
-	return all
 }
 
 // describeDataLoss describes which commits may be lost, for clients or for the consumers of logical slots.

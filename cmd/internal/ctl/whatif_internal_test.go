@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // The loss of a synchronous standby can stop writes although the leader stays the same.
@@ -16,7 +16,7 @@ func TestForecastWithOutageIsNotOK(t *testing.T) {
 	for outage, verdict := range map[time.Duration]string{0: "^OK: ", 10 * time.Second: "^INTERRUPTION: "} {
 		var out strings.Builder
 		s := &session{app: &app{Env: Env{Out: &out}}}
-		s.clusterState.Leader.Name = "pg1"
+		s.status.Leader = "pg1"
 		s.printForecast(health.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Writes: true, Outage: outage}, "none")
 		require.Regexp(t, verdict, out.String())
 	}
@@ -26,8 +26,8 @@ func TestForecastWhileLeaderIsStarting(t *testing.T) {
 	for verdict, remedies := range map[string][]string{"^INTERRUPTION: ": nil, "^OUTAGE: ": {"bring pg2 back online"}} {
 		var out strings.Builder
 		s := &session{app: &app{Env: Env{Out: &out}}}
-		s.clusterState.Leader.Name = "pg1"
-		s.clusterState.Members = []cluster.Member{{Name: "pg1", State: cluster.StateStarting}}
+		s.status.Leader = "pg1"
+		s.status.Members = []admin.Member{{Name: "pg1", State: admin.StateStarting}}
 		s.printForecast(health.Forecast{Lost: []string{"pg2"}, Leader: "pg1", Remedies: remedies}, "none")
 		require.Regexp(t, verdict, out.String())
 	}

@@ -6,18 +6,17 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/forecast"
 )
 
 // whatIfSitesLost prints a forecast for each case, which is a comma-separated list of sites.
 func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format string) error {
-	statuses, err := s.statusesForForecast(ctx)
+	forecaster, err := s.forecaster(ctx)
 	if err != nil {
 		return err
 	}
 	var forecasts []health.SiteForecast
 	for _, lost := range cases {
-		f, err := forecast.WhatIfSitesLost(s.snap, statuses, s.lostMembers(lost)...)
+		f, err := forecaster.WhatIfSitesLost(strings.Split(lost, ",")...)
 		if err != nil {
 			return err
 		}

@@ -15,22 +15,20 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	clusterstate "github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/forecast"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 // cluster is the demo's three members and its writing client.
 type cluster struct {
-	out       io.Writer
-	binDir    string // of PostgreSQL; empty to let init find it
-	newClient func(*config.Config) (*rest.Client, error)
+	out         io.Writer
+	binDir      string // of PostgreSQL; empty to let init find it
+	adminConfig func(*config.Config) (admin.Config, error)
 
 	dir     string              // temporary
 	program string              // the pgregent executable
 	user    *syscall.Credential // nil for the current user
 	members []*member
-	client  *rest.Client
+	client  *admin.Client
 	writer  *writer
 }
 
@@ -109,13 +107,23 @@ func (c *cluster) addMember(ctx context.Context, name string, ports []int, input
 			if err != nil {
 				return false, nil // init has not written it yet
 			}
-			if c.client, err = c.newClient(conf); err != nil {
+			if c.client, err = c.newClient(conf, m); err != nil {
 				return false, err
 			}
 		}
 		s, ok := c.status(ctx, m)
-		return ok && (s.Pgregent.Writable || s.ReplicationState == "streaming"), nil
+		return ok && (s.Writable || s.ReplicationState == admin.ReplicationStreaming), nil
 	})
+}
+
+// newClient returns a client that finds the cluster through a member.
+func (c *cluster) newClient(conf *config.Config, m *member) (*admin.Client, error) {
+	settings, err := c.adminConfig(conf)
+	if err != nil {
+		return nil, err
+	}
+	settings.Members = []string{m.url()}
+	return admin.New(settings)
 }
 
 // restart starts a member that is not running.
@@ -125,6 +133,9 @@ func (c *cluster) restart(m *member) error { return m.start(c.command("run", m.c
 func (c *cluster) close() error {
 	if c.writer != nil {
 		c.writer.stop()
+	}
+	if c.client != nil {
+		_ = c.client.Close()
 	}
 	// A postmaster that is killed leaves its shared memory behind, so it first gets a moment for an immediate shutdown.
 	var postmasters []int
@@ -148,17 +159,17 @@ func (c *cluster) close() error {
 }
 
 // status returns a member's response to GET /patroni.
-func (c *cluster) status(ctx context.Context, m *member) (s rest.Status, ok bool) {
+func (c *cluster) status(ctx context.Context, m *member) (s admin.LiveStatus, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 	defer cancel()
-	s, err := c.client.Status(ctx, m.url()+"/patroni")
-	return s, err == nil && s.Pgregent != nil
+	s = c.client.Poll(ctx, admin.Member{Name: m.name, APIURL: m.url() + "/patroni"})[0]
+	return s, s.Err == nil
 }
 
 // leader returns the member that accepts writes, or nil.
 func (c *cluster) leader(ctx context.Context) *member {
 	for _, m := range c.members {
-		if s, ok := c.status(ctx, m); ok && s.Pgregent.Writable {
+		if s, ok := c.status(ctx, m); ok && s.Writable {
 			return m
 		}
 	}
@@ -173,28 +184,27 @@ func (c *cluster) awaitHealthy(ctx context.Context) error {
 		}
 		for _, m := range c.members {
 			s, ok := c.status(ctx, m)
-			if !ok || s.Pgregent.Failsafe == nil || len(s.Pgregent.Failsafe.List) != len(c.members) {
+			if !ok || len(s.FailsafeMembers) != len(c.members) {
 				return false, nil
 			}
-			if !s.Pgregent.Writable && s.ReplicationState != "streaming" {
-				return false, nil
-			}
-			cached, err := c.dcsSnapshot(ctx, m)
-			voters := forecast.Voters(cached.Snapshot())
-			state := clusterstate.FromSnapshot(cached.Snapshot())
-			allVote := len(voters.Names) == len(c.members) && len(voters.Unreachable) == 0
-			if err != nil || !allVote || state.Sync.Leader != state.Leader.Name || len(state.Sync.Standbys) != len(c.members)-1 {
+			if !s.Writable && s.ReplicationState != admin.ReplicationStreaming {
 				return false, nil
 			}
 		}
-		return true, nil
+		return c.isRedundant(ctx), nil
 	})
 }
 
-func (c *cluster) dcsSnapshot(ctx context.Context, m *member) (rest.DCSSnapshot, error) {
+// isRedundant reports whether every member votes in the DCS, and all but the leader are synchronous standbys.
+func (c *cluster) isRedundant(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	return c.client.DCSSnapshot(ctx, m.url()+"/patroni")
+	status, err := c.client.Status(ctx)
+	if err != nil || len(status.Members) != len(c.members) {
+		return false
+	}
+	allVote := len(status.DCSVoters) == len(c.members) && len(status.UnreachableDCSVoters) == 0
+	return allVote && !slices.ContainsFunc(status.Members, func(m admin.Member) bool { return m.Role == admin.RoleReplica })
 }
 
 // switchOver hands the leadership to the best candidate.

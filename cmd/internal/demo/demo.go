@@ -17,11 +17,11 @@ import (
 	"golang.org/x/term"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
-// Command returns the demo command. newClient returns a client for the REST API of a cluster's members.
-func Command(newClient func(*config.Config) (*rest.Client, error)) *cobra.Command {
+// Command returns the demo command. adminConfig returns the credentials and TLS settings of a configuration file.
+func Command(adminConfig func(*config.Config) (admin.Config, error)) *cobra.Command {
 	var binDir string
 	var tour bool
 	c := &cobra.Command{
@@ -41,7 +41,7 @@ if an acknowledged write is lost.`,
 		defer stop()
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed standard output must not prevent the cleanup
 		onTerminal := term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd()))
-		return run(ctx, &cluster{out: c.OutOrStdout(), binDir: binDir, newClient: newClient}, onTerminal && !tour, c.ErrOrStderr())
+		return run(ctx, &cluster{out: c.OutOrStdout(), binDir: binDir, adminConfig: adminConfig}, onTerminal && !tour, c.ErrOrStderr())
 	}
 	return c
 }

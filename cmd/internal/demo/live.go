@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -94,11 +94,11 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three members, one writing client\r\n\r\n")
 	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "reason")
 	var end wal.LSN
-	states := make([]rest.Status, len(c.members))
+	states := make([]admin.LiveStatus, len(c.members))
 	up := make([]bool, len(c.members))
 	for i, n := range c.members {
 		states[i], up[i] = c.status(ctx, n)
-		end = max(end, states[i].Location)
+		end = max(end, states[i].Position)
 	}
 	for i, n := range c.members {
 		s := states[i]
@@ -106,8 +106,8 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 			fmt.Fprintf(&b, "  %-8s \x1b[31munreachable\x1b[0m\r\n", n.name)
 			continue
 		}
-		role, lag := s.Role, ""
-		if s.Pgregent.Writable {
+		role, lag := s.ServerRole, ""
+		if s.Writable {
 			role = "leader"
 		} else if end > s.Received && s.Received > 0 {
 			lag = fmt.Sprintf("%d B", end-s.Received)
@@ -116,7 +116,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		if s.ReplicationState != "" {
 			state = s.ReplicationState
 		}
-		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.name, role, state, s.Timeline, lag, s.Pgregent.Reason)
+		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.name, role, state, s.Timeline, lag, s.Reason)
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n",
 		len(c.writer.acksSince(time.Now().Add(-time.Second))),

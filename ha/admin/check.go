@@ -1,0 +1,140 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// DefaultCheckTimeout is the default of [CheckOptions.Timeout]. It leaves a margin below the 10 seconds after which
+// Nagios plugins are commonly killed.
+const DefaultCheckTimeout = 8 * time.Second
+
+// DefaultDeepCheckTimeout is the default of [DeepCheck.Timeout].
+const DefaultDeepCheckTimeout = 24 * time.Hour
+
+// CheckOptions are the options of [Client.Check]. The zero value selects the defaults of `pgregent check`.
+type CheckOptions struct {
+	// Timeout limits the wait for the DCS and the members. Whatever has not responded by then is a finding. A deadline of
+	// the context shortens it.
+	Timeout time.Duration
+	// Thresholds, if not nil, replaces [health.DefaultThresholds].
+	Thresholds *health.Thresholds
+	// Ignore lists the codes of findings to leave out. They do not affect the verdict.
+	Ignore []problem.Code
+	// ExpectedMembers maps the names of members to the URLs of their REST APIs. They are checked even if the DCS does not
+	// list them, which shows why a member cannot register.
+	ExpectedMembers map[string]string
+	// Deep, if not nil, also verifies the data files.
+	Deep *DeepCheck
+}
+
+// DeepCheck has every member run a checkpoint and verify all its data files before the other checks. That can take hours.
+type DeepCheck struct {
+	// MaxRate limits the megabytes per second that each member reads; 0 is unlimited. If it is nil, the cluster's setting
+	// deep_check_rate applies.
+	MaxRate *uint32
+	// Timeout limits the verification. A member that has not finished by then is a finding.
+	Timeout time.Duration
+}
+
+// Check examines the DCS and every member, and forecasts whether a failover would work. The members run probes, such as
+// a commit on the primary. docs/tasks/check.md lists the findings.
+//
+// An unreachable DCS or member is a finding, not an error. If nothing responds, the verdict is [health.SeverityUnknown].
+// The error wraps [ErrInvalid] for invalid options, [ErrUnauthorized] if the client has no direct access to the DCS and
+// the members reject its credentials, and [ErrUnavailable] if ctx was canceled.
+func (c *Client) Check(ctx context.Context, o CheckOptions) (health.CheckResult, error) {
+	facts, err := c.collect(ctx, o)
+	if err != nil {
+		return health.CheckResult{}, err
+	}
+	return o.evaluate(facts), nil
+}
+
+func (o CheckOptions) validate() error {
+	switch {
+	case o.Timeout < 0:
+		return newError(ErrInvalid, "CheckOptions.Timeout is %v, expected a positive duration or 0 for the default", o.Timeout)
+	case o.Deep != nil && o.Deep.Timeout < 0:
+		return newError(ErrInvalid, "DeepCheck.Timeout is %v, expected a positive duration or 0 for the default", o.Deep.Timeout)
+	case o.Thresholds != nil && o.Thresholds.MinFreePercent > 100:
+		return newError(ErrInvalid, "Thresholds.MinFreePercent is %d, expected 0 to 100", o.Thresholds.MinFreePercent)
+	}
+	return nil
+}
+
+func (o CheckOptions) evaluate(facts check.Facts) health.CheckResult {
+	options := check.DefaultOptions()
+	if o.Thresholds != nil {
+		options.Thresholds = *o.Thresholds
+	}
+	for _, code := range o.Ignore {
+		options.IgnoredCodes = append(options.IgnoredCodes, string(code))
+	}
+	return check.Evaluate(facts, options)
+}
+
+// collect gathers the facts for a check.
+func (c *Client) collect(ctx context.Context, o CheckOptions) (check.Facts, error) {
+	if err := o.validate(); err != nil {
+		return check.Facts{}, err
+	}
+	facts, err := c.collectOnce(ctx, o)
+	if err != nil || o.Deep == nil {
+		return facts, err
+	}
+	timeout := cmp.Or(o.Deep.Timeout, DefaultDeepCheckTimeout)
+	verifying, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the deep check timed out after %v", timeout))
+	defer cancel()
+	leader := cluster.FromSnapshot(facts.Snapshot).Leader.Name
+	verifications := check.VerifyData(verifying, c.rest, facts.Members, leader, o.Deep.MaxRate)
+
+	facts, err = c.collectOnce(ctx, o) // The first facts may be hours old.
+	facts.Verifications = verifications
+	return facts, err
+}
+
+func (c *Client) collectOnce(ctx context.Context, o CheckOptions) (check.Facts, error) {
+	urls, err := c.memberURLs()
+	if err != nil {
+		return check.Facts{}, newError(ErrUnavailable, "%w", err)
+	}
+	source := check.Source{Cluster: c.Name(), Client: c.rest, MemberURLs: urls, Expected: o.ExpectedMembers,
+		ReadDCS: c.readThroughMembers}
+	if c.hasDCS() {
+		source.ReadDCS = c.readDirectly
+	}
+	timeout := cmp.Or(o.Timeout, DefaultCheckTimeout)
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline))
+	}
+	facts := check.Collect(ctx, source, timeout)
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled): // Healthy members would be reported as unreachable.
+		return check.Facts{}, newError(ErrUnavailable, "%w", ctx.Err())
+	case errors.Is(facts.DCSErr, ErrUnauthorized):
+		return check.Facts{}, facts.DCSErr
+	}
+	facts.Cluster = cmp.Or(c.Name(), facts.Cluster)
+	facts.ThroughMembers = !c.hasDCS()
+	facts.EmbeddedDCS = c.config.EmbeddedDCS
+	return facts, nil
+}
+
+// readDirectly reads the DCS and returns the backend's error as it is.
+func (c *Client) readDirectly(ctx context.Context) (dcs.Snapshot, error) {
+	store, err := c.openDCS(ctx)
+	if err != nil {
+		return dcs.Snapshot{}, err
+	}
+	return store.Read(ctx)
+}

@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/check"
+)
+
+// Diagnostics is everything that a cluster reports about itself, for a bug report. It may contain secrets, which
+// `pgregent report` removes before it writes them to a support bundle.
+type Diagnostics struct {
+	Check health.CheckResult
+	// Snapshot is the content of the DCS. If DCSErr is set, it is a member's cached copy, or empty.
+	Snapshot dcs.Snapshot
+	DCSErr   error
+	Members  []MemberDiagnostics
+}
+
+// MemberDiagnostics holds the responses of one member.
+type MemberDiagnostics struct {
+	Name string
+	// Agent and PostgreSQL describe the member's versions. They are empty if Status.Err reports that it is unreachable.
+	Agent, PostgreSQL string
+	// Status is the response to GET /patroni. The others are those of the endpoints with the same names. They are zero
+	// for a member that is unreachable or runs Patroni.
+	Status, Diagnostics, Decisions, Events Document
+}
+
+// Document is a response of a member's REST API, or the reason why there is none.
+type Document struct {
+	JSON json.RawMessage
+	Err  error
+}
+
+// Diagnose is like [Client.Check], and also returns the data behind the check and the members' recent decisions and
+// events. It waits at most 30 seconds longer for those.
+func (c *Client) Diagnose(ctx context.Context, o CheckOptions) (Diagnostics, error) {
+	facts, err := c.collect(ctx, o)
+	if err != nil {
+		return Diagnostics{}, err
+	}
+	d := Diagnostics{Check: o.evaluate(facts), Snapshot: facts.Snapshot, DCSErr: facts.DCSErr,
+		Members: make([]MemberDiagnostics, len(facts.Members))}
+	ctx, cancel := context.WithTimeout(ctx, 3*memberTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, m := range facts.Members {
+		wg.Go(func() { d.Members[i] = c.diagnoseMember(ctx, m) })
+	}
+	wg.Wait()
+	return d, nil
+}
+
+func (c *Client) diagnoseMember(ctx context.Context, m check.Member) MemberDiagnostics {
+	if m.Err != nil {
+		return MemberDiagnostics{Name: m.Name, Status: Document{Err: m.Err}}
+	}
+	d := MemberDiagnostics{Name: m.Name, Agent: m.AgentVersion(), PostgreSQL: m.PostgresVersion(),
+		Status: c.fetchDocument(ctx, m.APIURL, "/patroni")}
+	if m.Status.Pgregent == nil {
+		return d
+	}
+	d.Diagnostics = newDocument(m.Diagnostics, m.DiagnosticsErr)
+	d.Decisions = c.fetchDocument(ctx, m.APIURL, "/decisions")
+	lines, err := c.rest.Events(ctx, m.APIURL, time.Time{}, 0)
+	eventLog := []json.RawMessage{}
+	for line := range bytes.Lines(lines) {
+		eventLog = append(eventLog, line)
+	}
+	d.Events = newDocument(eventLog, err)
+	return d
+}
+
+func newDocument(value any, err error) Document {
+	if err != nil {
+		return Document{Err: err}
+	}
+	encoded, err := json.Marshal(value)
+	return Document{JSON: encoded, Err: err}
+}
+
+// fetchDocument accepts any status code, because GET /patroni reports a stopped server with 503 and a valid body.
+func (c *Client) fetchDocument(ctx context.Context, apiURL, path string) Document {
+	url, err := api.EndpointURL(apiURL, path)
+	if err != nil {
+		return Document{Err: err}
+	}
+	text, code, err := c.rest.Do(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return Document{Err: err}
+	}
+	var body json.RawMessage
+	if err := json.Unmarshal([]byte(text), &body); err != nil {
+		return Document{Err: fmt.Errorf("status %d: %w", code, err)}
+	}
+	return Document{JSON: body}
+}
