@@ -35,6 +35,8 @@ type Status struct {
 
 	// Switchover is the switchover or failover that has been requested and not yet carried out, or nil.
 	Switchover *PendingSwitchover
+	// Operations holds the latest operation of each kind, whether or not it has ended.
+	Operations []Operation
 	// History lists the timeline switches, oldest first.
 	History []TimelineSwitch
 
@@ -103,6 +105,9 @@ func newStatus(name string, s ops.State) Status {
 	}
 	if f := s.Failover; f.Requested() {
 		status.Switchover = &PendingSwitchover{Leader: f.Leader, Candidate: f.Candidate, Site: f.Site, ScheduledAt: f.ScheduledAt}
+	}
+	for _, o := range s.Operations() {
+		status.Operations = append(status.Operations, newOperation(o))
 	}
 	for _, l := range s.History.Lines {
 		status.History = append(status.History,
