@@ -185,8 +185,8 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Fence:
 		n.server.ExpectExit(true)
 		n.log.Warn("fencing PostgreSQL", "cause", a.Why)
-		if a.StepDown != "" {
-			n.tasks.stepDown(a.StepDown)
+		if a.StepDown.Applies() {
+			n.tasks.stepDown(a.StepDown.String())
 		}
 		epoch, head := n.lease.Epoch(), n.lease.Deadline()-n.host.Now()
 		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {

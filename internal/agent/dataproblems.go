@@ -77,8 +77,8 @@ func (n *Node) reportAbandonedBootstrap() {
 	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
 }
 
-// reportChangedScope publishes that the member's data belongs to another scope, until the new one is initialized. A mistyped
-// scope looks like a cluster without a leader, in which a forced failover would create a second primary.
+// reportChangedScope publishes that the member's data belongs to another scope, until the new one is initialized. A
+// mistyped scope looks like a cluster without a leader, in which a forced failover would create a second primary.
 func (n *Node) reportChangedScope() {
 	cause, remedy := "", ""
 	if former := n.store.Tracker.FormerScope(); former != "" {
@@ -101,7 +101,7 @@ func (n *Node) reportRefusedRejoin() {
 		refused = "this member cannot join because the leader refuses its replication connection (" + refusal + ")"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
-	redirecting := leader != n.cfg.Name && n.server.UpstreamMember() != leader
+	redirecting := leader != n.cfg.Name && !n.server.UpstreamMember().Is(leader)
 	if cause := certificateRejectionReason(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}

@@ -74,7 +74,7 @@ func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 		n.postgres.ForgetUpstream()
 	}
 	switch {
-	case s.Responding && s.Role == postgres.RoleReplica && n.server.UpstreamMember() == "?":
+	case s.Responding && s.Role == postgres.RoleReplica && n.server.UpstreamMember() == policy.UnknownUpstream:
 		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
 	case s.Responding:
 		return s.Role, n.upstreamOf(n.postgres.ExpectedUpstream(n.server.UpstreamMember()))

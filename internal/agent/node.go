@@ -290,7 +290,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			n.log.Info("agent detached; PostgreSQL keeps running, a primary only until its lease deadline")
 			return nil
 		}
-		if n.stopping && d.Reason == policy.ReasonStopped {
+		if n.stopping && d.Exit {
 			if n.config.Pause && n.cfg.StopOnExit {
 				return n.stopPostgres(runCtx, n.server.PlanShutdown(runCtx, ""))
 			}
@@ -403,10 +403,7 @@ func isPassive(d policy.Decision) bool {
 }
 
 // isIdle reports whether a decision is that of a healthy member with nothing to do.
-func isIdle(d policy.Decision) bool {
-	healthy := d.Reason == policy.ReasonLeader || d.Reason == policy.ReasonStandbyLeader || d.Reason == policy.ReasonFollower
-	return healthy && isPassive(d)
-}
+func isIdle(d policy.Decision) bool { return d.Service.IsSteady() && isPassive(d) }
 
 // waitForEvent blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles int) bool {

@@ -55,8 +55,8 @@ func (n *Node) Commit(ctx context.Context, txn dcs.Txn) (err error) {
 }
 
 // Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a
-// *api.Refusal with Patroni's message. Canceling ctx does not cancel an accepted restart. A primary keeps its epoch, lease and
-// timeline; see policy.Restart.
+// *api.Refusal with Patroni's message. Canceling ctx does not cancel an accepted restart. A primary keeps its epoch,
+// lease and timeline; see policy.Restart.
 func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 	n.host.Do(func() { err = n.requests.awaitRestart(ctx, r) })
 	return err
@@ -147,7 +147,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 		return &api.Refusal{Text: "can not reinitialize: " + blocked}
 	case n.lineage.Superseded && n.server.Data == postgres.DataReady:
 		return &api.Refusal{Text: "can not reinitialize a member of the old version; `pgregent upgrade --cleanup` clones it"}
-	case n.Report().Reason == string(policy.ReasonForeignData):
+	case n.Report().HasForeignData:
 		return &api.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
 	case n.requests.PendingReinit != nil && !r.Force:
 		return &api.Refusal{Text: string(policy.RequestReinit) + msgAlreadyInProgress}

@@ -146,7 +146,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
 	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
-		receives := n.server.Streaming && n.server.UpstreamMember() == cluster.RemotePrimary || n.config.Remote.Host == ""
+		receives := n.server.Streaming && n.server.UpstreamMember() == policy.RemoteUpstream || n.config.Remote.Host == ""
 		return ancestry.ForStandbyLeader(metadata, n.lineage.LocalBranch(), receives)
 	}
 	return metadata

@@ -91,12 +91,12 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.failsafe.ReportUnexpectedGrant()
 	slots, archived := n.slots.Positions()
 	problems := n.problems.All()
-	ineligible := v.Self.Ineligible
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
-			Ineligible: cmp.Or(ineligible, v.Self.StepDown), LastResort: ineligible == "" && v.Self.StepDown != "",
-			Problems: problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
+			Ineligible: cmp.Or(v.Self.Ineligible, v.Self.StepDown).String(),
+			LastResort: !v.Self.Ineligible.Applies() && v.Self.StepDown.Applies(),
+			Problems:   problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, ReadySlots: v.Server.ReadySlots, ReplayingLocalWAL: s.Reading,
 			Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
@@ -117,6 +117,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.monitor.fillReport(r)
 	n.probeMonitor.fillReport(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
+	r.Disqualified = d.Obstacle.Disqualifies()
+	r.HasForeignData = d.Finding == policy.FindingForeign
 	r.RolledBack = policy.IsRolledBack(v)
 	r.DiskStalled = n.stateDir.Stalled()
 	r.Superseded = n.lineage.Superseded

@@ -7,16 +7,16 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// reportUnmanagedPrimary reports a primary whose agent has disappeared during a pause, if this standby still streams from it.
-// Nothing fences that server, so it keeps accepting writes although the DCS names no leader. A forced failover would add a
-// second primary, and the rewind of the first would then discard its commits.
+// reportUnmanagedPrimary reports a primary whose agent has disappeared during a pause, if this standby still streams
+// from it. Nothing fences that server, so it keeps accepting writes although the DCS names no leader. A forced failover
+// would add a second primary, and the rewind of the first would then discard its commits.
 func reportUnmanagedPrimary(p *component.Problems, v policy.View, c policy.Config, record lease.Record) {
 	_, hasMemberKey := v.Cluster.Member(record.Holder)
 	leader := v.Cluster.Leader.Name
 	agentIsGone := leader == "" || leader == record.Holder && !hasMemberKey
 	isUnfenced := record.Paused && record.State != lease.StateReleased && !c.Dynamic.StandbyCluster
 	// Without the holder's member key, its address is no longer recognized.
-	followsHolder := v.Server.Upstream == record.Holder || v.Server.Upstream == "?" && !hasMemberKey
+	followsHolder := v.Server.Upstream.Is(record.Holder) || v.Server.Upstream == policy.UnknownUpstream && !hasMemberKey
 	isEvidence := v.Server.Streaming && followsHolder
 	cause := ""
 	if agentIsGone && isUnfenced && isEvidence {

@@ -22,13 +22,16 @@ func (n *Node) buildPolicyView() policy.View {
 		Now: now,
 		Self: policy.Self{
 			Name: n.cfg.Name, Site: n.cfg.Site, Session: n.lease.SessionID(), Tags: n.config.Tags(),
-			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.FailureReason,
+			Bootstrap:             !n.cfg.NoBootstrap && n.config.BootstrapError == "",
+			BootstrapFailed:       policy.Cause(n.bootstrap.FailureReason),
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
 			CanReplaceRewind:      n.config.CanReplaceRewind(),
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
-			Ineligible:            n.ineligibleReason(), StepDown: n.preferOtherLeaderReason(), Unfenced: n.guard.UnfencedReason(),
-			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),
-			DiskFailed:     n.diskFailed(),
+			Ineligible:            policy.Cause(n.ineligibleReason()),
+			StepDown:              policy.Cause(n.preferOtherLeaderReason()),
+			Unfenced:              policy.Cause(n.guard.UnfencedReason()),
+			FenceHeadStart:        lease.FenceHeadStart(n.lease.TTL()),
+			DiskFailed:            n.diskFailed(),
 		},
 		Store: policy.Store{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
 			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
@@ -89,14 +92,15 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v := policy.Server{
 		Process: n.guard.ProcessView(), Responsive: s.Responding, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
-		Incomplete: s.Incomplete,
+		Incomplete: policy.Cause(s.Incomplete),
 		Branch:     n.lineage.LocalBranch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
 		Upstream:   n.server.UpstreamMember(),
 		Streaming:  s.Streaming && n.walAvailability.MissingWALMessage == "", UpstreamLost: n.server.UpstreamLost, Reconnected: n.server.ReconnectedUnverified,
-		MissingWAL: n.walAvailability.MissingWALMessage, CloneBlocked: n.walAvailability.CloneBlockedReason,
-		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.DescribeSlotsAwaitingRestart(),
-		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: s.InsufficientParameter,
+		MissingWAL:   policy.Cause(n.walAvailability.MissingWALMessage),
+		CloneBlocked: policy.Cause(n.walAvailability.CloneBlockedReason),
+		Replayed:     s.Replayed, ReplayPaused: s.ReplayPaused, SlotsNeedRestart: policy.Cause(n.slots.DescribeSlotsAwaitingRestart()),
+		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: policy.Cause(s.InsufficientParameter),
 		DownFor: n.server.DownFor(now), StartPending: n.lineage.RestartDue, StartTimeout: n.requests.StartTimeout,
 		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster,
 	}
@@ -109,7 +113,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	}
 	v.Stopping = n.guard.Postmaster.Stopping
 	v.Uninspected = uninspected
-	v.LockedOut = s.LockedOut
+	v.LockedOut = policy.Cause(s.LockedOut)
 	v.Redo = s.Control.Redo
 	v.Major = s.Control.CatalogMajor
 	v.EndFromTail = n.lineage.WALEndIsFromTail()

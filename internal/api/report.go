@@ -55,6 +55,11 @@ type Report struct {
 	IsLeader    bool
 	LeaderUntil time.Time
 
+	// Disqualified reports whether the last decision found that this node cannot be promoted, possibly only for now.
+	Disqualified bool
+	// HasForeignData reports whether the last decision found that the data directory belongs to another cluster.
+	HasForeignData bool
+
 	Paused          bool
 	FailsafeActive  bool
 	FailsafeEnabled bool
@@ -130,7 +135,7 @@ func (r *Report) PeerStatus(now time.Time) Status {
 		Pgregent: r.pgregentStatus(now),
 		// Patroni members must neither elect nor wait for an ineligible member. This flag is how Patroni expresses
 		// "alive, but cannot become the leader".
-		WatchdogFailed: r.Ineligible != "" || r.Reason == string(policy.ReasonNotEligible),
+		WatchdogFailed: r.Ineligible != "" || r.Disqualified,
 	}
 	switch {
 	case r.Server.Responding:

@@ -207,9 +207,9 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}
 	if own := s.Status.Pgregent; own != nil && own.LastResort {
-		v.Self.StepDown = own.Ineligible
+		v.Self.StepDown = policy.Cause(own.Ineligible)
 	} else if s.peer.Ineligible {
-		v.Self.Ineligible = s.peer.Detail
+		v.Self.Ineligible = policy.Cause(s.peer.Detail)
 	}
 	if r, _, ok, _ := s.lease.Record(); ok {
 		v.Lease.Metadata, _ = cluster.ParseLeaseMetadata(r.Metadata)
@@ -289,7 +289,7 @@ func (s *simMember) serverView(leader string) policy.Server {
 			v.StartedAs, v.Role = policy.RolePrimary, policy.RolePrimary
 		}
 		if s.Status.ReplicationState == cluster.ReplicationStreaming {
-			v.Streaming, v.Upstream = true, cmp.Or(p.Tags.ReplicateFrom(), leader)
+			v.Streaming, v.Upstream = true, policy.Upstream(cmp.Or(p.Tags.ReplicateFrom(), leader))
 		}
 	}
 	return v

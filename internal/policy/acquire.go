@@ -1,82 +1,186 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 	"time"
 )
 
-// An election, a bootstrap or an operator's request chooses the next leader. This file checks whether the chosen member may
-// acquire the lease now. The conditions are the same however it was chosen.
+// A node seeks the lease after the loss of the leader, for a switchover or a bootstrap, and in several rarer situations.
+// The rule for the situation describes the attempt as a candidacy. This file decides whether it succeeds.
 
-// obstacle is what keeps a member from acquiring the lease.
-type obstacle int
+// Obstacle is what keeps a node from acquiring the lease.
+type Obstacle int
 
+// Obstacles, in the order in which whyNotAcquire checks them.
 const (
-	noObstacle          obstacle = iota
-	obstacleLeaseHeld            // the holder may still accept writes (rule R4)
-	obstacleUnconfirmed          // the DCS may have forgotten a later leader (rule R17)
-	obstacleNoQuorum             // this member may lack an acknowledged commit (rule R15)
-	obstacleVotes                // the holder may be running on failsafe grants (rule R13)
-	obstacleOldVersion           // the cluster may have been upgraded without this member (invariant I24)
-	obstacleBackoff              // recent attempts have failed
+	ObstacleNone           Obstacle = iota
+	ObstacleStillConnected          // this node has not disconnected from the holder, whose lease has expired
+	ObstacleLacksWAL                // the previous leader has WAL that this node lacks, and can still resume
+	ObstacleIneligible              // this node may not be promoted
+	ObstacleLeaseHeld               // the holder may still accept writes
+	ObstacleReserved                // the lease was released for another member, or for one with more WAL
+	ObstacleElection                // this node has not won the election
+	ObstacleUnconfirmed             // the DCS may have forgotten a later leader
+	ObstacleNoQuorum                // this node cannot prove that it has every acknowledged commit
+	ObstacleVotes                   // the holder may be running on failsafe grants
+	ObstacleOldVersion              // the cluster may have been upgraded without this node
+	ObstacleBackoff                 // recent attempts have failed
 )
 
-// whyNotAcquire returns the first obstacle to acquisition a, and a description of it.
-func whyNotAcquire(v View, c Config, a Acquire) (obstacle, string) {
-	if !v.Lease.mayAcquire() {
-		return obstacleLeaseHeld, v.Lease.AcquireDetail
-	}
-	if why := whyRecordMayBeOutdated(v); why != "" {
-		return obstacleUnconfirmed, why
-	}
-	if why := whyNoQuorum(v, c); why != "" && needsEveryCommit(v, c, a) {
-		return obstacleNoQuorum, why
-	}
-	if v.Lease.NeedVotes {
-		return obstacleVotes, v.Lease.AcquireDetail
-	}
-	// As the leader, this node would bring back the old version, and the commits since the upgrade would be lost.
-	acceptsOldVersion := a.RevertUpgrade || failoverRequestedAfterRestore(v)
-	if why := whyVersionMayBeOld(v); why != "" && !acceptsOldVersion {
-		return obstacleOldVersion, why
-	}
-	if v.Lease.AcquireBackoff > 0 { // Each attempt costs DCS requests and an epoch.
-		return obstacleBackoff, fmt.Sprintf("acquiring the lease failed repeatedly (%s); retrying in %v",
-			v.Lease.AcquireError, roundForDisplay(v.Lease.AcquireBackoff))
-	}
-	return noObstacle, ""
+// Disqualifies reports whether the obstacle lies in the node itself, so that other members should not wait for it.
+func (o Obstacle) Disqualifies() bool {
+	return o == ObstacleIneligible || o == ObstacleNoQuorum || o == ObstacleOldVersion
 }
 
-// needsEveryCommit reports whether this node must prove that it has every acknowledged commit before acquisition a.
-func needsEveryCommit(v View, c Config, a Acquire) bool {
-	changesSystem := a.NewSystem || a.RevertUpgrade || hasClaimedBootstrap(v) // The sync key describes other data.
-	wantsBackup := v.Server.Restore.Present && failoverRequestedAfterRestore(v)
-	wantsSnapshot := IsRolledBack(v) && acceptsRolledBackData(v)
-	acceptsLoss := isForcedTakeover(v, c) || wantsBackup || wantsSnapshot
-	staysLeader := v.Lease.Unreleased // It gave that proof when it acquired the record that it still holds.
-	return !(changesSystem || acceptsLoss || staysLeader)
+// candidacy is an attempt to acquire the lease.
+type candidacy struct {
+	acquire Acquire
+	detail  string // describes the acquisition
+
+	// These fields select the checks that choose among several members. They are all false if no other member is an
+	// alternative, as for the node that has bootstrapped the cluster.
+	leavesHolder      bool // disconnect from a holder whose lease has expired
+	awaitsLastLeader  bool // defer to a previous leader that has more WAL
+	checksEligibility bool
+	awaitsTarget      bool // defer to the member that the lease was released for
+	runsElection      bool
+
+	// isNamed indicates that an operator or the previous leader chose this node, so that its lag and its nofailover tag do
+	// not make it ineligible.
+	isNamed bool
+	// isForced indicates that this node wins the election even if another member has more WAL.
+	isForced bool
+	// ineligibleIntro, if set, replaces textIneligible as the beginning of the explanation of ObstacleIneligible.
+	ineligibleIntro string
 }
 
-// tryAcquire returns the decision to carry out a, with the given detail, or the next step toward removing an obstacle. No
-// other function puts an Acquire into a decision, and none takes it out.
-func tryAcquire(v View, c Config, a Acquire, detail string) Decision {
-	switch o, why := whyNotAcquire(v, c, a); o {
-	case obstacleLeaseHeld:
-		return waitForLease(v)
-	case obstacleNoQuorum:
-		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, PollPeers: true, Wake: leaderlessCycleInterval / 2}
-	case obstacleVotes:
-		return requestVotes(v)
-	case obstacleOldVersion:
-		return Decision{Reason: ReasonNotEligible, Detail: textIneligible + why, Wake: time.Second}
-	case obstacleUnconfirmed:
-		return awaitConfirmation(v, why)
-	case obstacleBackoff:
-		return Decision{Reason: ReasonWaitLease, Detail: why, Wake: v.Lease.AcquireBackoff}
+// tryAcquire returns the decision to acquire the lease, or the next step toward removing an obstacle. No other function
+// puts an Acquire into a decision, and none takes it out.
+func tryAcquire(v View, c Config, k candidacy) Decision {
+	if obstacle, meanwhile := whyNotAcquire(v, c, k); obstacle != ObstacleNone {
+		meanwhile.Obstacle = obstacle
+		return meanwhile
 	}
 	reason := ReasonAcquiring
 	if hasClaimedBootstrap(v) {
 		reason = ReasonBootstrapping
 	}
-	return Decision{Reason: reason, Detail: detail, Actions: []Action{a}, Wake: leaderlessCycleInterval}
+	return Decision{Reason: reason, Detail: k.detail, Actions: []Action{k.acquire}, Wake: leaderlessCycleInterval}
+}
+
+// whyNotAcquire returns the first obstacle to a candidacy, and a decision that explains it and says what the node does
+// in the meantime. It returns ObstacleNone if the node may acquire the lease now.
+func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
+	// A synchronous standby that stays connected lets the old primary acknowledge commits during the election, and the
+	// winner would lack them (rule R15).
+	if k.leavesHolder {
+		if d, ok := leaveExpiredEpoch(v, c); ok {
+			return ObstacleStillConnected, d
+		}
+	}
+	// The previous leader shut down cleanly and still has all of its WAL. Taking over with less would lose commits without
+	// need (invariant I15).
+	if k.awaitsLastLeader && missingWALBytes(v) > 0 {
+		if last := resumableLastLeader(v, c); last != "" {
+			return ObstacleLacksWAL, awaitLastLeader(v, last)
+		}
+	}
+	// An ineligible node would fail as the primary, lose more commits than allowed, or continue abandoned WAL.
+	if k.checksEligibility {
+		if why := whySelfIneligible(v, c, k.isNamed); why.Applies() {
+			return ObstacleIneligible, k.stayOut(v, why)
+		}
+	}
+	// Until the lease is released, expires or is revoked, its holder may accept writes, and there would be two primaries
+	// (rule R4).
+	if !v.Lease.mayAcquire() {
+		return ObstacleLeaseHeld, waitForLease(v)
+	}
+	// Without a head start for the target of a switchover, whichever member is fastest would become the leader.
+	if k.awaitsTarget {
+		if d, ok := waitForReleaseConditions(v, c); ok {
+			return ObstacleReserved, d
+		}
+	}
+	// Without an election, a member could take over although another one has more WAL.
+	if k.runsElection {
+		if d, ok := awaitElection(v, c, k.isForced); ok {
+			return ObstacleElection, d
+		}
+		// A degraded winner first offers its lead in WAL to a sound member, which serves clients better.
+		if mayYield := !k.isForced && !k.acquire.Bootstrap; mayYield {
+			if d, ok := shareWALWithSoundMember(v, c); ok {
+				return ObstacleElection, d
+			}
+		}
+	}
+	// A DCS that was restored from a backup can show a free lease although a later leader is running or has more commits
+	// (rule R17).
+	if why := whyRecordMayBeOutdated(v); why.Applies() {
+		return ObstacleUnconfirmed, awaitConfirmation(v, why)
+	}
+	// With synchronous replication, an acknowledged commit may exist only on standbys that this node has not heard from
+	// (rule R15).
+	if why := whyNoQuorum(v, c); why.Applies() && needsEveryCommit(v, c, k.acquire) {
+		d := ineligible(textIneligible + why.String())
+		d.PollPeers, d.Wake = true, leaderlessCycleInterval/2
+		return ObstacleNoQuorum, d
+	}
+	// In failsafe mode, a holder that cannot reach the DCS keeps accepting writes while enough members consent. Only their
+	// votes show that they no longer do (rule R13).
+	if v.Lease.NeedVotes {
+		return ObstacleVotes, requestVotes(v)
+	}
+	// As the leader, this node would bring back the old major version, and the commits since the upgrade would be lost
+	// (invariant I24).
+	acceptsOldVersion := k.acquire.RevertUpgrade || operatorForcedThisNode(v)
+	if why := whyVersionMayBeOld(v); why.Applies() && !acceptsOldVersion {
+		return ObstacleOldVersion, ineligible(textIneligible + why.String())
+	}
+	// Each attempt costs DCS requests and an epoch, so a failure that persists must not be retried in every cycle.
+	if wait := v.Lease.AcquireBackoff; wait > 0 {
+		return ObstacleBackoff, Decision{Reason: ReasonWaitLease, Wake: wait, Detail: fmt.Sprintf(
+			"acquiring the lease failed repeatedly (%s); retrying in %v", v.Lease.AcquireError, roundForDisplay(wait))}
+	}
+	return ObstacleNone, Decision{}
+}
+
+// needsEveryCommit reports whether this node must prove that it has every acknowledged commit before acquisition a.
+func needsEveryCommit(v View, c Config, a Acquire) bool {
+	changesSystem := a.NewSystem || a.RevertUpgrade || hasClaimedBootstrap(v) // The sync key describes other data.
+	wantsBackup := v.Server.Restore.Present && operatorForcedThisNode(v)
+	wantsSnapshot := IsRolledBack(v) && acceptsRolledBackData(v)
+	acceptsLoss := isForcedTakeover(v, c) || wantsBackup || wantsSnapshot
+	staysLeader := v.Lease.Unreleased // It gave that proof when it acquired the record that it still holds.
+	return !changesSystem && !acceptsLoss && !staysLeader
+}
+
+const textIneligible = "no leader, and this node cannot be promoted: "
+
+// ineligible returns the decision of a node that may not become the leader.
+func ineligible(detail string) Decision {
+	return Decision{Reason: ReasonNotEligible, Obstacle: ObstacleIneligible, Detail: detail, Wake: time.Second}
+}
+
+// IneligibilityDetail returns Detail without the introduction of an ineligible member, for use in a sentence about that
+// member.
+func (d Decision) IneligibilityDetail() string { return strings.TrimPrefix(d.Detail, textIneligible) }
+
+// stayOut returns the decision of a candidate that has turned out to be ineligible.
+func (k candidacy) stayOut(v View, why Cause) Decision {
+	d := ineligible(cmp.Or(k.ineligibleIntro, textIneligible) + why.String())
+	if k.acquire.Bootstrap {
+		return d // An empty DCS records no promotion that the other members could disprove.
+	}
+	return skipLeaderRace(v, d)
+}
+
+// skipLeaderRace completes the decision d of a node that leaves the lease to others. The node still polls them. It may be
+// disqualified only by a promotion that was recorded in the DCS but never happened, and only their responses can show
+// that. Without them, the cluster could stay without a leader.
+func skipLeaderRace(v View, d Decision) Decision {
+	d.PollPeers, d.Wake = !peersFresh(v), time.Second
+	return d
 }

@@ -21,9 +21,8 @@ func decideBootstrap(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
 			Wake: time.Second}
 	}
-	return Decision{Reason: ReasonDataProblem, Wake: c.Dynamic.LoopWait,
-		Detail: fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
-			"cluster's system identifier to it or delete it", key.SystemID)}
+	return unusableData(fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
+		"cluster's system identifier to it or delete it", key.SystemID), c.Dynamic.LoopWait)
 }
 
 // hasClaimedBootstrap reports whether the initialize key is this node's claim to create the cluster.
@@ -36,48 +35,52 @@ func hasClaimedBootstrap(v View) bool {
 // decideUninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the
 // cluster. An existing data directory of a primary is adopted instead.
 func decideUninitialized(v View, c Config) Decision {
+	mayBootstrap := v.Self.Bootstrap && !v.Self.Tags.NoFailover() && !v.Self.shouldNotLead()
 	switch {
 	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
 		return Decision{Reason: ReasonWaitLease,
 			Detail: "the initialize key is missing from the DCS, but the lease is held; waiting for its holder",
 			Wake:   time.Second}
-	case v.Self.BootstrapFailed != "":
+	case v.Self.BootstrapFailed.Applies():
 		return Decision{Reason: ReasonWaitBootstrap,
-			Detail: "bootstrap failed and is not retried until the agent is restarted: " + v.Self.BootstrapFailed,
+			Detail: "bootstrap failed and is not retried until the agent is restarted: " + v.Self.BootstrapFailed.String(),
 			Wake:   time.Second}
 	case v.Server.Data == DataReady:
 		return adoptExistingData(v, c)
-	case v.Server.Data != DataEmpty && v.Server.Data != DataInterrupted:
-		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
-			Wake: c.Dynamic.LoopWait}
-	case memberWithData(v) != "":
+	case !v.Server.hasNoData():
+		return unusableData(describeUnusableData(v), c.Dynamic.LoopWait)
+	case memberWithData(v) != "": // An empty cluster would take the place of the one whose keys were deleted.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
 			"not bootstrapping although the initialize key is missing, because %s has data; waiting for it to become the leader",
 			memberWithData(v))}
-	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Ineligible != "" || v.Self.StepDown != "":
+	case !mayBootstrap:
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
 	}
 	if v.Doubt.FromRoster {
-		return awaitConfirmation(v, fmt.Sprintf("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+		return awaitConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
 			"start a member that has data, or restore a backup; to create a new cluster, start all members without data "+
 			"and without dcs-state.json", v.Doubt.Why))
 	}
 	if v.Doubt.StateLost {
-		return awaitConfirmation(v, fmt.Sprintf("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+		return awaitConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
 			"start that member, or, to create a new cluster, stop this agent and delete dcs-state.json in its state directory",
 			v.Doubt.Why))
 	}
-	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
-		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
+	if lacksRemoteSource(v, c) { // The node would otherwise claim and release the initialize key in a loop.
+		return unusableData(textNoRemoteSource, 5*time.Second)
 	}
-	if wait := timeUntilRetry(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
+	if wait := timeUntilRetry(v, bootstrapTask(c)); wait > 0 { // The key stays free for other members meanwhile.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("bootstrap failed (%s); retrying in %v",
 				v.Retries.lastAttempt(bootstrapTask(c)).Failed, roundForDisplay(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
 		Actions: []Action{RaceInitialize{}}, Wake: leaderlessCycleInterval}
+}
+
+func describeUnusableData(v View) string {
+	return "the data directory is unusable: " + v.Server.Problem
 }
 
 const textNoRemoteSource = "cannot bootstrap the standby cluster because it has no data source; set " +
@@ -111,7 +114,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
-		return tryAcquire(v, c, Acquire{Bootstrap: true}, "acquiring the lease of the new cluster")
+		return tryAcquire(v, c, candidacy{acquire: Acquire{Bootstrap: true}, detail: "acquiring the lease of the new cluster"})
 	case DataEmpty, DataInterrupted:
 		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
@@ -120,9 +123,9 @@ func decideAsBootstrapper(v View, c Config) Decision {
 			return d
 		}
 		switch {
-		case lacksRemoteSource(v, c): // the configuration changed after the claim
-			d.Reason, d.Detail = ReasonDataProblem, textNoRemoteSource
-			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
+		case lacksRemoteSource(v, c): // The configuration has changed since the claim.
+			d = unusableData(textNoRemoteSource, 5*time.Second)
+			d.Actions = []Action{DropInitialize{}}
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
 			d.Detail = "bootstrapping the standby cluster from a backup"
@@ -133,58 +136,55 @@ func decideAsBootstrapper(v View, c Config) Decision {
 		d.Actions = []Action{Initdb{}}
 		return d
 	}
-	d.Reason, d.Detail = ReasonDataProblem, "the data directory is unusable: "+v.Server.Problem
+	d = unusableData(describeUnusableData(v), leaderlessCycleInterval)
 	d.Actions = []Action{DropInitialize{}}
 	return d
 }
 
 // adoptExistingData initializes an empty DCS from an existing data directory. The directory must have been last written
-// by a primary, and must be the most advanced among the reachable members.
+// by a primary, and must be the most advanced among the reachable members. Otherwise whichever member starts first would
+// become the leader, and the commits that it lacks would be lost.
 func adoptExistingData(v View, c Config) Decision {
 	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d
 	}
-	if why := whyRestoredDataWaits(v); v.Server.Restore.Present && why != "" {
-		return skipLeaderRace(v, ReasonRestored, why)
+	isRestored, isForced := v.Server.Restore.Present, operatorForcedThisNode(v)
+	if why := whyRestoredDataWaits(v); isRestored && why.Applies() {
+		return skipLeaderRace(v, restoredDataWaits(why))
 	}
-	// A primary that was fenced during the DCS outage has been restarted read-only.
+	// A primary that was fenced during the DCS outage has been restarted read-only, so pg_control alone does not show it.
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
-	isChosen := v.Server.Restore.Present || failoverRequestedAfterRestore(v)
+	isChosen := isRestored || isForced
 	if !wasLeader && !isChosen && !c.Dynamic.StandbyCluster {
-		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
-			Detail: "the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
-				"the former primary first, or accept the loss of its last commits with pgregent failover --candidate " +
-				v.Self.Name + " --force"}
+		return ineligible("the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
+			"the former primary first, or accept the loss of its last commits with pgregent failover --candidate " +
+			v.Self.Name + " --force")
 	}
-	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
-	if superseded && c.Dynamic.SynchronousMode != "" && !failoverRequestedAfterRestore(v) {
-		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
+	hadSuccessor := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name
+	if hadSuccessor && c.isSynchronous() && !isChosen {
+		return ineligible(fmt.Sprintf(
 			"the DCS has lost its keys, and this node may lack commits that the previous leader, %s, acknowledged; "+
 				"start that member, or accept the loss with pgregent failover --candidate %s --force",
-			v.Store.LastHolder, v.Self.Name)}
+			v.Store.LastHolder, v.Self.Name))
 	}
-	if why := whySelfIneligible(v, c, false); why != "" {
-		return Decision{Reason: ReasonNotEligible,
-			Detail: "the initialize key is missing from the DCS, and this node cannot become the leader: " + why, Wake: time.Second}
-	}
-	if !v.Lease.mayAcquire() {
-		return waitForLease(v)
-	}
-	// A replica at the same position cannot adopt its data, so it does not compete. A replica that is ahead does. The
-	// positions of both still count toward the synchronous quorum.
+	// A replica at the same position cannot adopt its data, so this node would wait forever if that replica won the tie. A
+	// replica that is ahead does compete. The positions of both still count toward the synchronous quorum.
 	v.Peers = slices.Clone(v.Peers)
 	for i := range v.Peers {
-		if p := &v.Peers[i]; p.Reachable && p.Running && p.InRecovery && p.End == v.Server.Branch.End {
+		if p := &v.Peers[i]; p.Reachable && p.runsReplica() && p.End == v.Server.Branch.End {
 			p.Tags = cluster.Tags{"nofailover": true}
 		}
 	}
-	if d, ok := awaitElection(v, c, v.Server.Restore.Present && failoverRequestedAfterRestore(v)); ok {
-		return d
-	}
 	data := "the former primary's data directory"
-	if v.Server.Restore.Present {
+	if isRestored {
 		data = "a restored backup"
 	}
-	acquire := Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && failoverRequestDue(v)}
-	return tryAcquire(v, c, acquire, "the DCS is empty, and this node has "+data+"; initializing the DCS from it")
+	return tryAcquire(v, c, candidacy{
+		acquire:           Acquire{Bootstrap: true, ClearFailover: hasDueFailoverRequest(v)},
+		detail:            "the DCS is empty, and this node has " + data + "; initializing the DCS from it",
+		checksEligibility: true,
+		runsElection:      true,
+		isForced:          isRestored && isForced,
+		ineligibleIntro:   "the initialize key is missing from the DCS, and this node cannot become the leader: ",
+	})
 }

@@ -14,19 +14,22 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 		return wait
 	}
 	m, _ := v.Cluster.Member(name)
-	if v.Cluster.Config.Remote.Host != "" { // a standby leader is in recovery and cannot be a rewind source
+	if v.Cluster.Config.Remote.Host != "" { // A standby leader is in recovery and cannot be a rewind source.
 		a.Member, m.CheckpointAfterPromo = cluster.RemotePrimary, true
 		if name != cluster.RemotePrimary && m.ReplicationState != cluster.ReplicationStreaming {
-			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
+			// The standby leader may have diverged from the remote primary itself. A rewind to the remote primary would
+			// then not let this node follow it. If that lasts, the node is cloned, unless its own WAL is on the
+			// recorded lineage and may therefore be more current than the leader's.
 			b := v.Server.Branch
-			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions) == "" // than the leader's WAL
-			if !newer && idleUnderLeaderFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
+			isOffLineage := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions).Applies()
+			if isOffLineage && idleUnderLeaderFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return decideClone(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}
 			d.Detail += "; waiting for the standby leader to stream from the remote cluster"
 			return d
 		}
 	}
+	last := v.LastTask
 	switch {
 	case v.Server.Reconnected:
 		return decideClone(v, c, name, d.Detail+"; pg_rewind cannot be used because PostgreSQL has already reconnected "+
@@ -34,12 +37,14 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 	case !v.Self.CanRewind:
 		return decideClone(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
 			"checksums or wal_log_hints)", false)
-	case v.LastTask.Kind == TaskRewind && v.LastTask.Failed != "" && (v.LastTask.Permanent || v.LastTask.Failures >= 2):
-		return decideClone(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
-	case v.LastTask.Kind == TaskRewind && v.LastTask.Member == a.Member && v.LastTask.Failed == "" && v.LastTask.Ago < time.Minute:
+	case last.failed(TaskRewind) && (last.Permanent || last.Failures >= 2):
+		return decideClone(v, c, name, "pg_rewind failed: "+last.Failed, false)
+	case last.succeeded(TaskRewind) && last.Member == a.Member && last.Ago < time.Minute:
+		// The WAL is still diverged after a rewind, so another one would not help either.
 		return decideClone(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
-		// Its control file still shows the timeline from before the promotion.
+		// The leader's pg_control still shows the timeline from before its promotion, so pg_rewind would find nothing
+		// to do.
 		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
 		return d
 	}
@@ -69,14 +74,15 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 		return d
 	}
 	source, expected := name, name
-	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
+	// A synchronous standby may be promoted on the assumption that it has every commit. A copy of a replica that lags
+	// would not have them.
 	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
 	if !fromLeader && name != cluster.RemotePrimary {
 		source = chooseCloneSource(v, name, isStreaming)
 		expected = chooseCloneSource(v, name, isExpectedToStream)
 	}
-	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
-		source, expected = name, name // cloning from the clonefrom member failed
+	if v.LastTask.failed(TaskClone) && v.LastTask.Member != name {
+		source, expected = name, name // Cloning from the clonefrom member has failed.
 	}
 	if source == name && expected != name && idleUnderLeaderFor(v) < cloneSourceTimeout {
 		d.Detail = fmt.Sprintf("%s; waiting for %s, which is tagged clonefrom, to stream", why, expected)
@@ -91,8 +97,8 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	// again. The same applies to a backup that has to be replaced before its first start: the method would restore
 	// it again, forever.
 	unusedBackup := v.Server.Data == DataReady && v.Server.Restore.Prepared && v.Server.Restore.Target == ""
-	plain := fromLeader || unusedBackup || v.Server.MissingWAL != "" || v.Retries.lastAttempt(TaskStartReplica).Damaged
-	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
+	backupMayBeBad := unusedBackup || v.Server.MissingWAL.Applies() || v.Retries.lastAttempt(TaskStartReplica).Damaged
+	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: fromLeader || backupMayBeBad})
 }
 
 // A clonefrom member is cloned only while it streams, because otherwise its WAL may have diverged from the leader's. One
@@ -116,8 +122,10 @@ func isExpectedToStream(m cluster.Member) bool {
 func chooseCloneSource(v View, leader string, usable func(cluster.Member) bool) string {
 	elsewhere := ""
 	for _, m := range v.Cluster.Members {
+		isOtherReplica := m.Name != v.Self.Name && m.Name != leader
+		canBeCloned := m.Tags.CloneFrom() && usable(m) && !m.Incomplete
 		switch {
-		case !m.Tags.CloneFrom() || !usable(m) || m.Incomplete || m.Name == v.Self.Name || m.Name == leader:
+		case !isOtherReplica || !canBeCloned:
 		case cluster.SameSite(m.Site, v.Self.Site):
 			return m.Name
 		case elsewhere == "":

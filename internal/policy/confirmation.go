@@ -2,16 +2,15 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// A DCS that was restored from a backup may have forgotten a leader, and with it the members that have its commits. The
-// members remember, so they are asked (rule R17).
+// A DCS that was restored from a backup may have forgotten a leader. A member that trusted it could become a second
+// primary, or replace a leader that has more commits. Each member remembers the newest lease record that it has read, so
+// the members are asked to confirm the record before it is replaced (rule R17).
 
 // Doubt says why the lease record may not be the newest one. The zero value means that it is confirmed.
 type Doubt struct {
@@ -19,10 +18,12 @@ type Doubt struct {
 	// StateLost indicates that the DCS is known to have lost state. Only all members together, or an operator, can then
 	// confirm the record.
 	StateLost bool
-	// FromRoster indicates that this node has no saved state, and knows of the other members from the roster.
+	// FromRoster indicates that this node has no saved state, and knows of the other members only from the membership
+	// of the embedded etcd (the roster).
 	FromRoster bool
-	// InMinority indicates that the record is released, and that most members have not confirmed it. They may be running a
-	// forgotten leader on failsafe grants, which no waiting ends.
+	// InMinority indicates that the record is released, and that most members have not confirmed it. They may be
+	// keeping a forgotten leader running in failsafe mode, which has no time limit, so waiting does not make the lease
+	// safe to acquire.
 	InMinority bool
 	// Remaining is the time until a forgotten leader would have stopped or written its record back.
 	Remaining time.Duration
@@ -33,15 +34,15 @@ type KnownRecord int
 
 // KnownRecord values.
 const (
-	RecordOlder       KnownRecord = iota // or unrelated, or the member reports none
+	RecordOlder       KnownRecord = iota // an earlier write, an unrelated record, or none at all
 	RecordSame                           // the same write
 	RecordRenewed                        // a later write of the same holder
 	RecordLaterLeader                    // a write of a later holder
 )
 
-// Objections describes each member that has not confirmed the lease record, and returns the number of all members. A member
-// confirms it by responding that it has read the same record and is not the leader. remembered lists members that may have
-// no key. Responses that are older than maxAge do not count.
+// Objections describes each member that has not confirmed the lease record, and returns the number of all members. A
+// member confirms it by responding that it has read the same record and is not the leader. remembered lists members
+// that may have no key. Responses that are older than maxAge do not count.
 func Objections(v *View, remembered []string, maxAge time.Duration) (objections []string, members int) {
 	names := append([]string{v.Self.Name, cmp.Or(v.Lease.Holder, v.Self.Name)}, remembered...)
 	for i := range v.Cluster.Members {
@@ -60,7 +61,7 @@ func Objections(v *View, remembered []string, maxAge time.Duration) (objections 
 		switch {
 		case !p.Reachable || p.Age > min(maxAge, maxPeerAge):
 			objections = append(objections, name+" has not responded")
-		case p.HoldsLease, p.Running && !p.InRecovery:
+		case p.HoldsLease, p.runsPrimary():
 			objections = append(objections, name+" reports that it is the leader")
 		case readsRecord && p.Record != RecordSame:
 			objections = append(objections, name+" has not read the same lease record")
@@ -79,8 +80,8 @@ func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
 	if objections, _ := Objections(v, roster, maxAge); len(objections) > 0 {
 		return objections[0]
 	}
-	// Such a member has yet to write its copy back. Without the sync key in that copy, this node could be elected although it
-	// lacks acknowledged commits.
+	// A member that has saved a copy of the lost keys has yet to write it back. Without the list of synchronous
+	// standbys in that copy, this node could be elected although it lacks acknowledged commits.
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.MayHaveCopy {
 			return p.Name + " has not written back its copy of the keys"
@@ -89,12 +90,15 @@ func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
 	return ""
 }
 
-// MayHaveBeenReplaced reports whether a quorum of standbys may have replaced this leader before its deadline (rule R15).
-// That is ruled out once every quorum has a member that still streams from it. Both ends must say so, because a primary can
-// take a minute to notice a closed connection. The configuration proves nothing, because it may have changed since.
+// MayHaveBeenReplaced reports whether this leader's synchronous standbys may have disconnected from it and promoted one
+// of themselves (rule R15). If the DCS has lost the record of that, renewing the lease would bring back a deposed leader.
+//
+// It is ruled out once so many standbys still stream from this node that the others are too few for a failover. Both ends
+// must report the connection, because a primary can take a minute to notice a closed one. That early failover is turned
+// off proves nothing, because the configuration may have changed since.
 func MayHaveBeenReplaced(v *View) bool {
 	sync := v.Cluster.Sync
-	if v.Lease.NoDeadline || !strings.EqualFold(sync.Leader, v.Self.Name) {
+	if v.Lease.NoDeadline || !isSyncLeader(sync, v.Self.Name) {
 		return false
 	}
 	unknown := len(sync.Standbys)
@@ -109,8 +113,9 @@ func MayHaveBeenReplaced(v *View) bool {
 	return unknown > sync.Quorum
 }
 
-// HolderHasNoGrants reports whether the responses of all members exclude a holder that runs on failsafe grants. A member
-// with the holder's name but neither its data nor its state may be a replacement, and cannot speak for it.
+// HolderHasNoGrants reports whether the responses of all members show that the lease holder is not running in failsafe
+// mode, so that no votes are needed. A member with the holder's name but neither its data nor its state may be a new
+// machine. Its response proves nothing, because the real holder may be partitioned and still accept writes.
 func HolderHasNoGrants(v *View) bool {
 	if v.Failsafe.GrantedTo != "" || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Granting }) {
 		return false
@@ -119,33 +124,33 @@ func HolderHasNoGrants(v *View) bool {
 	return !holder.MayBeReplacement
 }
 
-// whyRecordMayBeOutdated returns why the lease record must not be replaced yet, or "" if it may.
-func whyRecordMayBeOutdated(v View) string {
+// whyRecordMayBeOutdated returns why the DCS may have forgotten a later leader than the one in its lease record.
+func whyRecordMayBeOutdated(v View) Cause {
 	const remedy = "or, if it is off and you accept the loss of commits that only it has, run " +
 		"pgregent failover --candidate %s --force"
-	doubt, forced := v.Doubt, failoverRequestedAfterRestore(v)
+	doubt, forced := v.Doubt, operatorForcedThisNode(v)
 	newer := memberWithRecord(v, RecordRenewed)
 	successor := forgottenSuccessor(v)
 	switch {
 	case newer != "" && !forced:
-		return fmt.Sprintf("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
+		return causef("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
 	case successor != "" && !forced:
-		return fmt.Sprintf("the DCS was restored or has lost its keys, and %s has a timeline that no member's copy knows; "+
+		return causef("the DCS was restored or has lost its keys, and %s has a timeline that no member's copy knows; "+
 			"choose the leader with pgregent failover --candidate NAME --force", successor)
 	case doubt.StateLost && !forced:
-		return fmt.Sprintf("the DCS was restored or has lost its keys, and %s; start that member, "+remedy, doubt.Why, v.Self.Name)
+		return causef("the DCS was restored or has lost its keys, and %s; start that member, "+remedy, doubt.Why, v.Self.Name)
 	case doubt.Remaining > 0:
-		return fmt.Sprintf("waiting up to %v in case the DCS was restored from a backup (%s)", roundForDisplay(doubt.Remaining),
+		return causef("waiting up to %v in case the DCS was restored from a backup (%s)", roundForDisplay(doubt.Remaining),
 			doubt.Why)
 	case doubt.InMinority && !forced:
-		return fmt.Sprintf("most members have not confirmed that the lease is free (%s); start that member, "+remedy, doubt.Why,
+		return causef("most members have not confirmed that the lease is free (%s); start that member, "+remedy, doubt.Why,
 			v.Self.Name)
 	}
-	return ""
+	return noCause
 }
 
-// forgottenSuccessor returns a member whose data shows a promotion after the restored lease record, or "". That member has lost
-// its copy of the record, but may have acknowledged commits.
+// forgottenSuccessor returns a member whose data shows a promotion after the restored lease record, or "". That member
+// has lost its copy of the record, but may have acknowledged commits.
 func forgottenSuccessor(v View) string {
 	hasOwnTimelines := !v.Lease.Metadata.StandbyLeader && !hasReplacedData(v)
 	if !v.Lease.Restored || !hasOwnTimelines {
@@ -174,11 +179,12 @@ func memberWithRecord(v View, least KnownRecord) string {
 }
 
 // awaitConfirmation polls the members until they have confirmed the lease record.
-func awaitConfirmation(v View, why string) Decision {
-	return Decision{Reason: ReasonWaitMembers, Detail: "no leader: " + why, PollPeers: true,
-		Wake: minWakeInterval(v.Doubt.Remaining, leaderlessCycleInterval)}
+func awaitConfirmation(v View, why Cause) Decision {
+	return Decision{Reason: ReasonWaitMembers, Obstacle: ObstacleUnconfirmed, Detail: "no leader: " + why.String(),
+		PollPeers: true, Wake: minWakeInterval(v.Doubt.Remaining, leaderlessCycleInterval)}
 }
 
-// mayRelease reports whether this node may release the record of its closed epoch. The other members take any write for a
-// confirmation, unless the record is marked as restored.
+// mayRelease reports whether this node may release the lease although the DCS may have forgotten a later leader. The other
+// members take any write as proof that the record is current, so they would acquire it while that leader still runs. A
+// record that is marked as restored stays in doubt after a write, and can therefore be released.
 func mayRelease(v View) bool { return v.Doubt.Remaining == 0 || v.Lease.Restored }

@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/syncrep"
@@ -56,16 +55,17 @@ func savesEnoughReplay(v View, c Config, replayed wal.LSN) bool {
 // decideAfterCrash chooses between recovery in place and a failover. It requires hasLongRecovery, and that every
 // process of the server has exited (rule R8).
 func decideAfterCrash(v View, c Config) Decision {
-	if why := whyNoCrashFailover(v, c); why != "" {
+	if why := whyNoCrashFailover(v, c); why.Applies() {
 		return recoverInPlace(v, c, why)
 	}
 	crash := v.Server.Crash
 	d := Decision{Reason: ReasonCrashFailover, Wake: crashPollInterval / 2,
 		Detail: fmt.Sprintf("PostgreSQL crashed with at least %d MB of WAL to replay", (crash.Flushed-crash.Redo)>>20)}
-	// FindWALEnd precedes SendWAL after every crash, so this cannot be the transfer of an earlier one.
+	// After every crash, the end of the WAL is searched for before any WAL is sent. If the last task was a transfer, it
+	// therefore belongs to this crash.
 	sentWAL := v.LastTask.Kind == TaskSendWAL
 	positionsFinalFor, awaitsReceiver := crash.Ago, false
-	if sentWAL && v.LastTask.Failed == "" {
+	if v.LastTask.succeeded(TaskSendWAL) {
 		positionsFinalFor = min(crash.Ago, v.LastTask.Ago)
 		receiver, isMember := peerByName(v, v.LastTask.Member)
 		awaitsReceiver = isMember && receiver.Age > v.LastTask.Ago
@@ -83,7 +83,7 @@ func decideAfterCrash(v View, c Config) Decision {
 		release, why := losslessRelease(v, c)
 		transfer, canTransfer := unsentWAL(v, c)
 		switch {
-		case why == "":
+		case !why.Applies():
 			d.Detail += "; releasing the lease to " + nameOrAnyMember(release.Target) + ", because a failover is faster"
 			d.Actions = []Action{release}
 			return d
@@ -91,8 +91,8 @@ func decideAfterCrash(v View, c Config) Decision {
 			d.Detail += fmt.Sprintf("; sending the last %d bytes to %s", transfer.To-transfer.From.LSN, transfer.Member)
 			d.Actions = append(d.Actions, transfer)
 			return d
-		case !collecting && sentWAL && v.LastTask.Failed != "":
-			return recoverInPlace(v, c, "the last WAL could not be sent to "+v.LastTask.Member+": "+v.LastTask.Failed)
+		case !collecting && v.LastTask.failed(TaskSendWAL):
+			return recoverInPlace(v, c, causef("the last WAL could not be sent to %s: %s", v.LastTask.Member, v.LastTask.Failed))
 		case !collecting:
 			return recoverInPlace(v, c, why)
 		}
@@ -103,62 +103,63 @@ func decideAfterCrash(v View, c Config) Decision {
 }
 
 // recoverInPlace restarts a crashed primary although its recovery is long, and says why.
-func recoverInPlace(v View, c Config, why string) Decision {
+func recoverInPlace(v View, c Config, why Cause) Decision {
 	d := startLeader(v, c)
-	d.Detail += "; not failing over, because " + why
+	d.Detail += "; not failing over, because " + why.String()
 	return d
 }
 
-// whyNoCrashFailover returns what rules out a failover regardless of the standbys' positions, or "".
-func whyNoCrashFailover(v View, c Config) string {
-	synchronous := c.Dynamic.SynchronousMode != ""
+// whyNoCrashFailover returns what rules out a failover regardless of the standbys' positions.
+func whyNoCrashFailover(v View, c Config) Cause {
 	promotablePatroni := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.Patroni && !p.Tags.NoFailover() })
 	switch {
 	case len(v.Peers) == 0:
 		return "there is no other member"
-	case v.Self.Tags.NoFailover() || v.Self.Ineligible != "":
+	case v.Self.Tags.NoFailover() || v.Self.Ineligible.Applies():
 		return "this node could not acquire the lease again if no standby took over"
 	case promotablePatroni >= 0:
-		return v.Peers[promotablePatroni].Name + " runs Patroni, which may take over regardless of the WAL that it lacks"
-	case synchronous && !strings.EqualFold(v.Cluster.Sync.Leader, v.Self.Name):
+		return causef("%s runs Patroni, which may take over regardless of the WAL that it lacks", v.Peers[promotablePatroni].Name)
+	case c.isSynchronous() && !isSyncLeader(v.Cluster.Sync, v.Self.Name):
 		return "this node has not published its synchronous standbys yet"
-	case synchronous && !v.Server.Crash.CommitsWaited:
+	case c.isSynchronous() && !v.Server.Crash.CommitsWaited:
 		return "the synchronous_commit setting does not wait for standbys"
-	case v.LastTask.Kind == TaskFindWALEnd && v.LastTask.Failed != "":
-		return "the end of the local WAL is unknown: " + v.LastTask.Failed
-	case peersFresh(v): // The lease is not released before that.
+	case v.LastTask.failed(TaskFindWALEnd):
+		return causef("the end of the local WAL is unknown: %s", v.LastTask.Failed)
+	case peersFresh(v): // The lease is not released before the members have responded, so this check is never skipped.
 		return whyConsumerMayMissChanges(v)
 	}
-	return ""
+	return noCause
 }
 
-// whyConsumerMayMissChanges names a member that could take over without one of the crashed primary's logical slots, or
-// returns "". The target of the release is not the only one: if it fails, any member with all of the WAL may take over.
-func whyConsumerMayMissChanges(v View) string {
+// whyConsumerMayMissChanges names a member that could take over without one of the crashed primary's logical slots. The
+// slot's consumer would miss changes. Checking the intended successor does not suffice: if it fails, any member with all
+// of the WAL may take over.
+func whyConsumerMayMissChanges(v View) Cause {
 	for _, p := range v.Peers {
 		for _, slot := range v.Server.Crash.LogicalSlots {
 			if !p.Tags.NoFailover() && !slices.Contains(p.ReadySlotNames, slot) {
-				return fmt.Sprintf("%s is not known to have a ready copy of the logical replication slot %s", p.Name, slot)
+				return causef("%s is not known to have a ready copy of the logical replication slot %s", p.Name, slot)
 			}
 		}
 	}
-	return ""
+	return noCause
 }
 
-// needsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the acknowledged
-// commits suffice for clients, but the consumer of a logical slot may have read further (hazard B16).
+// needsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the
+// acknowledged commits suffice for clients, but the consumer of a logical slot may have read further. It would then
+// have changes that the new primary lacks.
 func needsAllWAL(v View, c Config) bool {
-	return c.Dynamic.SynchronousMode == "" || len(v.Server.Crash.LogicalSlots) > 0
+	return !c.isSynchronous() || len(v.Server.Crash.LogicalSlots) > 0
 }
 
 // losslessRelease returns the release that starts a failover, or why a failover would lose commits or be no faster.
-func losslessRelease(v View, c Config) (r Release, whyNot string) {
+func losslessRelease(v View, c Config) (r Release, whyNot Cause) {
 	all := EvaluateCandidates(v, c)
 	eligible := slices.DeleteFunc(slices.Clone(all), func(p Candidate) bool { return !p.Eligible })
 	if len(eligible) == 0 {
-		return r, "no standby can be promoted (" + describeRejections(all) + ")"
+		return r, causef("no standby can be promoted (%s)", describeRejections(all))
 	}
-	if why := whyTooFewSyncStandbys(v, c, all); why != "" {
+	if why := whyTooFewSyncStandbys(v, c, all); why.Applies() {
 		return r, why
 	}
 	if needsAllWAL(v, c) {
@@ -169,65 +170,73 @@ func losslessRelease(v View, c Config) (r Release, whyNot string) {
 
 // releaseToElection leaves the choice to the synchronous standbys. The release names no target and no end of WAL, so
 // the winner needs a quorum as after the loss of this machine, and has every acknowledged commit.
-func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNot string) {
+func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
 	for _, p := range eligible { // Any of them may turn out to have the most WAL.
 		if !savesEnoughReplay(v, c, p.Replayed) {
 			return r, describeSlowReplay(p)
 		}
 	}
-	return Release{Unable: true, Crashed: true}, ""
+	return Release{Unable: true, Crashed: true}, noCause
 }
 
-// whyTooFewSyncStandbys returns why the synchronous standbys cannot support a failover, or "". A standby with all of the
-// local WAL needs no quorum, but only a quorum can show that this WAL has every acknowledged commit.
-func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) string {
-	if c.Dynamic.SynchronousMode == "" {
-		return ""
+// whyTooFewSyncStandbys returns why the synchronous standbys cannot support a failover. They are needed even if one of
+// them has all of the local WAL: the local data may have been rolled back, and only a quorum can show that it has every
+// acknowledged commit.
+func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) Cause {
+	if !c.isSynchronous() {
+		return noCause
 	}
 	voters := 0
 	for _, p := range v.Peers {
-		// A release with the end of the WAL skips the election, which would otherwise wait for final positions.
-		final := !needsAllWAL(v, c) || !p.ReplayingLocalWAL && p.Age+p.EndAge <= v.Server.Crash.Ago
-		if p.Reachable && p.Running && !p.RolledBack && final && v.Cluster.Sync.IsVoter(p.Name) {
+		// A release that records the end of the WAL skips the election, so nothing would later notice a position that was
+		// read before the standby had received its last WAL.
+		reportedAfterCrash := !p.ReplayingLocalWAL && p.Age+p.EndAge <= v.Server.Crash.Ago
+		hasUsablePosition := reportedAfterCrash || !needsAllWAL(v, c)
+		isAvailable := p.Reachable && p.Running && !p.RolledBack
+		if isAvailable && hasUsablePosition && v.Cluster.Sync.IsVoter(p.Name) {
 			voters++
 		}
 	}
 	if need := v.Cluster.Sync.Quorum + 1; voters < need {
-		return fmt.Sprintf("too few synchronous standbys are available (need %d, have %d)", need, voters)
+		return causef("too few synchronous standbys are available (need %d, have %d)", need, voters)
 	}
 	for _, p := range candidates {
 		// Its commits would wait for this node to recover and rejoin: for one loop_wait, or without limit in strict mode.
 		if p.Eligible && !hasStandbyBesides(v, c, p.Peer) {
-			return p.Name + " would have no synchronous standby"
+			return causef("%s would have no synchronous standby", p.Name)
 		}
 	}
-	return ""
+	return noCause
 }
 
 // hasStandbyBesides reports whether another running peer could become a synchronous standby of the named one.
 func hasStandbyBesides(v View, c Config, next Peer) bool {
 	placement := syncrep.Placement{Mode: c.Dynamic.SynchronousCrossSite, LeaderSite: next.Site}
 	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
-		return p.Name != next.Name && p.Reachable && p.Running && !p.Tags.NoSync() && placement.Allows(p.Site)
+		isUp := p.Reachable && p.Running
+		maySynchronize := !p.Tags.NoSync() && placement.Allows(p.Site)
+		return p.Name != next.Name && isUp && maySynchronize
 	})
 }
 
 // releaseToCompleteStandby hands over to a standby that has all of the local WAL. The release records the end of that
 // WAL, so no member with less takes over while this node can resume (invariants I15, I23).
-func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release, whyNot string) {
+func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
 	end := v.Server.Branch.End
 	for _, p := range v.Peers {
-		if p.End.Compare(end) > 0 { // The start of the primary determines whether the data directory was rolled back.
-			return r, fmt.Sprintf("%s is ahead of the local WAL (%v, %v)", p.Name, p.End, end)
+		if p.End.Compare(end) > 0 {
+			// The local data may have been rolled back, so its end must not be recorded as the end of all commits. The
+			// restart of the primary checks for that.
+			return r, causef("%s is ahead of the local WAL (%v, %v)", p.Name, p.End, end)
 		}
 	}
-	whyNot = fmt.Sprintf("no standby has received all of the local WAL (it ends at %v, that of %s at %v)", end,
+	whyNot = causef("no standby has received all of the local WAL (it ends at %v, that of %s at %v)", end,
 		eligible[0].Name, eligible[0].End)
 	for _, p := range eligible {
 		switch {
 		case p.End != end:
 		case savesEnoughReplay(v, c, p.Replayed):
-			return Release{Target: p.Name, End: end, Crashed: true}, ""
+			return Release{Target: p.Name, End: end, Crashed: true}, noCause
 		default:
 			whyNot = describeSlowReplay(p)
 		}
@@ -243,29 +252,32 @@ func unsentWAL(v View, c Config) (SendWAL, bool) {
 		return SendWAL{}, false
 	}
 	all := EvaluateCandidates(v, c)
-	if whyTooFewSyncStandbys(v, c, all) != "" {
+	if whyTooFewSyncStandbys(v, c, all).Applies() {
 		return SendWAL{}, false
 	}
 	for _, p := range all {
 		peer, _ := peerByName(v, p.Name)
 		polledAfterCrash := peer.Age < v.Server.Crash.Ago
 		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer
-		if p.Eligible && polledAfterCrash && lacksLittle && savesEnoughReplay(v, c, p.Replayed) {
+		isFastSuccessor := p.Eligible && savesEnoughReplay(v, c, p.Replayed)
+		if isFastSuccessor && polledAfterCrash && lacksLittle {
 			return SendWAL{Member: p.Name, From: p.End, To: end.LSN}, true
 		}
 	}
 	return SendWAL{}, false
 }
 
-func describeSlowReplay(p Candidate) string {
-	return fmt.Sprintf("promoting %s would not be faster (it has replayed WAL up to %v)", p.Name, p.Replayed)
+func describeSlowReplay(p Candidate) Cause {
+	return causef("promoting %s would not be faster (it has replayed WAL up to %v)", p.Name, p.Replayed)
 }
 
-// staysOutAfterCrash reports whether a member has just released the lease with releaseToElection. It would otherwise
-// win that election, because it has the most WAL. After crashElectionTimeout it does, and recovers in place.
+// staysOutAfterCrash reports whether a member has just released the lease after a crash, so that its synchronous standbys
+// elect a successor. It has the most WAL, so it would win that election and run the long recovery after all. If no standby
+// has taken over within crashElectionTimeout, it does.
 func staysOutAfterCrash(v View, name string) bool {
 	l := v.Lease
-	releasedToElection := !l.Held && l.Holder == name && l.Metadata.Crashed && l.Metadata.End.LSN == 0
+	releasedAfterCrash := !l.Held && l.Holder == name && l.Metadata.Crashed
+	releasedToElection := releasedAfterCrash && l.Metadata.End.LSN == 0
 	return releasedToElection && l.VersionAge < crashElectionTimeout && v.Cluster.Failover.Candidate != name
 }
 

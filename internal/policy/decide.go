@@ -21,33 +21,46 @@ const (
 
 // Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
 //
-// Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
-// decision depends on the state of the cluster.
+// One rule, which decideByState selects, decides what happens to PostgreSQL and who holds the lease. The duties that
+// apply in every situation are then added to its decision. None of them adds or removes an acquisition, a release, a
+// promotion or a fence.
 func Decide(v View, c Config) Decision {
-	d := addRollingRestart(v, c, awaitInspection(v, decideByState(v, c)))
-	d = superviseUpgrade(v, c, refuseFailover(v, c, d))
-	d = addLeaseRenewal(v, c, refuseStalledSwitchover(v, d))
+	d := awaitInspection(v, decideByState(v, c))
+	d = addRollingRestart(v, c, d)
+	d = refuseFailover(v, c, d)
+	d = superviseUpgrade(v, c, d)
+	d = refuseStalledSwitchover(v, d)
+	d = addLeaseRenewal(v, c, d)
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
 	d = supervisePreparation(v, c, d)
+	// A quorum counts only the WAL positions that were read after the old leader's last possible write. Polling at that
+	// moment has them ready when the lease expires.
 	if wakeIn := v.Lease.AcquirableIn - v.Lease.TTL/25; wakeIn > 0 && v.Cluster.Sync.Quorum > 0 {
-		d.Wake = min(d.Wake, wakeIn) // poll the peers once the old leader can no longer write
+		d.Wake = min(d.Wake, wakeIn)
 	}
+	// A leader that slept past the time for fencing would leave that to the guard, which has less time for a fast
+	// shutdown.
 	if v.Lease.Open && !c.Dynamic.Pause {
 		d.Wake = min(d.Wake, max(v.Lease.Remaining-v.Self.FenceHeadStart, 5*time.Millisecond))
 	}
 	return d
 }
 
-// awaitInspection withholds a verdict on a data directory that has not been inspected yet.
+// awaitInspection withholds a verdict on a data directory that has not been inspected yet. An agent that has just started
+// would otherwise report its data as unusable, and refuse a failover request that names it.
 func awaitInspection(v View, d Decision) Decision {
-	if v.Server.Uninspected && (d.Reason == ReasonDataProblem || d.Reason == ReasonNotEligible) {
+	rejectsNode := d.Finding == FindingUnusable || d.Obstacle.Disqualifies()
+	if v.Server.Uninspected && rejectsNode {
 		d.Reason, d.Detail = ReasonBusy, "inspecting the data directory"
+		d.Finding, d.Obstacle = FindingNone, ObstacleNone
 	}
 	return d
 }
 
+// decideByState applies the first rule that matches the node's situation. Fencing a primary that must not run has the
+// highest priority. Next, a running task is left to finish. Otherwise the decision depends on the state of the cluster.
 func decideByState(v View, c Config) Decision {
 	if d, ok := fenceIfLeaseUnsafe(v, c); ok {
 		return d
@@ -67,7 +80,7 @@ func decideByState(v View, c Config) Decision {
 	if v.Stopping {
 		return decideShutdown(v, c)
 	}
-	if v.Store.Failed || !v.Store.Known {
+	if !v.Store.isReachable() {
 		return decideDuringDCSOutage(v, c)
 	}
 	if d, ok := refuseForeignData(v, c); ok {
@@ -97,9 +110,9 @@ func decideByState(v View, c Config) Decision {
 		return decideWhilePaused(v, c)
 	case v.Lease.Open:
 		return decideAsLeader(v, c)
-	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayAcquire():
-		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
-		// to expire.
+	case v.hasOtherLeader() && !v.Lease.mayAcquire():
+		// A leader key counts only while its lease lasts. The key of a dead leader remains until its DCS session expires,
+		// which would delay the failover, so the acquisition removes it (rule R5).
 		d := decideAsFollower(v, c)
 		if in := v.Lease.AcquirableIn; in > 0 {
 			d.Wake = minWakeInterval(d.Wake, in)
@@ -119,94 +132,124 @@ func decideByState(v View, c Config) Decision {
 	}
 }
 
-// fenceIfLeaseUnsafe fences a primary that has no lease, or whose lease is lost or about to expire.
+// fenceIfLeaseUnsafe fences a primary that has no lease, or whose lease is lost or about to expire. Otherwise it could
+// still accept writes when another member is promoted.
 //
 // Safety: this runs before any other rule, and covers every case in which a primary may be running without a lease that
 // outlasts the time needed for fencing (invariants I1, I2, I14). The guard enforces the same deadline independently;
-// this is the graceful path. A server that runs during TaskInitdb is exempt until another member creates the cluster:
-// the task started with no data, so the server belongs to the bootstrap method.
+// this is the graceful path.
 func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
+	const fenceCycleInterval = 100 * time.Millisecond
 	if v.Task.Kind == TaskFence {
-		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v",
-			roundForDisplay(v.Task.For)),
-			Wake: 100 * time.Millisecond}, true
+		return Decision{Reason: ReasonFencing, Wake: fenceCycleInterval,
+			Detail: fmt.Sprintf("fencing of PostgreSQL has been in progress for %v", roundForDisplay(v.Task.For))}, true
 	}
-	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
+	fence := func(reason Reason, format string, args ...any) Decision {
 		why := fmt.Sprintf(format, args...)
-		d := Decision{Reason: reason, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: 100 * time.Millisecond}
-		if isStandbyClusterReplica(v) { // nothing is running that could acknowledge a write
+		d := Decision{Reason: reason, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: fenceCycleInterval}
+		if isStandbyClusterReplica(v) { // Nothing is running that could acknowledge a write.
 			d.Actions = []Action{Release{}}
 		}
-		return d, true
+		return d
 	}
+	// A bootstrap method may run a temporary primary on the new data. Fencing that would make every such bootstrap
+	// fail, so it is tolerated until another member has created the cluster.
 	bootstrapping := v.Task.Kind == TaskInitdb && !v.Cluster.Initialize.Valid()
-	primary := v.Server.Role == RolePrimary && !bootstrapping ||
-		v.Server.Process == ProcessRunning && v.Server.StartedAs == RolePrimary
-	pause := c.Dynamic.Pause
+	reportsPrimary := v.Server.Role == RolePrimary && !bootstrapping
+	isPrimary := reportsPrimary || v.Server.runsAs(RolePrimary)
+	// During a pause, PostgreSQL belongs to the operator. It is fenced only if another member holds the lease.
+	isManaged := !c.Dynamic.Pause
+	heldByOther := v.Lease.Held && v.Lease.Holder != v.Self.Name
+	needsLease := isManaged || heldByOther
+	runsWithoutLease := isPrimary && !v.Lease.Open && v.Task.Kind != TaskDemote
 	switch {
-	case v.Lease.Verdict == VerdictLost && (!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
+	case v.Lease.Verdict == VerdictLost && needsLease:
 		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
-			v.Lease.Holder, v.Lease.Epoch)
+			v.Lease.Holder, v.Lease.Epoch), true
 	case v.Lease.Open && memberWithRecord(v, RecordLaterLeader) != "":
 		return fence(ReasonLeaseLost, "lost the lease: %s reports a later leader (local epoch %d)",
-			memberWithRecord(v, RecordLaterLeader), v.Lease.Epoch)
-	case v.Lease.Verdict == VerdictLeaderForeign && !pause:
+			memberWithRecord(v, RecordLaterLeader), v.Lease.Epoch), true
+	case v.Lease.Verdict == VerdictLeaderForeign && isManaged:
 		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
-			v.Cluster.Leader.Name, v.Lease.Epoch)
-	case v.Lease.Open && !pause && v.Lease.Remaining <= v.Self.FenceHeadStart:
+			v.Cluster.Leader.Name, v.Lease.Epoch), true
+	case v.Lease.Open && isManaged && v.Lease.Remaining <= v.Self.FenceHeadStart:
 		since := fmt.Sprintf("for %v", roundForDisplay(v.Lease.SinceRenewal))
-		if v.Lease.SinceRenewal > v.Lease.EpochAge { // the agent has restarted and has not renewed the lease since
+		if v.Lease.SinceRenewal > v.Lease.EpochAge { // The agent has restarted and has not renewed the lease since.
 			since = "in time"
 		}
 		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%v left)", since,
-			roundForDisplay(v.Lease.Remaining))
-	case !pause && whyPrimaryLostWAL(v) != "":
-		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
-	case primary && v.Self.Unfenced != "" && !pause:
-		return fence(ReasonIneligibleLeader, "PostgreSQL must not run as primary on this node: %s", v.Self.Unfenced)
-	case primary && !v.Lease.Open && v.Task.Kind != TaskDemote &&
-		(!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
-		return fence(ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease")
-	case v.Server.Process == ProcessOrphans && !v.Lease.Open && v.Task.Kind != TaskDemote && v.Task.Kind != TaskStop &&
-		(v.Task.Kind != TaskRestart || v.Task.Member == "") && !pause: // restarting a replica kills the orphans
+			roundForDisplay(v.Lease.Remaining)), true
+	case isManaged && whyPrimaryLostWAL(v).Applies():
+		// The primary would write new WAL at positions where its standbys already have different WAL.
+		d := fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
+		d.Finding = FindingRolledBack
+		return d, true
+	case isPrimary && v.Self.Unfenced.Applies() && isManaged:
+		return fence(ReasonIneligibleLeader, "PostgreSQL must not run as primary on this node: %s", v.Self.Unfenced), true
+	case runsWithoutLease && needsLease:
+		return fence(ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease"), true
+	case isManaged && hasAbandonedBackends(v):
 		return fence(ReasonOrphans, "the postmaster has exited, but some of its backends are still running and could "+
-			"acknowledge commits")
+			"acknowledge commits"), true
 	}
 	return Decision{}, false
 }
 
+// hasAbandonedBackends reports whether backends have outlived their postmaster on a node without the lease, and no
+// running task is going to terminate them.
+func hasAbandonedBackends(v View) bool {
+	restartsReplica := v.Task.Kind == TaskRestart && v.Task.Member != ""
+	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || restartsReplica
+	return v.Server.Process == ProcessOrphans && !v.Lease.Open && !taskTerminatesThem
+}
+
 // decideWhileTaskRuns decides while a task is running. The task continues unless there is a reason to cancel it.
 func decideWhileTaskRuns(v View) Decision {
-	d := refuseRestartWhileBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("task in progress: %s", taskName(v.Task))})
-	if v.Stopping && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskFindWALEnd ||
-		v.Task.Kind == TaskRewind) {
-		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down"})
-	}
-	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stopping || startsWithOldUpstream(v)) {
-		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
-		// keeps running until the next decision.
-		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still in recovery"})
-	}
-	if v.Stopping && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
-		// The epoch is closed, so the guard starts nothing more. The task only has to record a failed bootstrap in the
-		// DCS, which is either done or impossible now. While it is possible, the task continues: a plain release would
-		// leave the initialize key naming a cluster whose data no member has.
-		d.Actions = append(d.Actions, Cancel{Why: "the agent is shutting down and is no longer the leader"})
+	d := Decision{Reason: ReasonBusy, Detail: "task in progress: " + taskName(v.Task), awaitsTask: true}
+	d = refuseRestartWhileBusy(v, d)
+	if why := whyCancelTask(v); why.Applies() {
+		d.Actions = append(d.Actions, Cancel{Why: why.String()})
 	}
 	if v.Store.Failed {
 		d.Wake = dcsRetryInterval
 	}
-	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
-		v.Server.Responsive && v.Server.Role == RoleReplica {
-		d = detachFromUpstream(v, d, name) // during a slow stop, the old upstream may return with different WAL
+	// During a slow stop, the old upstream may return with different WAL, and the replica would stream it.
+	isStoppingReplica := v.Task.Kind == TaskStop && v.Server.isResponsiveReplica()
+	if isStoppingReplica && v.hasOtherLeader() && !v.Store.Failed {
+		d = detachFromUpstream(v, d, v.Cluster.Leader.Name)
 	}
 	return d
+}
+
+// whyCancelTask returns why the running task is no longer worth waiting for.
+func whyCancelTask(v View) Cause {
+	switch v.Task.Kind {
+	case TaskClone, TaskInitdb, TaskFindWALEnd, TaskRewind:
+		if v.Stopping {
+			return "the agent is shutting down"
+		}
+	case TaskStartReplica:
+		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
+		// keeps running until the next decision.
+		if v.Server.Starting && (v.Stopping || startsWithOldUpstream(v)) {
+			return "PostgreSQL is still in recovery"
+		}
+	case TaskStartPrimary:
+		// Without the lease, the guard starts no primary, so all that the task can still do is to record a failed
+		// bootstrap in the DCS. It continues while that is possible, because a plain release would leave the initialize
+		// key naming a cluster whose data no member has.
+		canRecordFailure := v.Lease.Unreleased && !v.Store.Failed
+		if v.Stopping && !v.Lease.Open && !canRecordFailure {
+			return "the agent is shutting down and is no longer the leader"
+		}
+	}
+	return noCause
 }
 
 // startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
 func startsWithOldUpstream(v View) bool {
 	name := v.Cluster.Leader.Name
-	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)
+	return v.hasOtherLeader() && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)
 }
 
 func taskName(t Task) string {
@@ -231,7 +274,7 @@ func refuseForeignData(v View, c Config) (Decision, bool) {
 	if !id.Valid() || v.Server.SystemID == "" || v.Server.SystemID == id.SystemID {
 		return Decision{}, false
 	}
-	d := Decision{Reason: ReasonForeignData, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonForeignData, Finding: FindingForeign, Detail: fmt.Sprintf(
 		"the data directory belongs to another cluster (system identifier %s, expected %s); %s",
 		v.Server.SystemID, id.SystemID, foreignDataRemedy(v))}
 	switch {
@@ -241,24 +284,28 @@ func refuseForeignData(v View, c Config) (Decision, bool) {
 		d.Actions = []Action{Fence{Why: "the data directory belongs to another cluster"}}
 	case v.Lease.Open || v.Lease.Unreleased:
 		d.Actions = []Action{Release{}}
-	case v.Server.Process == ProcessRunning && v.Server.StartedAs == RoleReplica:
+	case v.Server.runsAs(RoleReplica):
 		d.Actions = []Action{Stop{}}
 	}
 	return d, true
 }
 
-// cleanUpLease releases what this node should no longer hold (rules R8, R9): a lease record whose epoch is closed, and
-// a leader key that is bound to its session without a matching record.
+// cleanUpLease gives up what this node holds in the DCS although it may no longer run a primary (rules R8, R9). Without
+// it, the other members would have to wait for the lease to expire, and a leftover leader key would block them for as
+// long as this node's DCS session lasts.
+//
+// Safety: another member may be promoted as soon as the record or the key is free. Both are therefore kept while a local
+// process that could acknowledge a commit is unaccounted for.
 func cleanUpLease(v View, c Config) (Decision, bool) {
+	mayBePrimary := v.Server.Role == RolePrimary || v.Server.runsAs(RolePrimary)
 	switch {
-	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
-		v.Server.Process != ProcessOrphans &&
-		(v.Server.Process != ProcessRunning || v.Server.StartedAs != RolePrimary):
+	case v.Server.mayHaveStrayProcesses():
+	case v.Lease.Unreleased && !mayBePrimary:
 		if d, ok := findOverwrittenWALEnd(v); ok {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return tryAcquire(v, c, Acquire{}, "acquiring the lease as standby leader after the primary was shut down"), true
+			return tryAcquire(v, c, candidacy{detail: "acquiring the lease as standby leader after the primary was shut down"}), true
 		}
 		if demotionFailed(v) {
 			return reacquireInPlace(v, c), true
@@ -271,8 +318,7 @@ func cleanUpLease(v View, c Config) (Decision, bool) {
 			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
 		}
 		return Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: leaderlessCycleInterval}, true
-	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
-	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
+	case v.Lease.Orphan:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
 			Actions: []Action{DropOrphan{}}, Wake: leaderlessCycleInterval}, true
@@ -283,20 +329,26 @@ func cleanUpLease(v View, c Config) (Decision, bool) {
 // demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
 // leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
 func demotionFailed(v View) bool {
-	return v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < 30*time.Second &&
-		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stopping && v.Self.Ineligible == "" && v.Self.StepDown == ""
+	justFailed := v.LastTask.failed(TaskDemote) && v.LastTask.Ago < demotionValidity
+	hasPrimaryData := v.Server.Data == DataReady && v.Server.WasPrimary
+	canLead := !v.Stopping && !v.Self.shouldNotLead()
+	return justFailed && hasPrimaryData && canLead
 }
 
-// reacquireInPlace acquires the lease again for this node. The closed epoch stays closed (rule R8). The
-// record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
-// is cleared, and the reason is reported to its sender.
+// demotionValidity is how long the outcome of a demotion determines what happens to the lease. An older demotion is not
+// taken for the reason why the primary has stopped.
+const demotionValidity = 30 * time.Second
+
+// reacquireInPlace acquires the lease again after a failed demotion. That is necessary because the guard never restarts
+// a primary in an epoch that it has closed (rule R8). No other member can intervene, because this node has not released
+// the record (rule R4c). A pending failover request is cleared, or the demotion would be repeated.
 func reacquireInPlace(v View, c Config) Decision {
 	why := "the demotion failed: " + v.LastTask.Failed
-	t := Acquire{}
-	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && failoverRequestDue(v) {
-		t.ClearFailover, t.Why = true, why
+	k := candidacy{detail: why + "; acquiring the lease again to restart PostgreSQL on this node"}
+	if v.Cluster.Failover.Err == nil && hasDueFailoverRequest(v) {
+		k.acquire = Acquire{ClearFailover: true, Why: why}
 	}
-	return tryAcquire(v, c, t, why+"; acquiring the lease again to restart PostgreSQL on this node")
+	return tryAcquire(v, c, k)
 }
 
 func nameOrAnyMember(name string) string {

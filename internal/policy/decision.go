@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -19,17 +20,85 @@ import (
 // Release never precedes the end of a Fence or Demote. It appears only in a later Decision, whose View shows that
 // nothing is running.
 type Decision struct {
-	Reason  Reason
+	Reason  Reason // for logs, events and status output; what the node does never depends on it
 	Detail  string // human-readable explanation, for logs and status output
 	Actions []Action
 	Wake    time.Duration // maximum time until the next HA cycle
-	// PollPeers requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
+	// PollPeers requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times
+	// out.
 	PollPeers bool
 	// RequestGrants requests failsafe grants from the members of the failsafe list, and RequestVotes requests their votes.
 	// The next cycle starts when the responses have arrived.
 	RequestGrants, RequestVotes bool
 	// Probe names the member whose TimelineInfo should be fetched, if any.
 	Probe string
+	// Exit indicates that the agent's shutdown is complete.
+	Exit bool
+
+	// Service, Finding and Obstacle are what the rule has concluded about the node. Code that has to react to a
+	// conclusion tests these fields, so that a reason code can be added or split without changing any behavior.
+	Service  Service
+	Finding  Finding
+	Obstacle Obstacle
+
+	awaitsTask    bool // the running task is left to finish
+	awaitsVotes   bool // the node requests failsafe votes, or has requested them in vain
+	isUpgradeStep bool // a major upgrade is in control of the data directory
+}
+
+// Service is the role that a node fulfills, if no rule has to change that role first.
+type Service int
+
+// Services.
+const (
+	ServiceNone Service = iota // the node is changing its role, waiting, or out of service
+	// ServicePrimary means that the node is the leader and runs the primary.
+	ServicePrimary
+	// ServicePrimaryUnsettled is like ServicePrimary, but the cluster is paused, a switchover is scheduled, or the lease
+	// rests on failsafe grants.
+	ServicePrimaryUnsettled
+	// ServiceStandbyLeader means that the node is the leader of a standby cluster.
+	ServiceStandbyLeader
+	// ServiceReplica means that the node replicates from the leader as configured.
+	ServiceReplica
+	// ServiceReplicaNotStreaming means that the node is configured to stream from the right upstream, but does not.
+	ServiceReplicaNotStreaming
+)
+
+// IsSteady reports whether the node is healthy and expects no change.
+func (s Service) IsSteady() bool {
+	return s == ServicePrimary || s == ServiceStandbyLeader || s == ServiceReplica
+}
+
+func (s Service) isPrimary() bool { return s == ServicePrimary || s == ServicePrimaryUnsettled }
+func (s Service) isLeader() bool  { return s.isPrimary() || s == ServiceStandbyLeader }
+
+// Finding is what a rule has found to be wrong with the node's data.
+type Finding int
+
+// Findings.
+const (
+	FindingNone           Finding = iota
+	FindingUnusable               // the data directory cannot be read or created, or the initialize key is invalid
+	FindingForeign                // the data belongs to another cluster
+	FindingRestored               // the data is a restored backup, and an operator must decide what happens to it
+	FindingRolledBack             // the data lacks WAL that this node had flushed
+	FindingAheadOfPrimary         // this standby has WAL that its primary has lost
+	FindingDiverged               // the WAL has diverged from the leader's
+	FindingWALMissing             // the WAL that this standby needs next is no longer available
+)
+
+// unusableData returns the decision to leave a data directory alone that cannot be used or created.
+func unusableData(detail string, wake time.Duration) Decision {
+	return Decision{Reason: ReasonDataProblem, Finding: FindingUnusable, Detail: detail, Wake: wake}
+}
+
+// hasAction reports whether d contains an action of type A.
+func hasAction[A Action](d Decision) bool {
+	return slices.ContainsFunc(d.Actions, func(a Action) bool {
+		_, is := a.(A)
+		return is
+	})
 }
 
 // Action is one step of a Decision. Only this package implements it.
@@ -162,11 +231,10 @@ type (
 	}
 	// Fence stops the primary forcibly. The guard escalates from a fast shutdown to an immediate shutdown at the
 	// deadline and then to SIGKILL, and closes the epoch once no process is left. Fencing does not depend on the DCS,
-	// SQL or the disk. If StepDown is not empty, it is the reason why this member then leaves the lease to others for a
-	// while.
+	// SQL or the disk. If StepDown applies, this member then leaves the lease to others for a while.
 	Fence struct {
 		Why      string
-		StepDown string
+		StepDown Cause
 	}
 	// Stop performs a fast shutdown of a replica.
 	Stop struct{}
@@ -185,8 +253,8 @@ type (
 	}
 )
 
-// StartWhilePaused marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries out a
-// restart request for a server that is down.
+// StartWhilePaused marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries
+// out a restart request for a server that is down.
 type StartWhilePaused struct{}
 
 // Request is a kind of operator request to a node.
@@ -272,7 +340,7 @@ func (DropInitialize) String() string    { return "release initialize key" }
 func (a WriteInitialize) String() string { return "write initialize key " + a.SystemID }
 func (a ClearFailover) String() string   { return "clear failover request" }
 func (a SwitchToSite) String() string    { return "request switchover to site " + a.Site }
-func (a Follow) String() string          { return "set upstream to " + upstreamName(a.Member) }
+func (a Follow) String() string          { return "set upstream to " + Upstream(a.Member).describe() }
 func (a Cancel) String() string          { return "cancel task" }
 func (EndPreparation) String() string    { return "end preparation" }
 func (Initdb) String() string            { return "initdb" }

@@ -11,16 +11,16 @@ import (
 // Safety: in an election, degradation only breaks a tie between members with the same WAL. It makes no member eligible
 // or ineligible, so it can neither lose a commit nor leave the cluster without a candidate.
 
-// degradation returns why a member is degraded, or "". Even this node's own state is taken from the DCS. If each member
+// degradation returns why a member is degraded. Even this node's own state is taken from the DCS. If each member
 // used what only it knows, two of them could rank each other first and wait forever.
-func degradation(v View, name string) string {
+func degradation(v View, name string) Cause {
 	m, _ := v.Cluster.Member(name)
-	return m.Degraded
+	return Cause(m.Degraded)
 }
 
 // compareSoundFirst sorts degraded members last.
 func compareSoundFirst(a, b Peer) int {
-	return compareTrueFirst(a.Degraded == "", b.Degraded == "")
+	return compareTrueFirst(!a.Degraded.Applies(), !b.Degraded.Applies())
 }
 
 // switchoverNeedsSoundMember reports whether the running primary is asked for a switchover that must not promote a
@@ -32,31 +32,32 @@ func switchoverNeedsSoundMember(v View) bool {
 	return isDue && !r.AllowDegraded
 }
 
-// sharedWALTimeout is how long a degraded member waits for a sound one to disconnect, and to report the WAL that it was sent.
+// sharedWALTimeout is how long a degraded member waits for a sound one to disconnect, and to report the WAL that it was
+// sent.
 const sharedWALTimeout = 2 * time.Second
 
 // shareWALWithSoundMember runs on a degraded member that has won an election only because it has more WAL. Under write
-// load, that is a matter of chance. It sends the difference to the best sound member, which then wins the tie. There is one
-// attempt for each disconnection from a leader; if it fails, this member is promoted.
+// load, that is a matter of chance. It sends the difference to the best sound member, which then wins the tie. There is
+// one attempt for each disconnection from a leader; if it fails, this member is promoted.
 //
 // Safety: the recipient is still elected by the usual rules, on the position that it reports itself. Both members have
 // disconnected from the leader (rule R15), so the added WAL acknowledges no commit, and a position that the recipient
 // reported earlier still covers every commit that it has acknowledged.
 func shareWALWithSoundMember(v View, c Config) (Decision, bool) {
-	isUnwanted := degradation(v, v.Self.Name) != "" && !failoverNamesThisNode(v)
+	isUnwanted := degradation(v, v.Self.Name).Applies() && !failoverNamesThisNode(v)
 	if !isUnwanted || !v.Server.Disconnected {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonNotBest, PollPeers: true, Wake: minRevokeInterval}
 	last := v.LastTask
 	if last.Kind != TaskDisconnect {
-		hasSent := last.Kind == TaskSendWAL && last.Failed == ""
+		hasSent := last.succeeded(TaskSendWAL)
 		d.Detail = "this node is degraded; waiting for " + last.Member + " to report the WAL that it was sent"
 		return d, hasSent && last.Ago < sharedWALTimeout
 	}
 	end := v.Server.Branch.End
 	for _, p := range EvaluateCandidates(v, c) {
-		isSound := p.Eligible && p.Degraded == ""
+		isSound := p.Eligible && !p.Degraded.Applies()
 		isBehind := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN
 		if !isSound || !isBehind {
 			continue

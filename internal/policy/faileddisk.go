@@ -6,7 +6,8 @@ import (
 )
 
 // A member whose state or data directory has failed is ineligible, so it is passed over or hands over.
-// This file has the rest: it starts nothing that would hang, and does not keep the lease for a shutdown that hangs.
+// The rules in this file keep it from starting a task that would hang on that disk, and from holding the lease forever
+// for a shutdown that hangs.
 
 const textDiskFailed = "the disk of the state or data directory has failed"
 
@@ -32,5 +33,6 @@ func abortDemotionOnFailedDisk(v View) (Decision, bool) {
 		return Decision{}, false
 	}
 	why := fmt.Sprintf("%s, and PostgreSQL has not shut down within %v", textDiskFailed, failedDiskDemotionTimeout)
-	return Decision{Reason: ReasonIneligibleLeader, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: leaderlessCycleInterval}, true
+	return Decision{Reason: ReasonIneligibleLeader, Detail: why, Actions: []Action{Fence{Why: why}},
+		Wake: leaderlessCycleInterval}, true
 }

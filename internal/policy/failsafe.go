@@ -11,9 +11,10 @@ import (
 )
 
 // Failsafe is a node's view of failsafe mode. In this mode a leader that cannot reach the DCS keeps running on grants
-// from the other members, and a candidate needs their votes to acquire an expired lease.
+// from the other members. A grant is a promise not to let another member acquire the lease for one ttl. A candidate
+// therefore needs their votes to acquire an expired lease.
 type Failsafe struct {
-	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
+	List []string // the members that give grants and votes; if empty, grants are void and no votes are needed
 
 	// State of the lease holder.
 	ListPending  bool          // the list in the record differs from the desired list
@@ -44,26 +45,27 @@ type Refusal struct{ Member, Why string }
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
 
-// whyNoVote returns why a member cannot acquire the lease while votes are required (R13), or "" if it can. A candidate
-// needs its own vote. Other members do not wait for one that cannot vote.
-func (f Failsafe) whyNoVote(member string) string {
+// whyNoVote returns why a member cannot acquire the lease while votes are required. A candidate needs its own vote, so
+// it must be in the failsafe list (rule R13). If the other members deferred to one that is not, none would take over.
+func (f Failsafe) whyNoVote(member string) Cause {
 	if len(f.Voters) == 0 || slices.Contains(f.Voters, member) {
-		return ""
+		return noCause
 	}
-	return fmt.Sprintf("it is not in the failsafe member list (%s), and the previous leader may still be running "+
+	return causef("it is not in the failsafe member list (%s), and the previous leader may still be running "+
 		"in failsafe mode", strings.Join(f.Voters, ", "))
 }
 
-// mayLackVotes reports whether a member may be unable to acquire the lease although this node needs no votes. It is not in
-// the list, and if it has lost its state, it cannot tell that every member has confirmed the record (R17).
+// mayLackVotes reports whether a member may be unable to acquire the lease because it is not in the failsafe list. This
+// node may know that no votes are needed, because every member has confirmed the lease record (rule R17). A member that
+// has lost its saved state cannot know that, and keeps waiting for votes that it cannot get.
 func mayLackVotes(v View, member string) bool {
 	list := v.Failsafe.List
 	return v.Lease.Held && len(list) > 0 && !slices.Contains(list, member)
 }
 
-// FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
-// from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
-// the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
+// FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a
+// member key from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA
+// cycle. If the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
 func FailsafeRemovalDelay(d dynconfig.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
 
 // FailsafeListLeader describes the leader for which FailsafeList computes the list.
@@ -76,13 +78,14 @@ type FailsafeListLeader struct {
 }
 
 // FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
-// and can give grants. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members must
-// give a grant, if it contains a Patroni member.
+// and can give grants. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members
+// must give a grant, if it contains a Patroni member.
 //
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
 // So does a member whose disk has failed, because its agent could not start again.
 //
-// A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
+// A leader that has lost its saved grants and votes also leaves the list, because it might break a promise that it has
+// forgotten. It can rejoin after reading a record that does not list it.
 func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
 	if !d.FailsafeMode {
 		return nil, false
@@ -128,25 +131,23 @@ func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[str
 	return urls
 }
 
-// mayAcquire reports whether rule R4 allows an acquisition now, disregarding the votes of R13.
-func (l Lease) mayAcquire() bool { return l.Acquirable || l.NeedVotes }
-
 // followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
 // may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
 // lease.
 func followGrantee(v View, c Config) (Decision, bool) {
 	f, l := v.Failsafe, v.Lease
-	if f.GrantedTo == "" || f.GrantedTo == v.Self.Name || l.Acquirable && !f.GrantedToPatroni {
+	hasGrantee := f.GrantedTo != "" && f.GrantedTo != v.Self.Name
+	wasReplaced := l.Held && l.Holder != f.GrantedTo // Its synchronous standbys have promoted one of themselves.
+	hasEnded := (l.Acquirable || wasReplaced) && !f.GrantedToPatroni
+	if !hasGrantee || hasEnded {
 		return Decision{}, false
-	}
-	if l.Held && l.Holder != f.GrantedTo && !f.GrantedToPatroni {
-		return Decision{}, false // it was replaced before its deadline (rule R15)
 	}
 	leader := f.GrantedTo
 	v.Cluster.Leader.Name = leader
 	d := decideAsFollower(v, c)
-	if d.Reason == ReasonFollower {
-		d.Reason = ReasonFailsafeGranted
+	if d.Service == ServiceReplica {
+		// A cluster whose leader cannot reach the DCS is not steady, and must not continue a rolling restart.
+		d.Reason, d.Service = ReasonFailsafeGranted, ServiceNone
 	}
 	d.Detail = fmt.Sprintf("%s is the leader in failsafe mode (this node's grant expires in %v); %s",
 		leader, roundForDisplay(f.GrantRemaining), d.Detail)
@@ -154,11 +155,11 @@ func followGrantee(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// requestVotes requests votes from the failsafe list (R13) for this node, the best candidate. If they are refused, the
+// requestVotes requests votes from the failsafe list for this node, the best candidate. If they are refused, the
 // decision includes the remedy for the operator.
 func requestVotes(v View) Decision {
 	f := v.Failsafe
-	d := Decision{Reason: ReasonNoLeader, Detail: "no leader; requesting failsafe votes", Wake: voteInterval}
+	d := Decision{Reason: ReasonNoLeader, Detail: "no leader; requesting failsafe votes", Wake: voteInterval, awaitsVotes: true}
 	d.RequestVotes = !f.Voting && (!f.Polled || f.SinceVoteRequest >= voteInterval)
 	if !f.Polled {
 		return d
@@ -168,13 +169,19 @@ func requestVotes(v View) Decision {
 	if v.Lease.Holder == "" || v.Lease.Holder == v.Self.Name {
 		condition = "none of them is running as primary"
 	}
-	var no []string
-	for _, r := range f.Refused {
-		no = append(no, r.Member+": "+r.Why)
+	if len(f.Refused) > 0 {
+		d.Detail += " (" + f.describeRefusals() + ")"
 	}
-	if len(no) > 0 {
-		d.Detail += fmt.Sprintf(" (%s)", strings.Join(no, "; "))
-	}
-	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s (otherwise there will be two primaries)", condition)
+	d.Detail += fmt.Sprintf("; start the missing members, or set failsafe_mode to false if you are certain that %s "+
+		"(otherwise there will be two primaries)", condition)
 	return d
+}
+
+// describeRefusals lists why members have refused their votes.
+func (f Failsafe) describeRefusals() string {
+	refusals := make([]string, len(f.Refused))
+	for i, r := range f.Refused {
+		refusals[i] = r.Member + ": " + r.Why
+	}
+	return strings.Join(refusals, "; ")
 }

@@ -11,7 +11,8 @@ import (
 )
 
 // decideAsFollower decides while another member is the leader. It starts, streams or rewinds only after that member has
-// become a primary and its WAL has been compared with the local WAL.
+// become a primary and its WAL has been compared with the local WAL. PostgreSQL compares only timeline IDs and positions,
+// so it could otherwise replay the leader's WAL on top of different local WAL, which corrupts the data.
 func decideAsFollower(v View, c Config) Decision { return followLeader(v, c, v.Cluster.Leader.Name) }
 
 // followLeader keeps the local server replicating from a leader, which is a member or the primary of the remote
@@ -21,8 +22,7 @@ func followLeader(v View, c Config, name string) Decision {
 	case DataEmpty, DataInterrupted:
 		return decideClone(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
 	case DataInvalid, DataUnknown:
-		return Decision{Reason: ReasonDataProblem, Detail: "the data directory is unusable: " + v.Server.Problem,
-			Wake: c.Dynamic.LoopWait}
+		return unusableData(describeUnusableData(v), c.Dynamic.LoopWait)
 	}
 	if d, ok := holdRestoredData(v, name); ok {
 		return d
@@ -35,7 +35,7 @@ func followLeader(v View, c Config, name string) Decision {
 			Detail: "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case ProcessUnknown:
 		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
-		if v.Server.Responsive && v.Server.Role == RoleReplica { // detaching does not need the guard
+		if v.Server.isResponsiveReplica() { // Detaching does not need the guard.
 			d = detachFromUpstream(v, d, chooseUpstream(v, name))
 		} else if v.Server.StartedAs == RoleReplica && !v.Server.Starting {
 			d = detachUnresponsiveReplica(v, d, chooseUpstream(v, name))
@@ -63,28 +63,34 @@ func chooseUpstream(v View, leader string) string {
 // keepStreaming keeps a running replica streaming from its upstream.
 func keepStreaming(v View, c Config, name string) Decision {
 	want := chooseUpstream(v, name)
-	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal normally wakes this node earlier
-	if v.Server.ParameterTooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
-		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
-		d, _ := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+v.Server.ParameterTooLow)
+	s := v.Server
+	if s.ParameterTooLow.Applies() && s.ReplayPaused && !c.Dynamic.Pause {
+		// PostgreSQL 14 and later pause replay instead of exiting, and would stay paused. A restart takes the primary's
+		// value from pg_control.
+		d := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+s.ParameterTooLow.String())
 		d.Reason = ReasonParameters
 		if wait := timeUntilRetry(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
 		}
 		return d
 	}
-	if v.Server.MissingWAL != "" {
+	if s.MissingWAL.Applies() {
 		return recloneForMissingWAL(v, c, name)
 	}
-	if v.Server.Upstream == want && v.Server.Streaming && v.Server.Slots != "" && !c.Dynamic.Pause {
-		d, _ := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL to copy or drop logical replication slots: "+
-			v.Server.Slots)
+	streamsFromUpstream := s.Upstream.Is(want) && s.Streaming
+	if streamsFromUpstream && s.SlotsNeedRestart.Applies() && !c.Dynamic.Pause {
+		d := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL to copy or drop logical replication slots: "+
+			s.SlotsNeedRestart.String())
 		d.Reason = ReasonSlots
 		return d
 	}
-	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Reconnected || want == "") {
-		d := Decision{Reason: ReasonFollower, Wake: rest,
-			Detail: fmt.Sprintf("this node is a replica %s, at %v", upstreamPhrase(want), v.Server.Branch.End)}
+	// A WAL receiver that has reconnected by itself may have found different WAL there, so that is compared first.
+	isVerified := streamsFromUpstream && !s.Reconnected
+	usesArchiveOnly := want == "" && s.Upstream == NoUpstream
+	if isVerified || usesArchiveOnly {
+		d := Decision{Reason: ReasonFollower, Service: ServiceReplica,
+			Detail: fmt.Sprintf("this node is a replica %s, at %v", upstreamPhrase(want), s.Branch.End)}
+		d.Wake = c.Dynamic.LoopWait + 500*time.Millisecond // The leader's renewal normally wakes this node earlier.
 		if want == "" {
 			d = passOnLeaderHistory(v, d, name)
 		}
@@ -94,7 +100,7 @@ func keepStreaming(v View, c Config, name string) Decision {
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		d = probeLeader(v, d, name, why)
 		if oldUpstreamStopped(v) {
-			return d // the next cycle is at most a second away
+			return d // The next cycle is at most a second away.
 		}
 		return detachFromUpstream(v, d, want)
 	}
@@ -107,17 +113,25 @@ func keepStreaming(v View, c Config, name string) Decision {
 	}
 	switch rel {
 	case ancestry.RelationBehind:
-		if v.Server.Upstream == want && v.Timeline.Age > d.Wake/2 {
-			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
+		// The leader may have advanced since it was probed. Each response starts an HA cycle, so probing without the age
+		// check would be a busy loop.
+		if s.Upstream.Is(want) && v.Timeline.Age > d.Wake/2 {
+			d.Probe = name
 		}
-		d.Actions = []Action{Follow{Member: want, History: v.Timeline.HistoryFile}} // also cuts the WAL receiver's retry delay short
+		// Even if the upstream is unchanged, the reload makes the WAL receiver retry at once.
+		d.Actions = []Action{Follow{Member: want, History: v.Timeline.HistoryFile}}
 	case ancestry.RelationDiverged, ancestry.RelationOtherPromotion, ancestry.RelationRestored:
-		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)+"; stopping PostgreSQL first"
-		d.Actions = []Action{Stop{}}
+		return stopDivergedReplica(describeDivergence(v, name, rel, fork), d.Wake)
 	default:
 		return detachFromUpstream(v, awaitLeaderHistory(v, d, name), want)
 	}
 	return d
+}
+
+// stopDivergedReplica stops a replica so that it can be rewound or cloned.
+func stopDivergedReplica(divergence string, wake time.Duration) Decision {
+	return Decision{Reason: ReasonDiverged, Finding: FindingDiverged, Detail: divergence + "; stopping PostgreSQL first",
+		Actions: []Action{Stop{}}, Wake: wake}
 }
 
 // passOnLeaderHistory lets a replica that does not stream follow a failover. It has no WAL receiver to fetch the leader's
@@ -138,28 +152,28 @@ func passOnLeaderHistory(v View, d Decision, leader string) Decision {
 // mayEndAtFork reports whether all that a running replica has received after the fork may be the first pages of a record.
 // That is usual if the primary fails during a bulk load, and PostgreSQL then follows the new timeline without a restart.
 //
-// Following is safe even if the replica does have a complete record after the fork. PostgreSQL replays its local WAL before
-// it streams, and does not switch to a timeline that forked before its replay position. The next HA cycle then sees that
-// position, and stops the server.
+// Following is safe even if the replica does have a complete record after the fork. PostgreSQL replays its local WAL
+// before it streams, and does not switch to a timeline that forked before its replay position. The next HA cycle then
+// sees that position, and stops the server.
 func mayEndAtFork(s Server, fork wal.Position) bool {
 	end := s.Branch.End
-	return end.Timeline == fork.Timeline && !end.LSN.IsRecordEnd() && s.Replayed != 0 && s.Replayed <= fork.LSN && !s.ReplayPaused
+	endsInPartialRecord := end.Timeline == fork.Timeline && !end.LSN.IsRecordEnd()
+	replayIsBeforeFork := s.Replayed != 0 && s.Replayed <= fork.LSN
+	return endsInPartialRecord && replayIsBeforeFork && !s.ReplayPaused
 }
 
 // pendingWALComparison returns the initial decision for a running replica whose WAL must be compared with the leader's.
 func pendingWALComparison(v View, name, want string) Decision {
-	d := Decision{Reason: ReasonNotStreaming, Wake: time.Second}
 	switch {
-	case v.Server.Upstream != want:
-		d.Reason, d.Wake = ReasonRepointing, leaderlessCycleInterval
-		d.Detail = fmt.Sprintf("switching to the leader %s (current upstream: %s)", name, upstreamName(v.Server.Upstream))
+	case !v.Server.Upstream.Is(want):
+		return Decision{Reason: ReasonRepointing, Wake: leaderlessCycleInterval,
+			Detail: fmt.Sprintf("switching to the leader %s (current upstream: %s)", name, v.Server.Upstream.describe())}
 	case v.Server.Streaming:
-		d.Reason = ReasonFollower
-		d.Detail = fmt.Sprintf("PostgreSQL reconnected to %s; comparing the local WAL with that of %s", want, name)
-	default:
-		d.Detail = fmt.Sprintf("not streaming from the leader %s", name)
+		return Decision{Reason: ReasonFollower, Service: ServiceReplica, Wake: time.Second,
+			Detail: fmt.Sprintf("PostgreSQL reconnected to %s; comparing the local WAL with that of %s", want, name)}
 	}
-	return d
+	return Decision{Reason: ReasonNotStreaming, Service: ServiceReplicaNotStreaming, Wake: time.Second,
+		Detail: "not streaming from the leader " + name}
 }
 
 // recloneForMissingWAL reinitializes a replica whose next WAL is no longer available anywhere.
@@ -168,13 +182,14 @@ func pendingWALComparison(v View, name, want string) Decision {
 // history that includes all local WAL. So this is not the last copy of any data (invariant I16). The old data is
 // preserved.
 func recloneForMissingWAL(v View, c Config, name string) Decision {
-	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.MissingWAL, Wake: c.Dynamic.LoopWait}
+	d := Decision{Reason: ReasonWALMissing, Finding: FindingWALMissing, Detail: v.Server.MissingWAL.String(),
+		Wake: c.Dynamic.LoopWait}
 	switch {
 	case c.Dynamic.Pause:
 		d.Detail += "; this replica will be reinitialized when the cluster is resumed"
 		return d
-	case v.Server.CloneBlocked != "":
-		d.Detail += "; this replica cannot be reinitialized: " + v.Server.CloneBlocked
+	case v.Server.CloneBlocked.Applies():
+		d.Detail += "; this replica cannot be reinitialized: " + v.Server.CloneBlocked.String()
 		return d
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
@@ -187,8 +202,7 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 	if rel, fork := compareWithLeader(v); rel != ancestry.RelationBehind {
 		d.Detail = describeDivergence(v, name, rel, fork)
 		if rel != ancestry.RelationUnknown {
-			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+"; stopping PostgreSQL first", []Action{Stop{}}
-			return d
+			return stopDivergedReplica(d.Detail, d.Wake)
 		}
 		return awaitLeaderHistory(v, d, name)
 	}
@@ -203,16 +217,16 @@ const promotionGracePeriod = 3 * time.Second
 // renewal, which wakes this node.
 func leaderStillPromoting(v View, leader string) bool {
 	m, ok := v.Cluster.Member(leader)
-	return ok && m.Pgregent != "" && m.Role == cluster.RoleReplica && !v.Cluster.Config.StandbyCluster &&
-		v.Lease.Held && v.Lease.Holder == leader &&
-		v.Lease.EpochAge < promotionGracePeriod
+	reportsReplica := ok && m.Pgregent != "" && m.Role == cluster.RoleReplica
+	hasJustAcquired := v.Lease.isHeldBy(leader) && v.Lease.EpochAge < promotionGracePeriod
+	return reportsReplica && hasJustAcquired && !v.Cluster.Config.StandbyCluster
 }
 
 // leaderRecovering reports whether the leader has begun a long crash recovery. It renews its lease as soon as it accepts
 // writes, which wakes this node.
 func leaderRecovering(v View, leader string) bool {
 	m, _ := v.Cluster.Member(leader)
-	return m.Recovering && !v.Store.Failed && v.Lease.Held && v.Lease.Holder == leader
+	return m.Recovering && !v.Store.Failed && v.Lease.isHeldBy(leader)
 }
 
 // probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted or recovering. Each probe
@@ -236,22 +250,27 @@ func probeLeader(v View, d Decision, leader, why string) Decision {
 // would keep retrying the old upstream, and would stream from it if it returned with different WAL at the same
 // positions.
 func detachFromUpstream(v View, d Decision, want string) Decision {
-	other := v.Server.Upstream != want || upstreamWALMayChange(v, want) || v.Server.UpstreamLost || whyDiverged(v) != ""
-	if v.Server.Upstream != "" && other && !v.Server.Streaming {
+	s := v.Server
+	if s.Upstream == NoUpstream || s.Streaming {
+		return d
+	}
+	mayHaveOtherWAL := upstreamWALMayChange(v, want) || s.UpstreamLost || whyDiverged(v).Applies()
+	if !s.Upstream.Is(want) || mayHaveOtherWAL {
 		d.Actions = append(d.Actions, Follow{})
 	}
 	return d
 }
 
 // detachUnresponsiveReplica is like detachFromUpstream for a replica that the agent cannot query. Its WAL receiver may
-// still work, or will when the server resumes, and changing the configuration needs no connection. The replica is not
-// attached again until it responds, so it keeps an upstream whose WAL can only grow.
+// still work, or will when the server resumes, and changing the configuration needs no connection. The replica cannot be
+// attached again until it responds. So that it does not fall behind without need, it keeps an upstream whose WAL can only
+// grow.
 func detachUnresponsiveReplica(v View, d Decision, want string) Decision {
 	last := v.Server.LastUpstream
-	m, _ := v.Cluster.Member(last)
-	mayBeRewinding := leaderMayReplaceWAL(v) && last != cluster.RemotePrimary && m.State != cluster.StateRunning
-	unsafe := v.Server.UpstreamLost || last != "?" && (last != want || mayBeRewinding)
-	if last != "" && unsafe {
+	m, _ := v.Cluster.Member(string(last))
+	mayBeRewinding := leaderMayReplaceWAL(v) && last != RemoteUpstream && m.State != cluster.StateRunning
+	isKnownUnsafe := last != UnknownUpstream && (!last.Is(want) || mayBeRewinding)
+	if last != NoUpstream && (v.Server.UpstreamLost || isKnownUnsafe) {
 		d.Actions = append(d.Actions, Follow{})
 	}
 	return d
@@ -261,7 +280,8 @@ func detachUnresponsiveReplica(v View, d Decision, want string) Decision {
 // grows. A standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
 func upstreamWALMayChange(v View, upstream string) bool {
 	m, _ := v.Cluster.Member(upstream)
-	return leaderMayReplaceWAL(v) || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
+	hasPrimaryWAL := m.Role == cluster.RolePrimary || m.Role == cluster.RoleDemoted
+	return !hasPrimaryWAL || leaderMayReplaceWAL(v)
 }
 
 // leaderMayReplaceWAL reports whether the leader may take its WAL from a remote cluster. A rewind that has begun continues
@@ -280,9 +300,11 @@ func oldUpstreamStopped(v View) bool {
 	if leaderMayReplaceWAL(v) {
 		return false
 	}
-	m, ok := v.Cluster.Member(v.Server.Upstream)
-	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
-		v.Lease.Held && v.Lease.EpochAge < promotionGracePeriod
+	m, ok := v.Cluster.Member(string(v.Server.Upstream))
+	runsPgregent := ok && m.Pgregent != ""
+	isDown := m.State == cluster.StateStopping || m.State == cluster.StateStopped
+	leaderIsNew := v.Lease.Held && v.Lease.EpochAge < promotionGracePeriod
+	return runsPgregent && isDown && leaderIsNew
 }
 
 // awaitLeaderHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so
@@ -304,7 +326,9 @@ func compareWithLeader(v View) (ancestry.Relation, wal.Position) {
 	return ancestry.Compare(localAndLeaderBranches(v))
 }
 
-// localAndLeaderBranches returns the local branch and the leader's, prepared for comparison.
+// localAndLeaderBranches returns the local WAL history and the leader's, for a comparison. If the history files show that
+// both servers have used the same timeline ID for different promotions, it gives those promotions different IDs. The
+// comparison would otherwise take them for the same timeline.
 func localAndLeaderBranches(v View) (local, remote ancestry.Branch) {
 	local, remote = v.Server.Branch, v.Timeline.Branch
 	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
@@ -315,25 +339,6 @@ func localAndLeaderBranches(v View) (local, remote ancestry.Branch) {
 	return local, remote
 }
 
-// upstreamPhrase returns the phrase that follows "replica" in a message.
-func upstreamPhrase(name string) string {
-	if name == "" {
-		return "without an upstream"
-	}
-	return "of " + upstreamName(name)
-}
-
-// upstreamName formats a value of Server.Upstream for a message.
-func upstreamName(name string) string {
-	switch name {
-	case "":
-		return "none"
-	case "?":
-		return "a server outside the cluster"
-	}
-	return name
-}
-
 // decideUnresponsiveFollower decides for a replica that runs but does not respond. A server that is starting up is left
 // alone, unless it is waiting for WAL from a former leader.
 func decideUnresponsiveFollower(v View, c Config, name string) Decision {
@@ -341,14 +346,14 @@ func decideUnresponsiveFollower(v View, c Config, name string) Decision {
 	want := chooseUpstream(v, name)
 	if !v.Server.Starting {
 		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL is running but not responding"
-		if v.Server.LockedOut != "" {
-			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut
+		if v.Server.LockedOut.Applies() {
+			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut.String()
 		}
 		return detachUnresponsiveReplica(v, d, want)
 	}
 	if v.LastTask.Kind == TaskStartReplica && v.LastTask.Member != want && v.LastTask.Ago > 5*time.Second {
 		d.Detail = fmt.Sprintf("restarting PostgreSQL because it is waiting for WAL from an old upstream (%s); the leader is %s",
-			upstreamName(v.LastTask.Member), name)
+			Upstream(v.LastTask.Member).describe(), name)
 		d.Actions = []Action{Stop{}}
 	}
 	return d
@@ -358,10 +363,11 @@ func decideUnresponsiveFollower(v View, c Config, name string) Decision {
 // may be followed. If not, it returns the reason.
 func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 	l := v.Timeline
-	// The response predates the current epoch, even if the same member was the leader then.
-	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.EpochAge
+	// A response from before the current acquisition is outdated even if the same member was the leader then, because that
+	// member may have been rewound or promoted since.
+	predatesEpoch := v.Lease.isHeldBy(name) && l.Age > v.Lease.EpochAge
 	switch {
-	case l.Member != name || l.Age > maxProbeAge || earlier:
+	case l.Member != name || l.Age > maxProbeAge || predatesEpoch:
 		return false, "requesting the timeline history of " + name
 	case !l.Known:
 		return false, "cannot query " + name + ": " + l.Problem
@@ -382,7 +388,7 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 // rejoinAsReplica brings a stopped server back as a replica. It finds the end of the local WAL, compares it with the
 // leader's, and then starts, rewinds or clones.
 func rejoinAsReplica(v View, c Config, name string) Decision {
-	if v.Server.Incomplete != "" {
+	if v.Server.Incomplete.Applies() {
 		return awaitCompleteData(v)
 	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("preparing to rejoin as a replica of %s", name),
@@ -392,7 +398,9 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		if e := v.Retries.lastAttempt(TaskFindWALEnd); e.Failures >= 3 {
 			return decideClone(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
-		// Damaged WAL can make the position too high. The rewind detects that, because its recovery reads all of the WAL.
+		// Reading all WAL of a crashed primary takes long, so only the last segments are read. If earlier WAL is
+		// damaged, the position is too high. That is harmless here, because the crash recovery before a rewind reads
+		// all of the WAL.
 		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), find)
 	}
@@ -405,22 +413,25 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 	rel, fork := compareWithLeader(v)
 	switch rel {
 	case ancestry.RelationBehind:
-		if v.Server.MissingWAL != "" {
-			return decideClone(v, c, name, v.Server.MissingWAL, false)
+		if v.Server.MissingWAL.Applies() {
+			return decideClone(v, c, name, v.Server.MissingWAL.String(), false)
 		}
-		if v.Retries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
+		if v.Retries.needsClone(v.Now) { // A clone would not fix other causes, such as a full disk or a missing binary.
 			return decideClone(v, c, name, v.Retries.lastAttempt(TaskStartReplica).Failed, false)
 		}
-		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(chooseUpstream(v, name)), v.Server.Branch.End)
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{Member: chooseUpstream(v, name), History: v.Timeline.HistoryFile})
+		start := StartReplica{Member: chooseUpstream(v, name), History: v.Timeline.HistoryFile}
+		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(start.Member), v.Server.Branch.End)
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, start)
 	case ancestry.RelationDiverged:
-		d.Reason, d.Detail = ReasonDiverged, describeDivergence(v, name, rel, fork)
+		d.Reason, d.Finding = ReasonDiverged, FindingDiverged
+		d.Detail = describeDivergence(v, name, rel, fork)
 		return rewindOrClone(v, c, d, name, Rewind{Member: name, Fork: fork})
 	case ancestry.RelationOtherPromotion:
 		return decideClone(v, c, name, describeDivergence(v, name, rel, fork)+", which pg_rewind cannot repair", false)
 	case ancestry.RelationRestored:
-		// The newest backup may predate the restore too. Replacing it would take a second clone, which deletes the data that
-		// the first one has preserved.
+		// The copy is taken from the leader, because the newest backup may predate the point-in-time restore too.
+		// Replacing that would take a second clone, which deletes the old data directory that the first one has
+		// preserved.
 		return decideClone(v, c, name, describeDivergence(v, name, rel, fork), true)
 	}
 	return awaitLeaderHistory(v, d, name)

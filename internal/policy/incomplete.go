@@ -7,18 +7,20 @@ import "time"
 // without them would corrupt them. Self.Ineligible keeps it from acquiring the lease.
 
 func describeIncompleteData(v View) string {
-	return "the data directory is incomplete: " + v.Server.Incomplete
+	return "the data directory is incomplete: " + v.Server.Incomplete.String()
 }
 
 // stopIfDataIncomplete stops a standby that runs on an incomplete data directory. That also removes it from the
 // synchronous standbys.
 func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 	s := v.Server
-	runsAsStandby := s.Process == ProcessRunning && s.StartedAs == RoleReplica && s.Role != RolePrimary
-	if s.Incomplete == "" || !runsAsStandby || v.Lease.Open || c.Dynamic.Pause {
+	runsAsStandby := s.runsAs(RoleReplica) && s.Role != RolePrimary
+	isManagedStandby := runsAsStandby && !v.Lease.Open && !c.Dynamic.Pause
+	if !s.Incomplete.Applies() || !isManagedStandby {
 		return Decision{}, false
 	}
-	d := Decision{Reason: ReasonDataIncomplete, Detail: describeIncompleteData(v) + "; stopping PostgreSQL", Wake: leaderlessCycleInterval}
+	d := Decision{Reason: ReasonDataIncomplete, Detail: describeIncompleteData(v) + "; stopping PostgreSQL",
+		Wake: leaderlessCycleInterval}
 	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }
 

@@ -7,43 +7,44 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/ancestry"
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // addLeaseRenewal adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail,
 // requests for failsafe grants. Every decision passes through here, so individual rules need not handle either.
 //
 // Safety: the renewal is the first action, and its failure ends the Decision, so nothing is done under a lease that
-// could not be renewed. Grants are safe whether or not the DCS is reachable (R12). Only lease.Lease extends the
-// deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
-// vote (R13).
+// could not be renewed. Grants are safe whether or not the DCS is reachable: a candidate needs the votes of the same
+// members, and a member does not vote while its grant lasts (rules R12, R13).
 func addLeaseRenewal(v View, c Config, d Decision) Decision {
-	if !v.Lease.Open || v.Lease.Verdict != VerdictHeld || shouldSkipRenewal(v, c, d) {
+	if !v.Lease.isConfirmedHere() || shouldSkipRenewal(v, c, d) {
 		return d
 	}
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
 	switch {
 	case unreachable:
-	case v.Doubt.StateLost: // See MayHaveBeenReplaced.
+	case v.Doubt.StateLost:
+		// The DCS may have forgotten that the standbys have replaced this node, and a renewal would then reinstate it. The
+		// standbys are asked first.
 		d.PollPeers = true
 		d.Wake = minWakeInterval(d.Wake, leaderlessCycleInterval)
 		if v.Doubt.Remaining == 0 {
 			return d // Grants would only keep a primary running whose commits hang.
 		}
 	case !v.Store.Known: // A restarted agent has the record from its guard, but does not know the other keys.
-	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
+	case RenewalOverdue(v) && hasAction[Demote](d):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
-		// Renew even after a rejected read, because rule R1 needs no read. The transaction is conditional on the known
-		// versions of both keys.
+		// A DCS that rejects reads may still accept writes. Renewing without a read is safe, because the transaction
+		// fails if the lease record or the leader key has changed (rule R1).
 		d.Actions = append([]Action{Renew{}}, d.Actions...)
 		d.Wake = minWakeInterval(d.Wake, every)
 	default:
 		d.Wake = minWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
 	if unreachable || RenewalOverdue(v) {
-		// This node may have been replaced before its deadline (rule R15). Its commits then hang, and a client that gives up
-		// waiting is told that they succeeded. The other members can tell it what the DCS cannot.
+		// The synchronous standbys may have replaced this node before its lease has expired (rule R15). Its commits
+		// then hang, and a client that gives up waiting is told that they succeeded. The other members can tell it what
+		// the DCS cannot.
 		isReplaceable := !v.Store.Known || WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name) == ""
 		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
 		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
@@ -52,15 +53,14 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 	return d
 }
 
-func isDemote(a Action) bool { _, is := a.(Demote); return is }
-
 // shouldSkipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or
 // already renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they
 // could not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when
 // the guard has no deadline.
 func shouldSkipRenewal(v View, c Config, d Decision) bool {
-	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
-	if guardUnresponsive || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
+	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone
+	onlyDelaysFailover := guardUnresponsive && !v.Store.Failed && !c.Dynamic.Pause
+	if onlyDelaysFailover || v.Task.Kind == TaskFence || d.Exit {
 		return true
 	}
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
@@ -74,9 +74,17 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 
 // renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
 func renewalDue(v View, c Config) bool {
-	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
-		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
-			primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v) || v.Failsafe.ListPending || v.Lease.Restored)
+	switch {
+	case v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10:
+		return true
+	case v.Store.Failed:
+		return false
+	}
+	standbyAwaitsRenewal := c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v)
+	membersAwaitRenewal := standbyAwaitsRenewal || primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v)
+	historyIsOutdated := promotionUnpublished(v) || lineageUnpublished(v)
+	recordIsOutdated := historyIsOutdated || v.Failsafe.ListPending || v.Lease.Restored
+	return membersAwaitRenewal || recordIsOutdated
 }
 
 // failoverRequestedSinceRenewal reports whether a failover to another member was requested after the last renewal. If the
@@ -107,21 +115,23 @@ func promotionUnpublished(v View) bool {
 // starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
 func lineageUnpublished(v View) bool {
 	meta := v.Lease.Metadata
-	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
-	now := ancestry.ForStandbyLeader(meta, v.Server.Branch, receives)
-	stillRemote := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
-	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || stillRemote) &&
-		(!meta.StandbyLeader || !ancestry.SameLineage(meta, now))
+	streamsFromRemote := v.Server.Streaming && v.Server.Upstream == RemoteUpstream
+	receivesRemoteWAL := streamsFromRemote || v.Cluster.Config.Remote.Host == "" // Without a host, it uses the archive.
+	current := ancestry.ForStandbyLeader(meta, v.Server.Branch, receivesRemoteWAL)
+	awaitsFirstPromotion := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
+	isStandbyLeader := !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
+	isRecorded := meta.StandbyLeader && ancestry.SameLineage(meta, current)
+	return isStandbyLeader && !isRecorded
 }
 
 // primaryStartUnpublished reports whether the local server began to accept writes after the last renewal. An immediate
 // renewal wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next
 // probe.
 func primaryStartUnpublished(v View) bool {
-	if !v.Server.Responsive || v.Server.Role != RolePrimary || v.LastTask.Failed != "" || v.Lease.SinceRenewal <= v.LastTask.Ago {
-		return false
-	}
-	return v.LastTask.Kind == TaskPromote || v.LastTask.Kind == TaskStartPrimary || v.LastTask.Kind == TaskRestart
+	last := v.LastTask
+	acceptsWrites := v.Server.Responsive && v.Server.Role == RolePrimary
+	hasStarted := last.succeeded(TaskPromote) || last.succeeded(TaskStartPrimary) || last.succeeded(TaskRestart)
+	return acceptsWrites && hasStarted && last.Ago < v.Lease.SinceRenewal
 }
 
 // lostSyncStandbySinceRenewal reports whether a synchronous standby has disconnected since the last renewal. It may
@@ -157,9 +167,14 @@ func requestGrants(v View, c Config, d Decision) Decision {
 	} else if v.Store.Failed {
 		why = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
 	}
+	isRoutine := d.Service == ServicePrimary
+	if isRoutine && f.Extended && len(f.Granted) > 0 {
+		d.Service = ServicePrimaryUnsettled
+	}
+	// The rest only explains the situation. A reason that says more than "leader" or "DCS unreachable" is kept.
 	switch {
 	case len(f.Granted) == 0:
-	case f.Extended && (d.Reason == ReasonLeader || d.Reason == ReasonDCSUnreachable):
+	case f.Extended && (isRoutine || d.Reason == ReasonDCSUnreachable):
 		d.Reason, d.Detail = ReasonFailsafe, fmt.Sprintf("%s; this node remains the leader on failsafe grants from %s", why,
 			strings.Join(f.Granted, ", "))
 	case !f.Extended:

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// After a clean shutdown, the leader records the end of its WAL when it releases the lease. It does so too when it hands
-// over after a crash (see needsAllWAL). All of that WAL may have been acknowledged and it still exists, so it is not
-// given up merely because another member is ready first.
+// After a clean shutdown, the leader records the end of its WAL when it releases the lease. It does so too when it
+// hands over after a crash, unless synchronous replication makes that unnecessary. All of that WAL may have been
+// acknowledged and it still exists, so it is not given up merely because another member is ready first.
 //
 // Safety (invariant I15): after such a release,
 //   - a member that has all of the WAL may acquire the lease, the switchover target first;
@@ -29,25 +29,24 @@ func missingWALBytes(v View) int64 { return missingWALBytesAt(v, v.Server.Branch
 // missingWALBytesAt is like missingWALBytes for a member whose WAL ends at the given position.
 func missingWALBytesAt(v View, at wal.LSN) int64 {
 	end := v.Lease.Metadata.End.LSN
-	if v.Lease.Held || !v.Lease.Present || end <= at {
+	if !v.Lease.isReleased() || end <= at {
 		return 0
 	}
 	return int64(end - at)
 }
 
-// releaseAction returns the Release for a closed epoch of which nothing is running. It records the end of the WAL,
+// releaseAction returns the Release for a leader whose primary has stopped for good. It records the end of the WAL,
 // unless other members should not wait for that WAL: this node cannot be the leader, or its WAL has diverged from the
 // cluster's lineage. That happens if a Patroni member was the leader meanwhile, or the remote cluster has diverged.
 func releaseAction(v View) Release {
 	b, last := v.Server.Branch, v.LastTask
+	hasDiverged := whyOffHistory(v.Cluster.History.Lines, b.History, b.End).Applies() || whyDiverged(v).Applies()
 	switch {
 	case IsRolledBack(v):
 		return Release{Unable: true}
-	case last.Kind == TaskDemote && last.Failed == "" && last.Ago < 30*time.Second:
+	case last.succeeded(TaskDemote) && last.Ago < demotionValidity:
 		return Release{Target: last.Member, End: b.End}
-	case v.Server.Incomplete != "":
-		return Release{Unable: true}
-	case v.Self.StepDown != "" || whyOffHistory(v.Cluster.History.Lines, b.History, b.End) != "" || whyDiverged(v) != "":
+	case v.Server.Incomplete.Applies(), v.Self.StepDown.Applies(), hasDiverged:
 		return Release{Unable: true}
 	}
 	return Release{End: b.End, Crashed: b.End.LSN != 0 && hasCrashed(v)}
@@ -66,10 +65,12 @@ func resumableLastLeader(v View, c Config) string {
 		return ""
 	}
 	elapsed := v.timeSinceRelease()
-	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // time during which it was absent does not count
+	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // It could not resume while it was absent.
 		elapsed = min(elapsed, presentFor)
 	}
-	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) { // outlasts withinDeferralPeriod
+	// An unhealthy previous leader first leaves the lease to others (see withinDeferralPeriod). This timeout is longer, or
+	// its WAL would be given up before it had tried to resume.
+	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) {
 		return ""
 	}
 	return m.Name
@@ -88,8 +89,9 @@ func (v View) timeSinceRelease() time.Duration {
 // have to resume as the leader.
 func mayResumeAsLeader(v View) bool {
 	n := v.Lease.Metadata
-	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&
-		n.Target != v.Self.Name
+	releasedHere := v.Lease.isReleased() && v.Lease.Holder == v.Self.Name
+	namesSuccessor := n.Target != "" && n.Target != v.Self.Name
+	return releasedHere && namesSuccessor && n.End.LSN != 0
 }
 
 // awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
@@ -100,7 +102,7 @@ func awaitLastLeader(v View, last string) Decision {
 			"%s cannot resume, stop its agent or run pgregent failover",
 		last, n.End, v.Server.Branch.End, last)}
 	if n.Target == v.Self.Name && v.Lease.VersionAge < time.Second {
-		d.Wake = 10 * time.Millisecond // the remaining WAL is in transit, and clients are waiting
+		d.Wake = 10 * time.Millisecond // The remaining WAL is in transit, and clients are waiting.
 	}
 	return d
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // decideAsLeader decides for the node that holds the lease.
@@ -17,7 +18,7 @@ func decideAsLeader(v View, c Config) Decision {
 			Wake: leaderlessCycleInterval}
 	}
 	s := v.Server
-	if s.Data == DataEmpty || s.Data == DataInterrupted || s.Data == DataInvalid {
+	if s.hasNoData() || s.Data == DataInvalid {
 		return stepDownWithoutData(v)
 	}
 	switch {
@@ -27,7 +28,7 @@ func decideAsLeader(v View, c Config) Decision {
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: leaderlessCycleInterval}
-	case s.Incomplete != "" && s.Process == ProcessNone:
+	case s.Incomplete.Applies() && s.Process == ProcessNone:
 		return decideLeaderWithIncompleteData(v, c)
 	case c.Dynamic.StandbyCluster:
 		return decideAsStandbyLeader(v, c)
@@ -48,14 +49,14 @@ func decideAsLeader(v View, c Config) Decision {
 // decideHealthyPrimary decides for a healthy primary. Operator requests come before routine work.
 func decideHealthyPrimary(v View, c Config) Decision {
 	if d, ok := handleSwitchover(v, c); ok {
-		if d.Reason == ReasonScheduled {
+		if d.Service.isPrimary() { // The switchover is not due yet, and must not hold up a scheduled restart.
 			d = handleScheduledRestart(v, c, d)
 		}
 		return d
 	}
-	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("this node is the leader (epoch %d, WAL position %v)", v.Lease.Epoch,
-		v.Server.Branch.End)}
-	if v.Self.Ineligible != "" || v.Self.StepDown != "" {
+	d := Decision{Reason: ReasonLeader, Service: ServicePrimary,
+		Detail: fmt.Sprintf("this node is the leader (epoch %d, WAL position %v)", v.Lease.Epoch, v.Server.Branch.End)}
+	if v.Self.shouldNotLead() {
 		return decideIneligibleLeader(v, c)
 	}
 	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
@@ -71,10 +72,10 @@ func decideHealthyPrimary(v View, c Config) Decision {
 // decideIneligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than
 // none.
 func decideIneligibleLeader(v View, c Config) Decision {
-	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
-		Wake: c.Dynamic.LoopWait}
-	if v.Self.Ineligible == "" {
-		d.Detail = "this node should step down as leader: " + v.Self.StepDown
+	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible.String(),
+		PollPeers: !peersFresh(v), Wake: c.Dynamic.LoopWait}
+	if !v.Self.Ineligible.Applies() {
+		d.Detail = "this node should step down as leader: " + v.Self.StepDown.String()
 	}
 	if d.PollPeers {
 		return d
@@ -99,26 +100,17 @@ func stepDownWithoutData(v View) Decision {
 	return d
 }
 
-// decidePromotion promotes the local replica, provided that enough of the lease remains (invariant I12).
+// decidePromotion promotes the local replica of the node that has acquired the lease. It checks the WAL once more, because
+// the replica may have received or lost WAL since the election, and would then continue a history that the cluster has
+// abandoned (invariant I12).
 func decidePromotion(v View, c Config) Decision {
 	if d, ok := releaseIfRolledBack(v, c); ok {
 		return d
 	}
 	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("acquired the lease (epoch %d); promoting PostgreSQL at %v",
 		v.Lease.Epoch, v.Server.Branch.End)}
-	// The ID distinguishes this promotion from others to the same timeline ID. It is written to the lease record before
-	// the promotion. Otherwise a primary that failed before publishing it would leave WAL that is indistinguishable
-	// from its successor's.
 	p := nextPromotion(v)
-	p.ID = cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
-	if slices.ContainsFunc(v.Server.Branch.Promotions, func(promotion cluster.Promotion) bool {
-		return promotion.ID == p.ID && promotion.Timeline < p.Timeline
-	}) {
-		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
-	}
-	for slices.Contains(v.Lease.Metadata.Discarded, p.ID) {
-		p.ID += "+" // So does one whose predecessor was erased by a rewind to a remote cluster.
-	}
+	p.ID = uniquePromotionID(v, p.Timeline)
 	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		d.Detail = "releasing the lease instead of promoting: " + v.LastTask.Failed
@@ -128,21 +120,22 @@ func decidePromotion(v View, c Config) Decision {
 		d.Detail = "releasing the lease instead of promoting: " + textDiskFailed
 		return abandonPromotion(v, c, d, textDiskFailed)
 	}
-	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
+	if v.Server.Incomplete.Applies() && v.Server.StartedAs != RolePrimary {
 		d.Reason = ReasonDataIncomplete
 		d.Detail = describeIncompleteData(v) + "; releasing the lease instead of promoting"
 		d.Actions = []Action{Release{}}
 		return d
 	}
-	if why := whyPromotionDiverges(v, p, announced); why != "" && !v.Server.Restore.Present {
-		if (v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader) && !peersFresh(v) {
-			d.PollPeers, d.Wake = true, leaderlessCycleInterval // see effectiveMetadata
+	if why := whyPromotionDiverges(v, p, announced); why.Applies() && !v.Server.Restore.Present {
+		// The other members may show that the promotion from which this node seems to have diverged never happened.
+		if recordsLineage(v) && !peersFresh(v) {
+			d.PollPeers, d.Wake = true, leaderlessCycleInterval
 			return d
 		}
-		d.Detail = "releasing the lease because this node cannot be promoted: " + why
-		return abandonPromotion(v, c, d, why)
+		d.Detail = "releasing the lease because this node cannot be promoted: " + why.String()
+		return abandonPromotion(v, c, d, why.String())
 	}
-	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
+	if leaseExpiresSoon(v) { // The server would be fenced during its promotion, and leave a timeline that nobody continues.
 		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
 		d.Wake = leaderlessCycleInterval
 		return d
@@ -150,28 +143,44 @@ func decidePromotion(v View, c Config) Decision {
 	if d, more := awaitRemoteWAL(v, d); more {
 		return d
 	}
+	// The promotion is written to the lease record before it happens. Otherwise a primary that failed right after it would
+	// leave WAL that cannot be told from its successor's, which gets the same timeline ID.
 	if !announced {
 		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
 		d.Actions, d.Wake = []Action{Renew{Announce: p}}, leaderlessCycleInterval
 		return d
 	}
 	d = startTaskUnlessBackingOff(v, TaskPromote, d, Promote{Promotion: p})
-	if v.LastTask.Kind == TaskPromote && v.LastTask.Failed != "" && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
+	if v.LastTask.failed(TaskPromote) && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
 		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stepping down so that another member can try",
 			v.LastTask.Failures, v.LastTask.Failed)
-		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.LastTask.Failed}}
-		return d
+		d.Actions = []Action{Fence{Why: d.Detail, StepDown: causef("its promotion failed: %s", v.LastTask.Failed)}}
 	}
 	return d
 }
 
-// whyPromotionDiverges is like whyDiverged for the lease holder that is about to make promotion p. An announcement covers
-// only the WAL that the server had at the time. What its WAL receiver has delivered since is compared with the lineage
-// that the announcement replaced (invariant I12).
-func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) string {
+// uniquePromotionID returns the ID of this node's promotion to the given timeline. The ID tells promotions apart that
+// PostgreSQL numbers alike, so it must never be used twice.
+func uniquePromotionID(v View, to wal.Timeline) string {
+	id := cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
+	isEarlierUse := func(p cluster.Promotion) bool { return p.ID == id && p.Timeline < to }
+	if slices.ContainsFunc(v.Server.Branch.Promotions, isEarlierUse) { // It was promoted before under the same lease.
+		id += fmt.Sprintf("+%d", to)
+	}
+	// A rewind to a remote cluster erases promotions from the local history, but other members may still have them.
+	for slices.Contains(v.Lease.Metadata.Discarded, id) {
+		id += "+"
+	}
+	return id
+}
+
+// whyPromotionDiverges returns why promotion p would continue WAL that the cluster has abandoned. Once p is announced in
+// the lease record, the local WAL always agrees with the record. But the WAL receiver may have delivered more WAL since,
+// which nothing has checked. That WAL is compared with the record as it was before the announcement (invariant I12).
+func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) Cause {
 	if announced {
 		if p.LSN <= v.Lease.Metadata.Promotion.LSN {
-			return ""
+			return noCause
 		}
 		v.Lease.Metadata = ancestry.WithoutPromotion(v.Lease.Metadata)
 	}
@@ -188,7 +197,7 @@ func nextPromotion(v View) cluster.Promotion {
 // still complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster
 // is paused.
 func abandonPromotion(v View, c Config, d Decision, why string) Decision {
-	d.Reason = ReasonNotEligible
+	d.Reason, d.Obstacle = ReasonNotEligible, ObstacleIneligible
 	switch {
 	case v.Server.StartedAs != RolePrimary:
 		d.Actions = []Action{Release{}}
@@ -210,16 +219,18 @@ func decideUnresponsiveLeader(v View, c Config) Decision {
 	limit := primaryStartTimeout(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not responded for %v (timeout %v)",
 		roundForDisplay(v.Server.DownFor), limit), Wake: time.Second}
-	if v.Server.LockedOut != "" {
+	if v.Server.LockedOut.Applies() {
 		d.Reason = ReasonUnresponsive
 		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
 			roundForDisplay(v.Server.DownFor), limit, v.Server.LockedOut)
 	}
 	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
-	if overdue || v.Self.StepDown != "" && v.Server.DownFor > unresponsiveTimeout {
+	// With a full disk, a server may start but reject all connections, and waiting for the start timeout would not help.
+	isHopeless := v.Self.StepDown.Applies() && v.Server.DownFor > unresponsiveTimeout
+	if overdue || isHopeless {
 		d.Reason = ReasonStartTimeout
-		if v.Self.StepDown != "" { // with a full disk, a server may start but reject all connections
-			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown
+		if v.Self.StepDown.Applies() {
+			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown.String()
 		}
 		if !peersFresh(v) {
 			d.PollPeers = true
@@ -250,15 +261,15 @@ func decideLeaderDown(v View, c Config) Decision {
 		return d
 	}
 	limit := primaryStartTimeout(v, c)
-	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
-	// other failure, the start is retried.
+	// Before the start timeout, the lease is given up only for a failure that also makes this node defer to others in the
+	// election. After any other failure it would win that election and be no better off, so the start is retried.
 	broken := v.Self.StepDown
 	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
-	if overdue || broken != "" {
+	if overdue || broken.Applies() {
 		d := Decision{Reason: ReasonStartTimeout,
 			Detail: fmt.Sprintf("PostgreSQL has been down for %v (timeout %v)", roundForDisplay(v.Server.DownFor), limit)}
-		if broken != "" {
-			d.Reason, d.Detail = ReasonStartFailed, broken
+		if broken.Applies() {
+			d.Reason, d.Detail = ReasonStartFailed, broken.String()
 		}
 		if !peersFresh(v) {
 			d.PollPeers, d.Wake = true, time.Second
@@ -269,7 +280,9 @@ func decideLeaderDown(v View, c Config) Decision {
 			d.Actions = []Action{Release{Unable: true}}
 			return d
 		}
-		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && timeUntilRetry(v, TaskFindWALEnd) == 0 {
+		// A stopped member may take over early only if it has all of the local WAL, so the end of that WAL must be known.
+		endUnknown := v.Server.Data == DataReady && v.Server.Branch.End.LSN == 0
+		if broken.Applies() && endUnknown && timeUntilRetry(v, TaskFindWALEnd) == 0 {
 			d.Detail += "; finding the end of the local WAL"
 			d.Actions = []Action{FindWALEnd{}}
 			return d
@@ -300,7 +313,9 @@ func startLeader(v View, c Config) Decision {
 func replacementLeader(v View, c Config, overdue bool) (name string, ok bool) {
 	local := v.Server.Branch.End.LSN
 	for _, p := range EvaluateCandidates(v, c) {
-		if p.Eligible && (p.Running || overdue || local != 0 && p.End.LSN >= local) {
+		hasAllWAL := local != 0 && p.End.LSN >= local
+		isAcceptable := p.Running || overdue || hasAllWAL
+		if p.Eligible && isAcceptable {
 			return p.Name, true
 		}
 	}

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"time"
 )
 
 // Tools that upgrade a Patroni cluster pause it, stop the primary, run pg_upgrade, and delete the initialize key or all
@@ -15,21 +14,25 @@ import (
 func hasReplacedData(v View) bool {
 	previous := v.Lease.Metadata.Flushed.SystemID
 	differs := v.Server.Data == DataReady && previous != "" && previous != v.Server.SystemID
-	return differs && v.Lease.Present && !v.Cluster.Initialize.Valid() && !v.Server.Restore.Present
+	onlyInitializeDeleted := v.Lease.Present && !v.Cluster.Initialize.Valid()
+	return differs && onlyInitializeDeleted && !v.Server.Restore.Present
 }
 
 // isUpgradedPrimary reports whether this node was the last leader and now has a primary's data of a newer major version.
 // Other replaced data, such as a package's default cluster or a wrong mount, must not become the cluster unasked.
 func isUpgradedPrimary(v View) bool {
-	previous := v.Lease.Metadata.Flushed.Major // 0 if the controller does not report it
-	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && previous != 0 && v.Server.Major > previous
+	previous := v.Lease.Metadata.Flushed.Major // It is 0 if the controller does not report the version.
+	isNewer := previous != 0 && v.Server.Major > previous
+	return v.Lease.Holder == v.Self.Name && v.Server.WasPrimary && isNewer
 }
 
 // mayInitializeWhilePaused reports whether a restart request may start the stopped server as the primary of a new
 // database system. Tools start the upgraded primary that way before they resume the cluster.
 func mayInitializeWhilePaused(v View) bool {
 	dcsIsEmpty := !v.Cluster.Initialize.Present && !v.Lease.Present
-	return hasReplacedData(v) && isUpgradedPrimary(v) || dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
+	mayAdoptData := dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
+	wasUpgraded := hasReplacedData(v) && isUpgradedPrimary(v)
+	return mayAdoptData || wasUpgraded
 }
 
 // decideAfterMajorUpgrade makes the upgraded primary the leader of a new database system.
@@ -38,12 +41,12 @@ func mayInitializeWhilePaused(v View) bool {
 // does so unasked: the other members have at most a copy of its upgraded data, which may be incomplete.
 func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 	s := v.Server
-	started := s.StartPending && s.Process == ProcessNone || s.Role == RolePrimary
+	started := s.awaitsRequestedStart() || s.Role == RolePrimary
 	switch {
 	case c.Dynamic.StandbyCluster:
 		return Decision{}, false
 	case !hasReplacedData(v):
-		if c.Dynamic.Pause && s.StartPending && s.Process == ProcessNone && mayInitializeWhilePaused(v) {
+		if c.Dynamic.Pause && s.awaitsRequestedStart() && mayInitializeWhilePaused(v) {
 			return decideBootstrap(v, c), true
 		}
 		return Decision{}, false
@@ -53,41 +56,44 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 	case c.Dynamic.Pause && !started && !failoverNamesThisNode(v):
 		return Decision{Reason: ReasonPaused,
 			Detail: "the cluster is paused; the data directory holds a new database system, as after a major upgrade"}, true
-	case !isUpgradedPrimary(v) && !failoverRequestedAfterRestore(v):
-		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
+	case !isUpgradedPrimary(v) && !operatorForcedThisNode(v):
+		return ineligible(fmt.Sprintf(
 			"the data directory holds another database system, and is not the upgraded primary of the previous leader, %s; "+
 				"start that primary, or continue from this data with pgregent failover --candidate %s --force",
-			v.Lease.Holder, v.Self.Name)}, true
-	case v.Self.Ineligible != "":
-		return skipLeaderRace(v, ReasonNotEligible, textIneligible+v.Self.Ineligible), true
-	case s.Process == ProcessUnknown || s.Process == ProcessOrphans:
+			v.Lease.Holder, v.Self.Name)), true
+	case v.Self.Ineligible.Applies():
+		return skipLeaderRace(v, ineligible(textIneligible+v.Self.Ineligible.String())), true
+	case s.mayHaveStrayProcesses():
 		return Decision{}, false
 	}
-	acquire := Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()}
-	return tryAcquire(v, c, acquire, "the initialize key was deleted, and this node has a new database system, as after a "+
-		"major upgrade; initializing the DCS from it"), true
+	return tryAcquire(v, c, candidacy{
+		acquire: Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()},
+		detail: "the initialize key was deleted, and this node has a new database system, as after a major upgrade; " +
+			"initializing the DCS from it",
+	}), true
 }
 
-// whyVersionMayBeOld returns why the local data may predate a major upgrade, or "".
-func whyVersionMayBeOld(v View) string {
+// whyVersionMayBeOld returns why the local data may predate a major upgrade.
+func whyVersionMayBeOld(v View) Cause {
 	own, holder, deleted := v.Server.Major, v.Lease.Holder, !v.Cluster.Initialize.Present
 	if own == 0 {
-		return "" // The controller does not report it.
+		return noCause // The controller does not report the version.
 	}
 	for _, m := range v.Cluster.Members {
-		// While the key exists, a stray data directory on some other member must not prevent a failover.
-		if m.DataMajor > own && m.Name != v.Self.Name && (deleted || m.Name == holder) {
-			return fmt.Sprintf("it has data of PostgreSQL %d, and %s has been upgraded to %d", own, m.Name, m.DataMajor)
+		// While the initialize key exists, a stray data directory on some other member must not prevent a failover.
+		mayBeUpgradedPrimary := m.Name != v.Self.Name && (deleted || m.Name == holder)
+		if mayBeUpgradedPrimary && m.DataMajor > own {
+			return causef("it has data of PostgreSQL %d, and %s has been upgraded to %d", own, m.Name, m.DataMajor)
 		}
 	}
 	// The upgraded member may be down. It was the last leader, and released the lease when its primary stopped.
 	last, _ := v.Cluster.Member(holder)
-	notUpgraded := holder == v.Self.Name || last.DataMajor != 0
-	if deleted && v.Lease.Present && !v.Lease.Held && !notUpgraded {
-		return fmt.Sprintf("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
+	holderVersionUnknown := holder != v.Self.Name && last.DataMajor == 0
+	if deleted && v.Lease.isReleased() && holderVersionUnknown {
+		return causef("the initialize key was deleted after the previous leader, %s, had stopped, so that member may "+
 			"have been upgraded to another major version", holder)
 	}
-	return ""
+	return noCause
 }
 
 // foreignDataRemedy returns the remedy for a data directory that does not match the initialize key.
@@ -98,17 +104,4 @@ func foreignDataRemedy(v View) string {
 			"otherwise " + remedy
 	}
 	return remedy
-}
-
-// reacquireForManualStart decides for a primary that an operator has started again while the cluster is paused. The
-// member takes back the lease that it released when the server stopped, so that the end of the pause does not fence it.
-func reacquireForManualStart(v View, c Config) (Decision, bool) {
-	releasedHere := v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Target == ""
-	isFree := v.Cluster.Leader.Name == "" && v.Lease.Acquirable && !v.Cluster.Failover.Requested()
-	if !releasedHere || !isFree || v.Cluster.HasOtherPrimary(v.Self.Name) ||
-		v.Server.Role != RolePrimary || !mayContinueTimeline(v) || c.Dynamic.StandbyCluster ||
-		whySelfIneligible(v, c, false) != "" {
-		return Decision{}, false
-	}
-	return acquireLease(v, c, "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"), true
 }

@@ -2,15 +2,13 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
-	"strings"
 	"time"
 )
 
 // ineligibleCandidateTimeout is how long a candidate may be ineligible before it refuses the request that names it.
 const ineligibleCandidateTimeout = 5 * time.Second
 
-// FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list (R13).
+// FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list.
 const FailsafeRemedy = "start the missing members; or, only if you are certain that the previous leader is down " +
 	"(otherwise both accept writes), run `pgregent edit-config --force -s failsafe_mode=false`, wait one ttl, " +
 	"and repeat the failover if there is still no leader"
@@ -24,12 +22,13 @@ func needsFailoverRequest(v View, c Config, name string) bool {
 	isLeader := v.Lease.Open || runsPrimary(v)
 	// A switchover promises to lose nothing, so it does not authorize the replacement of a leader that has failed.
 	valid := r.Leader == "" || isLeader || hasHandedOver(v, r.Leader, name)
-	named := r.Candidate == name || r.Candidate == "" && isLeader
-	requested := r.Requested() && failoverRequestDue(v) && valid && named
+	leaderChooses := r.Candidate == "" && isLeader
+	named := r.Candidate == name || leaderChooses
+	requested := hasDueFailoverRequest(v) && valid && named
 	return c.Dynamic.ManualFailover && name != lastLeader(v) && !requested
 }
 
-// hasHandedOver reports whether the leader of a switchover request has stopped in order, so that the candidate can take
+// hasHandedOver reports whether the leader of a switchover request has stopped gracefully, so that the candidate can take
 // over without loss. Only the candidate itself checks its WAL.
 func hasHandedOver(v View, leader, candidate string) bool {
 	if p, ok := peerByName(v, leader); ok && p.Patroni {
@@ -56,57 +55,55 @@ func lastLeader(v View) string {
 }
 
 // refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
-// operator. While the cluster has a leader, the leader does that (see handleSwitchover). d is the decision without a
-// refusal.
+// operator. The request would otherwise take effect whenever the obstacle ends, however much later. While the cluster has
+// a leader, the leader refuses instead (see handleSwitchover). d is the decision without a refusal, and is replaced only
+// if it has no actions.
 func refuseFailover(v View, c Config, d Decision) Decision {
 	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping
-	if !failoverNamesThisNode(v) || !leaderless || !idle || v.Store.Failed {
+	isOwnRequest := failoverNamesThisNode(v) && leaderless && !v.Store.Failed
+	if !isOwnRequest || !idle {
 		return d
 	}
 	why := whyFailoverRefused(v, c, d)
-	if why == "" {
+	if !why.Applies() {
 		return d
 	}
-	why = fmt.Sprintf("%s cannot become the leader: %s", v.Self.Name, why)
-	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-		Wake: leaderlessCycleInterval}
+	return refuseLeaderChange("%s cannot become the leader: %s", v.Self.Name, why)
 }
 
-// whyFailoverRefused returns why the request has to be refused, or "" if it may still succeed.
-func whyFailoverRefused(v View, c Config, d Decision) string {
+// whyFailoverRefused returns why the request has to be refused. It does not apply while the request may still succeed.
+func whyFailoverRefused(v View, c Config, d Decision) Cause {
 	f := v.Failsafe
-	if why := f.whyNoVote(v.Self.Name); why != "" {
+	if why := f.whyNoVote(v.Self.Name); why.Applies() {
 		return why + "; " + FailsafeRemedy
 	}
 	polledSinceRequest := f.Polled && !f.Voting && f.SinceVoteRequest <= v.RequestedFor
-	if d.Reason == ReasonWaitVotes && polledSinceRequest {
-		refusals := make([]string, len(f.Refused))
-		for i, r := range f.Refused {
-			refusals[i] = r.Member + ": " + r.Why
-		}
-		return fmt.Sprintf("failsafe votes are missing (%s); %s", strings.Join(refusals, "; "),
-			FailsafeRemedy)
+	if d.awaitsVotes && polledSinceRequest {
+		return causef("failsafe votes are missing (%s); %s", f.describeRefusals(), FailsafeRemedy)
 	}
-	// A grant to a leader that has died expires within a ttl, like its lease. One that lasts longer was renewed.
+	// A grant to a leader that has died expires within a ttl, like its lease. One that lasts longer was renewed, so that
+	// leader is alive.
 	granted := f.GrantedTo != "" && (!v.Lease.Acquirable || f.GrantedToPatroni)
 	if granted && v.RequestedFor+f.GrantRemaining > c.Dynamic.TTL {
-		return fmt.Sprintf("%s is running on a failsafe grant of this member; restore its access to the DCS or stop "+
+		return causef("%s is running on a failsafe grant of this member; restore its access to the DCS or stop "+
 			"it, then repeat the failover", f.GrantedTo)
 	}
 
-	// After a release, the candidate and then the previous leader each have releaseTargetTimeout to acquire the lease.
-	handingOver := v.Lease.Present && !v.Lease.Held && v.timeSinceRelease() <= 2*releaseTargetTimeout(c)
+	// After a release, the candidate and then the previous leader each have releaseTargetTimeout to acquire the lease. An
+	// obstacle during that time is usually WAL that is still in transit.
+	handingOver := v.Lease.isReleased() && v.timeSinceRelease() <= 2*releaseTargetTimeout(c)
 	if v.RequestedFor <= ineligibleCandidateTimeout || handingOver {
-		return ""
+		return noCause
 	}
-	switch d.Reason {
-	case ReasonWaitMembers:
-		if needsOperator := v.Doubt.StateLost || v.Doubt.InMinority; needsOperator && !failoverRequestedAfterRestore(v) {
-			return "the request is older than the doubt about the lease record; " + d.Detail
-		}
-	case ReasonNotEligible, ReasonWaitTarget, ReasonRestored, ReasonForeignData, ReasonDataProblem:
-		return d.IneligibilityDetail()
+	onlyOperatorCanConfirm := v.Doubt.StateLost || v.Doubt.InMinority
+	mustDefer := d.Obstacle == ObstacleLacksWAL || d.Obstacle == ObstacleReserved
+	hasWrongData := d.Finding == FindingRestored || d.Finding == FindingForeign || d.Finding == FindingUnusable
+	switch {
+	case d.Obstacle == ObstacleUnconfirmed && onlyOperatorCanConfirm && !operatorForcedThisNode(v):
+		return causef("the request is older than the doubt about the lease record; %s", d.Detail)
+	case d.Obstacle.Disqualifies(), mustDefer, hasWrongData:
+		return Cause(d.IneligibilityDetail())
 	}
-	return ""
+	return noCause
 }

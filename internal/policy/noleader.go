@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -13,72 +12,56 @@ func decideWithoutLeader(v View, c Config) Decision {
 	if d, ok := prepareForLeaderRace(v, c); ok {
 		return d
 	}
-	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.CanCloneWithoutLeader &&
-		v.Cluster.Initialize.Valid() {
-		// Restored data becomes the leader automatically only if no other member can have data; see decideRestoredData.
+	s := v.Server
+	if s.hasNoData() && v.Self.CanCloneWithoutLeader && v.Cluster.Initialize.Valid() {
+		// This cannot replace newer data: a restored backup becomes the leader unasked only if no other member has any.
 		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}
-	if IsRolledBack(v) && (!v.Server.Restore.Present || v.Server.Process == ProcessNone) {
+	runsRestoredData := s.Restore.Present && s.Process != ProcessNone
+	if IsRolledBack(v) && !runsRestoredData {
 		return decideRolledBack(v, c)
 	}
-	if v.Server.Restore.Present {
+	if s.Restore.Present {
 		return decideRestoredData(v, c)
 	}
-	overrule := isForcedTakeover(v, c)
-	if d, ok := leaveExpiredEpoch(v, c); ok && !overrule {
-		return d
+	isForced := isForcedTakeover(v, c)
+	isTarget := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingWALBytes(v) == 0
+	k := electionCandidacy(v, isForced)
+	if isTarget { // The previous leader has chosen this node, and no member can have more WAL.
+		k = successorCandidacy(v, "the previous leader handed over to this node")
+		k.checksEligibility = true
 	}
-	targeted := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingWALBytes(v) == 0
-	if last := resumableLastLeader(v, c); missingWALBytes(v) > 0 && last != "" && !overrule {
-		return awaitLastLeader(v, last)
-	}
-	if why := whySelfIneligible(v, c, overrule || targeted || mayResumeAsLeader(v)); why != "" {
-		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
-	}
-	if !v.Lease.mayAcquire() {
-		return waitForLease(v)
-	}
-	if targeted {
-		return acquireLease(v, c, "the previous leader handed over to this node")
-	}
-	if d, ok := waitForReleaseConditions(v, c); ok && !overrule {
-		return d
-	}
-	return runLeaderRace(v, c, overrule)
-}
-
-const textIneligible = "no leader, and this node cannot be promoted: "
-
-// IneligibilityDetail returns Detail without the introduction of an ineligible member, for use in a sentence about that
-// member.
-func (d Decision) IneligibilityDetail() string { return strings.TrimPrefix(d.Detail, textIneligible) }
-
-// skipLeaderRace leaves the lease to other members. It still polls them, because their responses may show that the
-// promotion that disqualifies this node never happened (see effectiveMetadata).
-func skipLeaderRace(v View, r Reason, why string) Decision {
-	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
+	k.isNamed = isForced || isTarget || mayResumeAsLeader(v)
+	k.leavesHolder = !isForced
+	k.awaitsLastLeader = !isForced
+	k.awaitsTarget = !isForced && !isTarget
+	return tryAcquire(v, c, k)
 }
 
 // prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end
 // of the local WAL is known.
 func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
-	// The position that sufficed to rejoin another leader may be too high, and must not win an election. The holder alone
-	// does not rule out another leader, because Patroni does not write the lease record.
+	// A position that was read from the last WAL segments only is too high if earlier WAL is damaged, and could win an
+	// election wrongly. It is accepted only from a leader that has just released the lease after a crash. Being the last
+	// holder does not suffice, because a Patroni member may have been the leader since without writing the lease record.
 	releasedAfterCrash := v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Crashed
-	endUnknown := v.Server.Branch.End.LSN == 0 || v.Server.EndFromTail && !releasedAfterCrash
+	endUnverified := v.Server.EndFromTail && !releasedAfterCrash
+	endUnknown := v.Server.Branch.End.LSN == 0 || endUnverified
+	isStopped := v.Server.isStoppedWithData()
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"
 		d.Actions = []Action{Stop{}}
 		return d, true
-	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Restore.Prepared:
+	case isStopped && v.Server.Restore.Prepared:
 		return startBackupRecovery(v, d), true
-	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && endUnknown:
+	case isStopped && endUnknown:
 		d.Detail = "no leader; finding the end of the local WAL"
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
-	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":
+	case isStopped && historyIncomplete(v) && whyDiverged(v).Applies():
+		// The WAL may only seem to have diverged. Without the full history, this node would stay ineligible.
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	}
@@ -92,8 +75,8 @@ func historyIncomplete(v View) bool {
 	return !v.Server.WasPrimary && b.History.Known() && b.End.Timeline > b.History.Tip
 }
 
-// waitForLease waits until rule R4 allows an acquisition. It polls the peers shortly before, so that the poll does not
-// delay the failover.
+// waitForLease waits until the holder's lease expires. It polls the peers during the last second, because a poll after
+// the expiry would add to the outage.
 func waitForLease(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "no leader, and the lease is not available yet: " +
 		v.Lease.AcquireDetail, Wake: leaderlessCycleInterval}
@@ -124,8 +107,8 @@ func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 	case n.Target != "" && n.Target != v.Self.Name:
 		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
 		// again once it has had time to determine its position.
-		if p, ok := peerByName(v, n.Target); ok && v.Lease.VersionAge > maxPeerAge && n.End.LSN != 0 &&
-			n.End.LSN <= v.Server.Branch.End.LSN {
+		hasAllWAL := n.End.LSN != 0 && n.End.LSN <= v.Server.Branch.End.LSN
+		if p, ok := peerByName(v, n.Target); ok && hasAllWAL && v.Lease.VersionAge > maxPeerAge {
 			if !p.Polled || p.Age > maxPeerAge/2 {
 				d.PollPeers, d.Wake = true, leaderlessCycleInterval
 			} else if !p.Reachable || p.End.LSN < n.End.LSN {
@@ -145,53 +128,58 @@ func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 	return Decision{}, false
 }
 
-// runLeaderRace acquires the lease if this node wins the election.
-func runLeaderRace(v View, c Config, overrule bool) Decision {
-	if d, ok := awaitElection(v, c, overrule); ok {
-		return d
-	}
-	if d, ok := shareWALWithSoundMember(v, c); ok && !overrule {
-		return d
-	}
-	return acquireLease(v, c, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
+// electionCandidacy returns the candidacy of a node that has to be eligible and to win an election.
+func electionCandidacy(v View, isForced bool) candidacy {
+	k := successorCandidacy(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
+	k.checksEligibility = true
+	k.runsElection = true
+	k.isForced = isForced
+	return k
 }
 
 // awaitElection runs the election on recent responses from the peers, and returns false once this node has won. A request
-// that names a member breaks ties. With overrule set, the request wins regardless of WAL positions.
-func awaitElection(v View, c Config, overrule bool) (Decision, bool) {
+// that names a member breaks ties. If isForced is set, this node wins regardless of WAL positions.
+func awaitElection(v View, c Config, isForced bool) (Decision, bool) {
 	if !peersFresh(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
-			d = requestVotes(v) // votes are still missing
+			d = requestVotes(v) // The missing votes are what the operator has to know.
 			d.PollPeers = true
 		}
 		return d, true
 	}
 	all, r, local := EvaluateCandidates(v, c), v.Cluster.Failover, v.Server.Branch.End
-	if i := slices.IndexFunc(all, walEndPending(v, c)); i >= 0 && !overrule {
+	if i := slices.IndexFunc(all, walEndPending(v, c)); i >= 0 && !isForced {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
 			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: walEndTimeout / 50}, true
 	}
 	lost := func(to Candidate, why string) (Decision, bool) {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval, Wake: leaderlessCycleInterval}, true
+		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval,
+			Wake: leaderlessCycleInterval}, true
 	}
-	if p := candidateByName(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
-		(failoverOverridesChecks(v, c) || p.End.LSN >= local.LSN) {
-		return lost(p, fmt.Sprintf("%s is the requested candidate and is healthy", p.Name))
+	requested := candidateByName(all, r.Candidate)
+	isImmediate := r.Err == nil && r.ScheduledAt.IsZero()
+	isHealthy := requested.Eligible && requested.runsReplica()
+	hasEnoughWAL := requested.End.LSN >= local.LSN || failoverOverridesChecks(v, c)
+	if isImmediate && isHealthy && hasEnoughWAL {
+		return lost(requested, fmt.Sprintf("%s is the requested candidate and is healthy", requested.Name))
 	}
 	me, site := selfAsPeer(v), favoredSite(v)
+	hasWaitedLong := v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second
 	for _, p := range all {
+		// A Patroni member defers to any member with more WAL, even diverged WAL, and a member outside the failsafe list
+		// may get no votes. Waiting for such a member without limit would leave the cluster without a leader.
+		mayNeverAct := p.Patroni || mayLackVotes(v, p.Name)
 		switch {
-		case p.Patroni && p.Reachable && p.Running && !p.InRecovery:
-			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
-			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary",
-				p.Name))
-		case !p.Eligible, overrule, compareCandidates(p.Peer, me, site) > 0, failoverNamesThisNode(v) && p.End.LSN <= local.LSN,
-			lacksQuorum(v, c, p.Peer):
-		case (p.Patroni || mayLackVotes(v, p.Name)) && (p.End == local || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
-			// Such a member may never act, so do not wait for it indefinitely. A Patroni member defers to any member with more
-			// WAL, on any branch.
+		case p.Patroni && p.Reachable && p.runsPrimary():
+			// Nothing fences a Patroni primary that has not yet noticed the loss of its leader key, so a promotion now
+			// would create a second primary.
+			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary", p.Name))
+		case !p.Eligible, isForced, compareCandidates(p.Peer, me, site) > 0:
+		case failoverNamesThisNode(v) && p.End.LSN <= local.LSN: // The operator's choice wins unless it costs WAL.
+		case lacksQuorum(v, c, p.Peer): // It could not acquire the lease, so deferring to it would block the failover.
+		case mayNeverAct && (p.End == local || hasWaitedLong):
 		default:
 			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, site, "this node"))
 		}
@@ -209,8 +197,11 @@ func walEndPending(v View, c Config) func(Candidate) bool {
 		free = min(v.Lease.VersionAge-v.Lease.TTL, free)
 	}
 	return func(p Candidate) bool {
-		unknown := p.Transient && p.End.LSN == 0 && !p.Running || (p.Eligible || p.RolledBack) && p.ReplayingLocalWAL
-		return free <= walEndTimeout && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
+		isReadingWAL := p.Transient && p.End.LSN == 0 && !p.Running
+		isReplayingWAL := (p.Eligible || p.RolledBack) && p.ReplayingLocalWAL
+		canTakeOver := !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
+		isPending := isReadingWAL || isReplayingWAL
+		return isPending && canTakeOver && free <= walEndTimeout
 	}
 }
 
@@ -243,22 +234,23 @@ func countReachablePeers(v View) int {
 	return n
 }
 
-// acquireLease tries to acquire the lease as the next leader of an existing cluster.
-func acquireLease(v View, c Config, why string) Decision {
-	r := v.Cluster.Failover
-	t := Acquire{}
-	if r.Present && r.Err == nil && r.Requested() && failoverRequestDue(v) {
-		t.ClearFailover, t.Why = true, whySwitchoverFailed(v)
+// successorCandidacy returns the candidacy of this node as the next leader of an existing cluster. why says how it was
+// chosen.
+func successorCandidacy(v View, why string) candidacy {
+	var a Acquire
+	if r := v.Cluster.Failover; r.Present && r.Err == nil && hasDueFailoverRequest(v) {
+		a.ClearFailover, a.Why = true, whySwitchoverFailed(v)
 	}
 	if _, present := v.Cluster.Member(v.Lease.Holder); missingWALBytes(v) > 0 && !present {
-		t.IfAbsent = v.Lease.Holder // it may return while the transaction is in flight
+		// If the previous leader returns while the transaction is in flight, its WAL must not be given up after all.
+		a.IfAbsent = v.Lease.Holder
 	}
-	if v.Server.Responsive && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
-		// The lineage was checked against the record that this transaction replaces, so no further check is needed
-		// before the announcement. Combining the two shortens the outage by one DCS transaction.
-		t.Announce = nextPromotion(v)
+	if v.Server.isResponsiveReplica() && !v.Cluster.Config.StandbyCluster {
+		// Recording the promotion together with the acquisition shortens the outage by one DCS transaction. That is safe,
+		// because the local WAL was compared with the very record that this transaction replaces.
+		a.Announce = nextPromotion(v)
 	}
-	return tryAcquire(v, c, t, why+"; "+v.Lease.AcquireDetail+describeLoss(v))
+	return candidacy{acquire: a, detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v)}
 }
 
 // releaseTargetTimeout returns how long a released lease is reserved for the member that the release names.

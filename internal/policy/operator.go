@@ -42,7 +42,7 @@ func refuseRestartWhileBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
 	}
-	if r := v.Reinit; r != nil && r.Force && !r.CloneStarted && !v.Lease.Open {
+	if r := v.Reinit; r.awaitsForcedStart() && !v.Lease.Open {
 		switch v.Task.Kind {
 		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
 			d.Actions = append(d.Actions, Cancel{Why: "reinitialization was requested"})
@@ -51,14 +51,17 @@ func refuseRestartWhileBusy(v View, d Decision) Decision {
 	return d
 }
 
+// awaitsForcedStart reports whether a forced reinitialization is pending and has not begun to clone. r may be nil.
+func (r *ReinitRequest) awaitsForcedStart() bool { return r != nil && r.Force && !r.CloneStarted }
+
 // handleRestartRequest handles a request for an immediate restart.
 func handleRestartRequest(v View, c Config) (Decision, bool) {
-	switch {
+	switch unmet := unmetRestartCondition(v, *v.Restart); {
 	case v.Reinit != nil:
 		return refuseRequest(RequestRestart, string(RequestReinit)+textInProgress,
 			"restart refused: this replica is being reinitialized"), true
-	case unmetRestartCondition(v, *v.Restart) != "":
-		return refuseRequest(RequestRestart, textRestartConditionsUnmet, "restart refused: "+unmetRestartCondition(v, *v.Restart)), true
+	case unmet.Applies():
+		return refuseRequest(RequestRestart, textRestartConditionsUnmet, "restart refused: "+unmet.String()), true
 	}
 	return restartWhenPrepared(v, c, Restart{}, "a restart was requested")
 }
@@ -73,81 +76,78 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 //
 // A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
 // its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
-func restartOrRefuse(v View, c Config, a Restart, why string) (Decision, bool) {
+func restartOrRefuse(v View, c Config, a Restart, why string) Decision {
 	request := a.request()
-	no := func(format string, args ...any) (Decision, bool) {
-		detail := why + ", but " + fmt.Sprintf(format, args...)
-		return refuseRequest(request, textRestartFailed+": "+fmt.Sprintf(format, args...), detail), true
-	}
 	d := Decision{Reason: ReasonRestartRequested, Detail: why}
 	s := v.Server
-	primary := s.Role == RolePrimary || s.StartedAs == RolePrimary
 	switch {
 	case request == RequestRestart && s.Process == ProcessNone && c.Dynamic.Pause:
 		return startWhilePaused(v, why)
-	case s.Incomplete != "":
-		return no("%s", describeIncompleteData(v))
+	case s.Incomplete.Applies():
+		return refuseRestart(request, why, describeIncompleteData(v))
 	case s.Process == ProcessForeign:
-		return no("PostgreSQL was started outside pgregent")
+		return refuseRestart(request, why, "PostgreSQL was started outside pgregent")
 	case s.Process != ProcessRunning:
-		return no("PostgreSQL is not running")
-	case !primary && v.Lease.Open && !c.Dynamic.StandbyCluster:
-		return refuseRequest(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
-	case !primary:
-		if s.Streaming && !s.Reconnected && s.Upstream != "?" {
-			a.Member = s.Upstream
+		return refuseRestart(request, why, "PostgreSQL is not running")
+	case !s.mayAcceptWrites() && v.Lease.Open && !c.Dynamic.StandbyCluster:
+		return refuseRequest(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted")
+	case !s.mayAcceptWrites():
+		if s.Streaming && !s.Reconnected && s.Upstream != UnknownUpstream {
+			a.Member = string(s.Upstream)
 		}
-		d.Actions = []Action{a}
-		return d, true
-	case !v.Lease.Open || v.Lease.Verdict != VerdictHeld || s.Role == RoleReplica:
-		return no("PostgreSQL is running as primary without the lease and could not be started again")
-	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
+	case !v.Lease.isConfirmedHere() || s.Role == RoleReplica:
+		return refuseRestart(request, why, "PostgreSQL is running as primary without the lease and could not be started again")
+	case leaseExpiresSoon(v) && !c.Dynamic.Pause:
 		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", leaderlessCycleInterval
-		return d, true
+		return d
+	default:
+		a.Primary = true
 	}
-	a.Primary = true
 	d.Actions = []Action{a}
-	return d, true
+	return d
+}
+
+// refuseRestart refuses a restart that was due for the reason why, and that the obstacle prevents.
+func refuseRestart(r Request, why, obstacle string) Decision {
+	return refuseRequest(r, textRestartFailed+": "+obstacle, why+", but "+obstacle)
 }
 
 // startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
 // as a replica by the usual rules. That requires a leader: without one there is nothing to compare the WAL with, and no
 // member is promoted while the cluster is paused. The exception is a primary that has been upgraded.
-func startWhilePaused(v View, why string) (Decision, bool) {
-	if v.Server.Incomplete != "" {
-		return refuseRequest(RequestRestart, textRestartFailed+": "+describeIncompleteData(v), why+", but "+describeIncompleteData(v)), true
+func startWhilePaused(v View, why string) Decision {
+	if v.Server.Incomplete.Applies() {
+		return refuseRestart(RequestRestart, why, describeIncompleteData(v))
 	}
-	leader := v.Cluster.Leader.Name
-	canFollow := v.Server.Data == DataReady && leader != "" && leader != v.Self.Name && !v.Lease.Open
+	canFollow := v.Server.Data == DataReady && v.hasOtherLeader() && !v.Lease.Open
 	if !canFollow && !mayInitializeWhilePaused(v) {
-		detail := "PostgreSQL is not running, and there is no leader for it to follow"
-		return refuseRequest(RequestRestart, textRestartFailed+": "+detail, why+", but "+detail), true
+		return refuseRestart(RequestRestart, why, "PostgreSQL is not running, and there is no leader for it to follow")
 	}
 	return Decision{Reason: ReasonRestartRequested,
 		Detail: "the cluster is paused; " + why + "; starting PostgreSQL", Actions: []Action{StartWhilePaused{}},
-		Wake: leaderlessCycleInterval}, true
+		Wake: leaderlessCycleInterval}
 }
 
-// unmetRestartCondition returns the condition of a restart request that is not satisfied, or "" if all are.
-func unmetRestartCondition(v View, r RestartRequest) string {
+// unmetRestartCondition returns the condition of a restart request that is not satisfied, if any.
+func unmetRestartCondition(v View, r RestartRequest) Cause {
 	s, role := v.Server, cluster.RoleReplica
-	if s.Role == RolePrimary || s.Role == RoleUnknown && s.StartedAs == RolePrimary {
+	if s.presumedRole() == RolePrimary {
 		role = cluster.RolePrimary
 	} else if v.Lease.Open && v.Cluster.Config.StandbyCluster {
 		role = cluster.RoleStandbyLeader
 	}
 	switch {
 	case r.Role != "" && r.Role != role:
-		return fmt.Sprintf("the request applies to role %s, but this node's role is %s", r.Role, role)
+		return causef("the request applies to role %s, but this node's role is %s", r.Role, role)
 	case r.BelowVersion != 0 && s.Version == 0:
 		return "the request applies to older PostgreSQL versions, but the server's version is unknown"
 	case r.BelowVersion != 0 && s.Version >= r.BelowVersion:
-		return fmt.Sprintf("the request applies to PostgreSQL versions below %d, but the server's version is %d",
+		return causef("the request applies to PostgreSQL versions below %d, but the server's version is %d",
 			r.BelowVersion, s.Version)
 	case r.Pending && !s.PendingRestart:
 		return "the request applies only if a restart is pending, and none is"
 	}
-	return ""
+	return noCause
 }
 
 // handleScheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision
@@ -157,8 +157,9 @@ func handleScheduledRestart(v View, c Config, d Decision) Decision {
 	if r == nil || c.Dynamic.Pause {
 		return d
 	}
+	unmet := unmetRestartCondition(v, *r)
 	forget := func(why string) Decision {
-		unneeded := r.AlreadyRestarted || unmetRestartCondition(v, *r) != ""
+		unneeded := r.AlreadyRestarted || unmet.Applies()
 		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
 		return d
 	}
@@ -172,8 +173,8 @@ func handleScheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	case !begun && late > time.Duration(maxRestartDelayLoops*float64(c.Dynamic.LoopWait)):
 		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
-	case unmetRestartCondition(v, *r) != "":
-		return forget(textRestartConditionsUnmet + ": " + unmetRestartCondition(v, *r))
+	case unmet.Applies():
+		return forget(textRestartConditionsUnmet + ": " + unmet.String())
 	}
 	if now, ok := restartWhenPrepared(v, c, Restart{Scheduled: true}, "a scheduled restart is due"); ok {
 		return now
@@ -187,7 +188,7 @@ func handleScheduledRestart(v View, c Config, d Decision) Decision {
 func handleReinitRequest(v View, c Config) (Decision, bool) {
 	name := v.Cluster.Leader.Name
 	why := "reinitialization was requested"
-	primary := v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary && v.Server.Process == ProcessRunning
+	primary := v.Server.Role == RolePrimary || v.Server.runsAs(RolePrimary)
 	switch {
 	case v.Lease.Open || name == v.Self.Name:
 		return refuseRequest(RequestReinit, textReinitOnLeader, why+", but this node is the leader"), true

@@ -20,12 +20,14 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 		return d
 	}
 	d.Detail = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
-	startable := v.Server.Data == DataReady && v.Server.Incomplete == ""
-	if v.Server.Process == ProcessNone && startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
+	// A fenced primary is brought back for read-only queries, which would otherwise fail for the whole outage.
+	startable := v.Server.isStoppedWithData() && !v.Server.Incomplete.Applies()
+	if startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
 		d.Detail += "; starting PostgreSQL read-only, without an upstream"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
-	// Other members may reach the DCS, and may need this one for their quorum.
+	// Other members may still reach the DCS. Their failover would be blocked if it needs this synchronous standby to
+	// disconnect from the old leader too.
 	holderMayBeGone := v.Lease.mayAcquire() && v.Failsafe.GrantedTo == ""
 	if holderMayBeGone && QuorumMustDisconnect(v, c) && !c.Dynamic.Pause {
 		if leave, ok := leaveExpiredEpoch(v, c); ok {

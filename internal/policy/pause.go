@@ -10,20 +10,15 @@ import (
 // primary again. PostgreSQL is neither started nor stopped,
 // except to complete an operator's request. The guard has no deadline meanwhile.
 func decideWhilePaused(v View, c Config) Decision {
-	otherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
+	otherLeader, noLeader := v.hasOtherLeader(), v.Cluster.Leader.Name == ""
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
 	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
-	case v.Lease.Open && v.Lease.Verdict == VerdictHeld && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
-		d := decideAsStandbyLeader(v, c)
-		d.Detail = "the cluster is paused; " + d.Detail
-		if d.Reason == ReasonDiverged || d.Reason == ReasonWALMissing {
-			d.Actions = nil
-		}
-		return d
-	case v.Lease.Open && v.Lease.Verdict == VerdictHeld:
+	case v.Lease.isConfirmedHere() && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
+		return reportWithoutRepair(decideAsStandbyLeader(v, c))
+	case v.Lease.isConfirmedHere():
 		return decidePausedLeader(v, c)
-	case v.Server.StartPending && v.Server.Process == ProcessNone && otherLeader:
+	case v.Server.awaitsRequestedStart() && otherLeader:
 		d := decideAsFollower(v, c)
 		d.Detail = "starting PostgreSQL on request while the cluster is paused; " + d.Detail
 		return d
@@ -31,28 +26,21 @@ func decideWhilePaused(v View, c Config) Decision {
 		d := decideAsFollower(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
-	case mayResumeAsLeader(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
+	case mayResumeAsLeader(v) && noLeader && v.Server.Process == ProcessNone:
+		// If the candidate does not take over, the switchover would otherwise leave the cluster without a primary.
 		d := decideWithoutLeader(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
-	case failoverNamesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayAcquire():
-		if last := resumableLastLeader(v, c); missingWALBytes(v) > 0 && last != "" && !failoverOverridesChecks(v, c) {
-			return awaitLastLeader(v, last)
-		}
-		if why := whySelfIneligible(v, c, missingWALBytes(v) == 0 || failoverOverridesChecks(v, c)); why != "" {
-			return skipLeaderRace(v, ReasonNotEligible, "the cluster is paused, and this node is the requested candidate "+
-				"but cannot be promoted: "+why)
-		}
-		return acquireLease(v, c, "this node is the requested candidate in a paused cluster")
-	}
-	if v.Server.Role == RoleReplica && v.Server.Process == ProcessRunning && v.Cluster.Leader.Name != "" &&
-		v.Cluster.Leader.Name != v.Self.Name {
-		d := keepStreaming(v, c, v.Cluster.Leader.Name)
-		d.Detail = "the cluster is paused; " + d.Detail
-		if d.Reason == ReasonDiverged {
-			d.Actions = nil
-		}
-		return d
+	case failoverNamesThisNode(v) && noLeader && v.Lease.mayAcquire():
+		acceptsLoss := failoverOverridesChecks(v, c)
+		k := successorCandidacy(v, "this node is the requested candidate in a paused cluster")
+		k.awaitsLastLeader = !acceptsLoss
+		k.checksEligibility = true
+		k.isNamed = acceptsLoss || missingWALBytes(v) == 0
+		k.ineligibleIntro = "the cluster is paused, and this node is the requested candidate but cannot be promoted: "
+		return tryAcquire(v, c, k)
+	case v.Server.isRunningReplica() && otherLeader:
+		return reportWithoutRepair(keepStreaming(v, c, v.Cluster.Leader.Name))
 	}
 	if d, ok := reacquireForManualStart(v, c); ok {
 		return d
@@ -66,34 +54,44 @@ func decideWhilePaused(v View, c Config) Decision {
 	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("the cluster is paused; PostgreSQL is not managed (%s)", what)}
 }
 
+// reportWithoutRepair adapts the decision for a running replica to a paused cluster. A replica that needs a rewind or a
+// clone is only reported, because the repair would stop a server that the operator is in charge of.
+func reportWithoutRepair(d Decision) Decision {
+	d.Detail = "the cluster is paused; " + d.Detail
+	if d.Finding == FindingDiverged || d.Finding == FindingWALMissing {
+		d.Actions = nil
+	}
+	return d
+}
+
 // decidePausedLeader keeps the lease while the cluster is paused. It releases the lease if PostgreSQL is no longer the
 // primary or pre_promote refused the promotion, so that a request can name another member. A promotion that failed for
 // another reason is retried. The lease is not released while a server runs whose promotion the guard has authorized.
 func decidePausedLeader(v View, c Config) Decision {
-	d := Decision{Reason: ReasonPausedLeader, Detail: fmt.Sprintf("the cluster is paused; this node is the leader (epoch %d)",
-		v.Lease.Epoch)}
+	s := v.Server
+	d := Decision{Reason: ReasonPausedLeader, Service: ServicePrimaryUnsettled,
+		Detail: fmt.Sprintf("the cluster is paused; this node is the leader (epoch %d)", v.Lease.Epoch)}
+	release := func(why string) Decision {
+		return Decision{Reason: ReasonReleasing, Detail: "the cluster is paused; releasing the lease because " + why,
+			Actions: []Action{Release{}}}
+	}
+	// Once the standby_cluster section is removed, the remote primary is no longer recognized as an upstream.
+	wasStandbyLeader := s.Upstream == UnknownUpstream && v.Lease.Metadata.Promotion.ID == ""
 	switch {
-	case v.Server.Role == RolePrimary:
-		if s, ok := handleSwitchover(v, c); ok {
-			return s
+	case s.Role == RolePrimary:
+		if switchover, ok := handleSwitchover(v, c); ok {
+			return switchover
 		}
-	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica && v.Server.Upstream == "?" &&
-		v.Lease.Metadata.Promotion.ID == "":
+	case s.isRunningReplica() && wasStandbyLeader:
 		d.Detail += " and will be promoted when the cluster is resumed, because standby_cluster was removed"
-	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica &&
-		(v.LastTask.Kind != TaskPromote || v.LastTask.Failed != ""):
+	case s.isRunningReplica() && !v.LastTask.succeeded(TaskPromote):
 		return decidePromotion(v, c)
-	case v.Server.Process == ProcessForeign && v.Server.Role == RoleReplica:
-		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL was "+
-			"started as a replica outside pgregent"
-		d.Actions = []Action{Release{}}
-		return d
-	case v.Server.Process == ProcessNone && (v.Server.StartPending || stoppedBySwitchover(v)):
+	case s.Process == ProcessForeign && s.Role == RoleReplica:
+		return release("PostgreSQL was started as a replica outside pgregent")
+	case s.Process == ProcessNone && (s.StartPending || stoppedBySwitchover(v)):
 		return decideAsLeader(v, c)
-	case v.Server.Process == ProcessNone:
-		d.Reason, d.Detail = ReasonReleasing, "the cluster is paused; releasing the lease because PostgreSQL is not running"
-		d.Actions = []Action{Release{}}
-		return d
+	case s.Process == ProcessNone:
+		return release("PostgreSQL is not running")
 	}
 	return d
 }
@@ -108,4 +106,20 @@ func stoppedBySwitchover(v View) bool {
 		return v.LastTask.Failed != ""
 	}
 	return false
+}
+
+// reacquireForManualStart decides for a primary that an operator has started again while the cluster is paused. The
+// member takes back the lease that it released when the server stopped, so that the end of the pause does not fence it.
+func reacquireForManualStart(v View, c Config) (Decision, bool) {
+	releasedHere := v.Lease.isReleased() && v.Lease.Holder == v.Self.Name && v.Lease.Metadata.Target == ""
+	isFree := v.Cluster.Leader.Name == "" && v.Lease.Acquirable && !v.Cluster.Failover.Requested()
+	if !releasedHere || !isFree || c.Dynamic.StandbyCluster {
+		return Decision{}, false
+	}
+	isOnlyPrimary := v.Server.Role == RolePrimary && !v.Cluster.HasOtherPrimary(v.Self.Name)
+	if !isOnlyPrimary || !mayContinueTimeline(v) || whySelfIneligible(v, c, false).Applies() {
+		return Decision{}, false
+	}
+	const why = "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"
+	return tryAcquire(v, c, successorCandidacy(v, why)), true
 }

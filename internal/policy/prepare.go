@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -15,7 +14,8 @@ import (
 const (
 	// PreparationTimeout is how long a preparation may take. After that, its request is refused.
 	PreparationTimeout = 5 * time.Minute
-	// preparationValidity is how long a completed preparation counts. Clients keep dirtying buffers.
+	// preparationValidity is how long a completed preparation counts. Clients keep dirtying buffers, so the shutdown
+	// checkpoint would be long again after that.
 	preparationValidity = 10 * time.Second
 	// preparationCycleInterval is the time between HA cycles, which publish the progress.
 	preparationCycleInterval = time.Second
@@ -65,7 +65,8 @@ func preparationNeeded(v View, c Config) bool {
 		suspended := c.Dynamic.Pause && !r.ScheduledAt.IsZero()
 		return v.Lease.Open && r.Requested() && !suspended
 	}
-	return v.Restart != nil || rollingRestartDue(v, c) || v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
+	scheduledIsDue := v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
+	return v.Restart != nil || rollingRestartDue(v, c) || scheduledIsDue
 }
 
 // supervisePreparation adds the progress of a preparation to any decision, and ends a preparation that is no longer
@@ -73,7 +74,7 @@ func preparationNeeded(v View, c Config) bool {
 func supervisePreparation(v View, c Config, d Decision) Decision {
 	p := v.Preparation
 	switch {
-	case p.Request == "" || slices.ContainsFunc(d.Actions, isPrepare):
+	case p.Request == "" || hasAction[Prepare](d):
 	case !preparationNeeded(v, c):
 		d.Actions = append(d.Actions, EndPreparation{})
 	case p.Running():
@@ -82,8 +83,6 @@ func supervisePreparation(v View, c Config, d Decision) Decision {
 	}
 	return d
 }
-
-func isPrepare(a Action) bool { _, is := a.(Prepare); return is }
 
 // handOverWhenPrepared hands over to a candidate that may take over, after a preparation if the request calls for one.
 // A manual failover and a primary that is expected to fail get none, because they must not be refused for slowness.
@@ -94,7 +93,7 @@ func handOverWhenPrepared(v View, to Candidate) Decision {
 	switch {
 	case p.Done:
 		d.Actions = []Action{Demote{Target: to.Name, Prepared: true}}
-	case isFailover || v.Self.StepDown != "" || isStandbyClusterReplica(v):
+	case isFailover || v.Self.StepDown.Applies() || isStandbyClusterReplica(v):
 		d.Actions = []Action{handOverAction(v, to)}
 	default:
 		d.Detail, d.Wake = "switchover requested; preparing to hand over to "+to.Name, preparationCycleInterval
@@ -117,17 +116,15 @@ func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, boo
 		return refuse(string(RequestSwitchover) + textInProgress)
 	case p.Failed != "":
 		return refuse(textRestartFailed + ": " + p.Failed)
-	case begun && p.Member != "" && p.Member != v.Cluster.Leader.Name: // this member may be needed for a failover
+	case begun && p.Member != "" && p.Member != v.Cluster.Leader.Name: // This member may be needed for a failover.
 		return refuse(textRestartFailed + ": the leader changed during its preparation; nothing was stopped")
 	case p.Running():
 		return Decision{}, false
 	}
-	d, ok := restartOrRefuse(v, c, a, why)
-	if !begun && v.Server.Responsive && slices.ContainsFunc(d.Actions, isRestart) {
+	d := restartOrRefuse(v, c, a, why)
+	if !begun && v.Server.Responsive && hasAction[Restart](d) {
 		d.Actions = []Action{Prepare{Request: RequestRestart, Member: v.Cluster.Leader.Name}}
 		d.Wake = preparationCycleInterval
 	}
-	return d, ok
+	return d, true
 }
-
-func isRestart(a Action) bool { _, is := a.(Restart); return is }

@@ -15,8 +15,8 @@ type Candidate struct {
 	Eligible bool // the member may be promoted
 	// Why explains why the member may not be promoted, or why another is preferred. It is empty for the best candidate.
 	Why string
-	// Transient indicates that the member is ineligible for a transient reason, for example because it is still catching up
-	// after a leader change.
+	// Transient indicates that the member is ineligible for a transient reason, for example because it is still
+	// catching up after a leader change.
 	Transient bool
 }
 
@@ -28,10 +28,10 @@ type Candidate struct {
 func EvaluateCandidates(v View, c Config) []Candidate {
 	all, site := make([]Candidate, len(v.Peers)), favoredSite(v)
 	for i, p := range v.Peers {
-		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
+		p.Connected = p.Connected && runsPrimary(v) // Only a running primary sends its remaining WAL.
 		p.Degraded = degradation(v, p.Name)
 		why, transient := whyIneligible(v, c, p)
-		all[i] = Candidate{Peer: p, Eligible: why == "", Why: why, Transient: transient}
+		all[i] = Candidate{Peer: p, Eligible: !why.Applies(), Why: why.String(), Transient: transient}
 	}
 	slices.SortStableFunc(all, func(a, b Candidate) int {
 		if !a.Eligible || !b.Eligible {
@@ -68,76 +68,86 @@ func candidateByName(all []Candidate, name string) Candidate {
 	return all[i]
 }
 
-// runsPrimary reports whether the local server runs as primary, in which case a connected switchover target receives
-// all of its WAL.
-func runsPrimary(v View) bool {
-	return v.Server.Process == ProcessRunning &&
-		(v.Server.Role == RolePrimary || v.Server.Role == RoleUnknown && v.Server.StartedAs == RolePrimary)
-}
-
-// whyIneligible returns why a member may not be promoted, or "" if it may. transient is true if the reason can clear
-// within seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server
-// is down also qualifies, and is started first.
-func whyIneligible(v View, c Config, p Peer) (why string, transient bool) {
+// whyIneligible returns why another member may not be promoted. transient is true if the cause can clear within seconds.
+// Only a running replica can replace a running primary. If no primary is running, a member whose server is down also
+// qualifies, and is started first.
+func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 	planned, detail := runsPrimary(v), ""
 	if p.Detail != "" {
 		detail = " (" + p.Detail + ")"
 	}
+	// If this node is unhealthy too, neither defers to the other because of that, and WAL positions decide as usual.
+	isNoHealthier := v.Self.StepDown.Applies() && !v.Lease.Open && withinDeferralPeriod(v, c)
 	switch {
 	case !p.Polled || !p.Reachable:
-		return "it is unreachable" + detail, false
+		return causef("it is unreachable%s", detail), false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
 	case needsFailoverRequest(v, c, p.Name):
 		return textFailoverIsManual, false
 	case staysOutAfterCrash(v, p.Name):
 		return textStaysOutAfterCrash, false
-	// If this node should also step down, WAL positions decide as usual.
-	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinDeferralPeriod(v, c)):
-		return "it reports itself as ineligible" + detail, false
+	case p.Ineligible && !isNoHealthier:
+		return causef("it reports itself as ineligible%s", detail), false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL is not responding", false
-	case p.Degraded != "" && switchoverNeedsSoundMember(v):
-		return "it is degraded: " + p.Degraded + "; fix that, or accept it with --allow-degraded", false
+	case p.Degraded.Applies() && switchoverNeedsSoundMember(v):
+		return causef("it is degraded: %s; fix that, or accept it with --allow-degraded", p.Degraded), false
 	case p.DiskStalled && planned:
 		return "a write to its state directory is overdue", true
 	case !p.InRecovery && planned:
 		return "its PostgreSQL is not a replica", false
 	case !p.Patroni && p.StoreAge > c.Dynamic.TTL:
-		return fmt.Sprintf("it has not reached the DCS for %v", roundForDisplay(p.StoreAge)), true
+		return causef("it has not reached the DCS for %v", roundForDisplay(p.StoreAge)), true
 	case p.End.LSN == 0:
 		return "its WAL position is unknown", true
 	}
-	local, r := v.Server.Branch.End.Timeline, v.Cluster.Failover
-	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && local != 0 && p.End.Timeline != local {
-		return fmt.Sprintf("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
+	local := v.Server.Branch.End.Timeline
+	onOtherTimeline := p.End.Timeline != 0 && local != 0 && p.End.Timeline != local
+	if v.Server.Role == RolePrimary && onOtherTimeline {
+		return causef("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
 	}
-	if why := v.Failsafe.whyNoVote(p.Name); why != "" {
+	if why := v.Failsafe.whyNoVote(p.Name); why.Applies() {
 		return why, false
 	}
 	if !planned && !p.Patroni {
-		if why := whyBranchDiverged(v, p.History, p.End, p.Promotions); why != "" {
+		if why := whyBranchDiverged(v, p.History, p.End, p.Promotions); why.Applies() {
 			return why, true
 		}
 	}
-	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // the operator accepts data loss
-	// A switchover, or a failover that was requested before the leader was lost, must not lose commits.
-	accepted := asked && r.Leader == "" && (planned || failoverOverridesChecks(v, c))
-	if p.RolledBack && !accepted {
+	return whyPromotionLosesWAL(v, c, p)
+}
+
+// whyPromotionLosesWAL is the part of whyIneligible that an operator's request can waive.
+func whyPromotionLosesWAL(v View, c Config, p Peer) (why Cause, transient bool) {
+	planned, r := runsPrimary(v), v.Cluster.Failover
+	isRequested := r.Err == nil && r.Candidate == p.Name
+	isFailover := r.Leader == ""
+	// A request lifts the limit on the candidate's lag, except for a switchover whose primary is still running and can
+	// wait.
+	acceptsLag := isRequested && (isFailover || !planned)
+	// A switchover must not lose commits. Nor must a failover that was requested before the leader was lost.
+	operatorKnowsRisk := isFailover && (planned || failoverOverridesChecks(v, c))
+	acceptsLoss := isRequested && operatorKnowsRisk
+	if p.RolledBack && !acceptsLoss {
 		return "it has lost WAL that it had flushed and has not caught up yet", true
 	}
-	if why := whyMayLackCommits(v, c, p.Name, p.End.LSN); why != "" && !accepted {
+	if why := whyMayLackCommits(v, c, p.Name, p.End.LSN); why.Applies() && !acceptsLoss {
 		return why, false
 	}
-	if missing := missingWALBytesAt(v, p.End.LSN); missing > 0 && missingWALBytes(v) == 0 && !asked {
-		// This holds on any timeline, and that member waits as well.
-		return fmt.Sprintf("it lacks %d bytes of the previous leader's WAL, which this node has", missing), false
+	// That member waits for one that has all of the WAL, even if it is on a later timeline. If this node deferred to it,
+	// each would wait for the other.
+	if missing := missingWALBytesAt(v, p.End.LSN); missing > 0 && missingWALBytes(v) == 0 && !acceptsLag {
+		return causef("it lacks %d bytes of the previous leader's WAL, which this node has", missing), false
 	}
-	// A Patroni member applies the limit to itself, and a switchover can wait for a standby that keeps up.
-	if why := whyLagging(v, c, p.End.LSN); why != "" && !asked && (planned || p.Patroni || !lagIsHarmless(v, c, p.Name, p.End)) {
-		return why, true
+	if why := whyLagging(v, c, p.End.LSN); why.Applies() && !acceptsLag {
+		// A synchronous standby is exempt only in a failover, because a switchover can wait for a standby that keeps up. A
+		// Patroni member applies the limit to itself regardless, so it would never take over.
+		if isExempt := !planned && !p.Patroni && lagIsHarmless(v, c, p.Name, p.End); !isExempt {
+			return why, true
+		}
 	}
-	return "", false
+	return noCause, false
 }
 
 // compareCandidates defines a total order of eligible members, so that nodes with the same information elect the same
@@ -179,26 +189,25 @@ func compareTrueFirst(a, b bool) int {
 
 // describePreference explains why a is preferred to b. The text refers to b as called.
 func describePreference(a, b Peer, site, called string) string {
-	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
+	priorityA, priorityB := a.Tags.FailoverPriority(), b.Tags.FailoverPriority()
+	samePriority := priorityA == priorityB
+	sameWAL := a.End == b.End || b.Connected // A member that streams from the primary receives the rest.
 	switch {
 	case a.Connected && !b.Connected:
 		return fmt.Sprintf("%s is streaming from the leader, and %s is not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
 		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
-	case (a.End == b.End || b.Connected) && compareSoundFirst(a, b) < 0:
+	case sameWAL && compareSoundFirst(a, b) < 0:
 		return fmt.Sprintf("%s is sound, and %s is degraded (%s)", a.Name, called, b.Degraded)
-	case (a.End == b.End || b.Connected) && compareSites(a, b, site) < 0:
+	case sameWAL && compareSites(a, b, site) < 0:
 		return fmt.Sprintf("%s is in site %s, and %s is not", a.Name, site, called)
-	case (a.End == b.End || b.Connected) && samePriority && a.ReadySlots > b.ReadySlots:
+	case sameWAL && samePriority && a.ReadySlots > b.ReadySlots:
 		return fmt.Sprintf("%s has more logical slots that are ready (%d) than %s (%d)", a.Name, a.ReadySlots, called, b.ReadySlots)
-	case (a.End == b.End || b.Connected) && samePriority && a.Replayed > b.Replayed:
+	case sameWAL && samePriority && a.Replayed > b.Replayed:
 		return fmt.Sprintf("%s has replayed more WAL (%v) than %s (%v)", a.Name, a.Replayed, called, b.Replayed)
 	case a.End == b.End && samePriority && a.InRecovery == b.InRecovery:
 		return fmt.Sprintf("%s has the same WAL position (%v), and its name sorts first", a.Name, a.End)
-	}
-	priorityA, priorityB := a.Tags.FailoverPriority(), b.Tags.FailoverPriority()
-	switch {
-	case priorityA > priorityB && (a.End == b.End || b.Connected):
+	case sameWAL && priorityA > priorityB:
 		return fmt.Sprintf("%s has a higher failover priority (%d) than %s (%d)", a.Name, priorityA, called, priorityB)
 	case a.End.Compare(b.End) > 0:
 		return fmt.Sprintf("%s has more WAL (%v) than %s (%v)", a.Name, a.End, called, b.End)
@@ -227,14 +236,13 @@ func lagBehindLeader(v View, at wal.LSN) int64 {
 	return int64(end - at)
 }
 
-// whyLagging returns an explanation if a position is more than maximum_lag_on_failover behind the leader's, and ""
-// otherwise.
-func whyLagging(v View, c Config, at wal.LSN) string {
+// whyLagging applies if a position is more than maximum_lag_on_failover behind the leader's.
+func whyLagging(v View, c Config, at wal.LSN) Cause {
 	lag, limit := lagBehindLeader(v, at), c.Dynamic.MaximumLagOnFailover
 	if lag <= limit {
-		return ""
+		return noCause
 	}
-	return fmt.Sprintf("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag, limit)
+	return causef("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag, limit)
 }
 
 // lagIsHarmless reports whether a member is exempt from the default of maximum_lag_on_failover, because it is a
@@ -243,28 +251,33 @@ func whyLagging(v View, c Config, at wal.LSN) string {
 func lagIsHarmless(v View, c Config, name string, end wal.Position) bool {
 	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && v.Lease.Holder == name
 	if hasRemoteData := name == v.Self.Name && v.Server.RemoteData; wasStandbyLeader && hasRemoteData {
-		return true // The published position is its own, from before it took the data of a remote cluster with less WAL.
+		// This node published the leader's position itself, before it took the data of a remote cluster with less WAL. It
+		// would never reach that position again.
+		return true
 	}
 	sync, flushed := v.Cluster.Sync, flushedWAL(v)
 	recorded, isRecorded := flushed.Members[name]
-	return c.Dynamic.MaximumLagIsDefault && c.Dynamic.SynchronousMode != "" && flushed.CommitsWait &&
-		strings.EqualFold(sync.Leader, flushed.Primary) && sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
+	commitsWaited := c.isSynchronous() && flushed.CommitsWait && isSyncLeader(sync, flushed.Primary)
+	hasAcknowledgedWAL := sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
+	return c.Dynamic.MaximumLagIsDefault && commitsWaited && hasAcknowledgedWAL
 }
 
-// whySelfIneligible is like whyIneligible for this node, about which more is known. It returns "" if the node may
-// acquire the lease. asked is true if a request or the previous leader named this node.
-func whySelfIneligible(v View, c Config, asked bool) string {
+// whySelfIneligible returns why this node may not be promoted. It corresponds to whyIneligible, but more is known about
+// this node than about another member. isNamed is true if a request or the previous leader named this node.
+func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	s := v.Server
+	// A leader that handed over may resume unasked, unless a Patroni member has been the leader since.
+	isAuthorized := isNamed && !mayResumeAsLeader(v)
 	switch {
 	case v.Cluster.Moved():
 		return "the cluster has moved to another DCS"
-	case v.Self.Ineligible != "":
+	case v.Self.Ineligible.Applies():
 		return v.Self.Ineligible
-	case v.Self.StepDown != "" && !asked && defersToHealthierMember(v, c):
+	case v.Self.StepDown.Applies() && !isNamed && defersToHealthierMember(v, c):
 		return v.Self.StepDown
-	case v.Self.Tags.NoFailover() && !asked:
+	case v.Self.Tags.NoFailover() && !isNamed:
 		return "it is tagged nofailover"
-	case needsFailoverRequest(v, c, v.Self.Name) && (!asked || mayResumeAsLeader(v)): // a Patroni leader may have followed
+	case needsFailoverRequest(v, c, v.Self.Name) && !isAuthorized:
 		return textFailoverIsManual
 	case staysOutAfterCrash(v, v.Self.Name):
 		return textStaysOutAfterCrash
@@ -277,38 +290,42 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 	case s.Branch.End.LSN == 0:
 		return "its WAL position is unknown"
 	}
-	if why := v.Failsafe.whyNoVote(v.Self.Name); why != "" {
+	if why := v.Failsafe.whyNoVote(v.Self.Name); why.Applies() {
 		return why
 	}
 	if s.Restore.Present {
 		return whyRestoredDataWaits(v)
 	}
-	if why := whyRolledBack(v); why != "" {
+	if why := whyRolledBack(v); why.Applies() {
 		if acceptsRolledBackData(v) {
-			return ""
+			return noCause
 		}
 		return why
 	}
-	if why := whyDiverged(v); why != "" {
+	if why := whyDiverged(v); why.Applies() {
 		return why
 	}
-	// The previous leader and its target had all of its WAL, but a Patroni member may have been the leader since.
-	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !isForcedTakeover(v, c) {
+	// Being named does not waive this check. The previous leader and its successor had all of its WAL, but a Patroni
+	// member may have been the leader since and acknowledged more commits.
+	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why.Applies() && !isForcedTakeover(v, c) {
 		return why
 	}
-	if why := whyLagging(v, c, s.Branch.End.LSN); why != "" && !asked && !lagIsHarmless(v, c, v.Self.Name, s.Branch.End) {
-		return why
+	if isNamed || lagIsHarmless(v, c, v.Self.Name, s.Branch.End) {
+		return noCause
 	}
-	return ""
+	return whyLagging(v, c, s.Branch.End.LSN)
 }
 
 // defersToHealthierMember reports whether this unhealthy node leaves the lease to a healthy member. It does so for a
 // limited time: that member may be blocked by something not visible here, and a primary with a nearly full disk is
-// better than none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is
+// better than none. Without a lease record it never defers, because the waiting time is unknown and a replica's data is
 // not adopted.
 func defersToHealthierMember(v View, c Config) bool {
-	better := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
-	return v.Lease.Present && withinDeferralPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), better))
+	if !v.Lease.Present || !withinDeferralPeriod(v, c) {
+		return false
+	}
+	isHealthier := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
+	return !peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), isHealthier)
 }
 
 // withinDeferralPeriod reports whether other members still have time to acquire the lease before an unhealthy one does.

@@ -153,7 +153,7 @@ func TestLostLineageIsIgnored(t *testing.T) {
 		v := v
 		v.Peers = slices.Clone(v.Peers)
 		change(&v)
-		return whyDiverged(v)
+		return whyDiverged(v).String()
 	}
 	require.NotEmpty(t, without(func(v *View) { v.Lease.Metadata.StandbyLeader = false }), "a primary's lineage always applies")
 	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Reachable = false }), "an unreachable member may have the recorded WAL")

@@ -1,6 +1,7 @@
 package policy
 
-// Reason identifies why a Decision was made. The values are stable, so tools may match on them.
+// Reason identifies why a Decision was made. The values are stable, so tools may match on them. A Reason is output
+// only: code that reacts to a decision uses its actions and its typed fields.
 type Reason string
 
 // Reasons for decisions. ReasonExplanations describes the evidence for each, and its effect.
@@ -173,7 +174,9 @@ func ReasonExplanations() []ReasonExplanation {
 		{ReasonNotEligible, "This node cannot be promoted. The detail gives the cause."},
 		{ReasonRestored, "The data directory holds a restored backup. An operator must decide whether the cluster " +
 			"continues from it. The detail gives the command."},
-		{ReasonRolledBack, "The local WAL ends before a position that this member had already flushed, for example after a rollback to a disk snapshot. The member releases the lease and runs read-only. It becomes the primary only by a forced failover, on a new timeline."},
+		{ReasonRolledBack, "The local WAL ends before a position that this member had already flushed, for example " +
+			"after a rollback to a disk snapshot. The member releases the lease and runs read-only. It becomes the " +
+			"primary only by a forced failover, on a new timeline."},
 		{ReasonAheadOfPrimary, "This standby has more WAL than its primary on the same timeline, which proves that " +
 			"the primary has lost WAL. The standby disconnects, keeps its data, and signals the leader to step down."},
 		{ReasonNotBest, "Another eligible member has more WAL or a higher priority, or is the requested candidate. " +

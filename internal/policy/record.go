@@ -31,8 +31,7 @@ func isFieldOmitted(of reflect.Type, field string) bool {
 	case reflect.TypeFor[dynconfig.Remote]():
 		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
 	case reflect.TypeFor[cluster.Member]():
-		return field == "ConnURL" || field == "ProxyURL" || field == "PendingRestartReason" || field == "Problems" ||
-			field == "Preparing"
+		return slices.Contains([]string{"ConnURL", "ProxyURL", "PendingRestartReason", "Problems", "Preparing"}, field)
 	}
 	return false
 }

@@ -7,6 +7,11 @@ func failoverRequestDue(v View) bool {
 	return v.Cluster.Failover.ScheduledAt.IsZero() || v.ScheduledIn <= 0
 }
 
+// hasDueFailoverRequest reports whether the failover key holds a request that is to be carried out now.
+func hasDueFailoverRequest(v View) bool {
+	return v.Cluster.Failover.Requested() && failoverRequestDue(v)
+}
+
 // failoverRequestDueFor returns how long the request has been due.
 func failoverRequestDueFor(v View) time.Duration {
 	if v.Cluster.Failover.ScheduledAt.IsZero() {
@@ -21,16 +26,22 @@ func failoverNamesThisNode(v View) bool {
 	return r.Err == nil && r.Candidate == v.Self.Name && r.ScheduledAt.IsZero()
 }
 
+// isNewerThanLease reports whether the failover request was made after the last write of the lease record. One read can
+// return both a request and the leader's reaction to it, so the request must have appeared clearly later.
+func isNewerThanLease(v View) bool {
+	return v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge
+}
+
 // failoverOverridesChecks reports whether the operator requested a failover (a request that names no leader) knowing
-// that the cluster has no leader: the request is newer than the previous leader's last write. Such a request overrides
-// WAL positions. A request for which a leader was demoted does not.
+// that the cluster has no leader, and so has accepted the loss of commits. The request must be newer than the previous
+// leader's last write. Otherwise a request that was meant for a healthy cluster would lose commits if the leader
+// happened to fail.
 func failoverOverridesChecks(v View, c Config) bool {
 	r := v.Cluster.Failover
 	if !r.Forces(r.Candidate) {
 		return false
 	}
-	// One read can return both the request and the leader's reaction to it, so the request must be clearly newer.
-	isNewer := v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge
+	isNewer := isNewerThanLease(v)
 	switch {
 	case v.Lease.Held:
 		return isNewer
@@ -43,5 +54,14 @@ func failoverOverridesChecks(v View, c Config) bool {
 // isForcedTakeover reports whether this node takes over regardless of the other members' WAL, because an operator
 // requested it or no other member can.
 func isForcedTakeover(v View, c Config) bool {
-	return failoverNamesThisNode(v) && failoverOverridesChecks(v, c) || v.Lease.SoleCandidate && !v.Cluster.Failover.Requested()
+	byOperator := failoverNamesThisNode(v) && failoverOverridesChecks(v, c)
+	byNecessity := v.Lease.SoleCandidate && !v.Cluster.Failover.Requested()
+	return byOperator || byNecessity
+}
+
+// operatorForcedThisNode reports whether an operator has forced a failover to this node since the last write of the lease
+// record. Only such a request promotes data that is known to be old, such as a restored backup. An earlier one may have
+// been meant for the data that this node had before.
+func operatorForcedThisNode(v View) bool {
+	return v.Cluster.Failover.Forces(v.Self.Name) && (!v.Lease.Present || isNewerThanLease(v))
 }

@@ -33,46 +33,38 @@ func startBackupRecovery(v View, d Decision) Decision {
 
 // decideRestoredData decides for restored data while the cluster has no leader.
 func decideRestoredData(v View, c Config) Decision {
-	if why := whyRestoredDataWaits(v); why != "" {
-		return skipLeaderRace(v, ReasonRestored, why)
+	if why := whyRestoredDataWaits(v); why.Applies() {
+		return skipLeaderRace(v, restoredDataWaits(why))
 	}
-	if why := whySelfIneligible(v, c, false); why != "" {
-		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
-	}
-	if !v.Lease.mayAcquire() {
-		return waitForLease(v)
-	}
-	return runLeaderRace(v, c, failoverRequestedAfterRestore(v))
+	return tryAcquire(v, c, electionCandidacy(v, operatorForcedThisNode(v)))
 }
 
-// failoverRequestedAfterRestore reports whether an operator requested a failover to this node after its data was
-// restored. A request that already existed when this node first saw the lease may be one for which an earlier leader
-// was demoted.
-func failoverRequestedAfterRestore(v View) bool {
-	return v.Cluster.Failover.Forces(v.Self.Name) &&
-		(!v.Lease.Present || v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge)
+// restoredDataWaits returns the decision to leave restored data as it is until an operator acts.
+func restoredDataWaits(why Cause) Decision {
+	return Decision{Reason: ReasonRestored, Finding: FindingRestored, Detail: why.String()}
 }
 
-// whyRestoredDataWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
+// whyRestoredDataWaits returns why restored data may not become the leader. If no cause applies, neither the lag nor the
 // history of the data matters.
-func whyRestoredDataWaits(v View) string {
+func whyRestoredDataWaits(v View) Cause {
 	r := v.Server.Restore
 	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
+	recoversToTarget := r.Prepared && r.Target != ""
 	switch {
-	case r.Prepared && r.Target != "" && !v.Server.ReplayPaused:
+	case recoversToTarget && !v.Server.ReplayPaused:
 		parameter, _, _ := strings.Cut(r.Target, " =")
-		return fmt.Sprintf("recovery from a backup has not reached its target (%s); if it makes no more progress, "+
+		return causef("recovery from a backup has not reached its target (%s); if it makes no more progress, "+
 			"the archive ends before the target. To promote it as it is, stop the agent, add \"%s = ''\" to "+
 			"postgresql.auto.conf, create an empty recovery.signal and start the agent", r.Target, parameter)
-	case failoverRequestedAfterRestore(v):
-		return ""
-	case r.Prepared && r.Target != "" && r.Action != "promote":
-		return fmt.Sprintf("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
+	case operatorForcedThisNode(v):
+		return noCause
+	case recoversToTarget && r.Action != "promote":
+		return causef("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
 	case memberThatMayHaveData(v) != "":
-		return fmt.Sprintf("this node was restored from a backup, and %s may have newer data; %s", memberThatMayHaveData(v),
+		return causef("this node was restored from a backup, and %s may have newer data; %s", memberThatMayHaveData(v),
 			byRequest)
 	}
-	return ""
+	return noCause
 }
 
 // memberThatMayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there
@@ -80,13 +72,13 @@ func whyRestoredDataWaits(v View) string {
 func memberThatMayHaveData(v View) string {
 	empty := []string{v.Self.Name, slotname.ForMember(v.Self.Name)}
 	for _, p := range v.Peers {
-		if !p.Reachable || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
+		if !p.respondedRecently() || p.Patroni || p.reportsWAL() {
 			return p.Name
 		}
 		empty = append(empty, p.Name, slotname.ForMember(p.Name))
 	}
-	// Members that are down have no member key. The status key lists those that were present within member_slots_ttl of
-	// the last leader's end.
+	// A member that is down has no member key, but may have newer data. The status key lists the members that were present
+	// within member_slots_ttl before the last leader stopped.
 	known := v.Cluster.Status.RetainSlots
 	if v.Cluster.Status.Optime != 0 && len(known) == 0 {
 		return "a member that is down"
@@ -105,8 +97,8 @@ func holdRestoredData(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false
 	}
-	return Decision{Reason: ReasonRestored, Detail: fmt.Sprintf(
+	return restoredDataWaits(causef(
 		"this node is prepared for point-in-time recovery (%s) and does not follow the leader %s; to return the "+
 			"cluster to that point, stop all other agents; to make this node a replica, run pgregent reinit %s",
-		v.Server.Restore.Target, leader, v.Self.Name)}, true
+		v.Server.Restore.Target, leader, v.Self.Name)), true
 }

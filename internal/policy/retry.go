@@ -28,8 +28,9 @@ const minUptime = 10 * time.Second
 
 // retryKind returns the kind under which a task's failures are counted. A server that does not start as a primary does
 // not start as a replica either.
-func retryKind(kind TaskKind, impossible bool) TaskKind {
-	if kind == TaskStartPrimary || kind == TaskRestart && impossible {
+func retryKind(kind TaskKind, isPermanent bool) TaskKind {
+	restartCannotStart := kind == TaskRestart && isPermanent
+	if kind == TaskStartPrimary || restartCannotStart {
 		return TaskStartReplica
 	}
 	return kind
@@ -61,9 +62,11 @@ func (t Retries) TaskFinished(o Outcome, at time.Duration) Retries {
 	case e.Kind == TaskStartReplica:
 		e.SucceededAt = at
 		return t.withAttempt(e)
-	case e.Kind == TaskStop: // A stopped server disconnects without being asked, so its earlier failures must not delay an election.
+	case e.Kind == TaskStop:
+		// A stopped server is disconnected from the leader, so the backoff of a failed disconnection would only delay an
+		// election.
 		t = t.withAttempt(Attempt{Kind: TaskDisconnect})
-	case e.Kind == TaskClone: // earlier start failures do not apply to the new data
+	case e.Kind == TaskClone: // Earlier start failures do not apply to the new data.
 		return t.withAttempt(Attempt{Kind: TaskStartReplica}).withAttempt(Attempt{Kind: TaskClone, SucceededAt: at})
 	}
 	return t.withAttempt(Attempt{Kind: e.Kind})
@@ -82,7 +85,7 @@ func (t Retries) ServerCrashed(why string, at time.Duration) Retries {
 // out.
 func (t Retries) ServerResponded(at time.Duration) Retries {
 	e := t.lastAttempt(TaskStartReplica)
-	if e.Failed == "" || e.SucceededAt != 0 {
+	if !e.isFailing() {
 		return t
 	}
 	e.SucceededAt = at
@@ -91,7 +94,7 @@ func (t Retries) ServerResponded(at time.Duration) Retries {
 
 func (t Retries) withFailure(e Attempt, o Outcome, at time.Duration) Retries {
 	if e.SucceededAt != 0 && at-e.SucceededAt >= minUptime {
-		e.Failures = 0 // the server ran long enough in between
+		e.Failures = 0 // The server ran long enough in between.
 	}
 	return t.withAttempt(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged, Failures: e.Failures + 1,
 		At: at})
@@ -119,19 +122,25 @@ func (t Retries) PersistentStartError(now, ttl time.Duration) string {
 
 // isPersistentFailure reports whether a retry is unlikely to help.
 func (e Attempt) isPersistentFailure() bool {
-	return e.Failed != "" && e.SucceededAt == 0 && (e.Permanent || e.Failures >= 3)
+	return e.isFailing() && (e.Permanent || e.Failures >= 3)
 }
 
+// isFailing reports whether the task has failed and has not succeeded since.
+func (e Attempt) isFailing() bool { return e.Failed != "" && e.SucceededAt == 0 }
+
 // needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
+// If a fresh clone does not start either, the source is damaged too, and cloning in a loop would only load it.
 func (t Retries) needsClone(now time.Duration) bool {
 	e, copied := t.lastAttempt(TaskStartReplica), t.lastAttempt(TaskClone)
-	return e.Damaged && e.SucceededAt == 0 && e.Failures >= 2 && (copied.SucceededAt == 0 || now-copied.SucceededAt > time.Hour)
+	failsOnDamage := e.Damaged && e.SucceededAt == 0 && e.Failures >= 2
+	clonedRecently := copied.SucceededAt != 0 && now-copied.SucceededAt <= time.Hour
+	return failsOnDamage && !clonedRecently
 }
 
 // timeUntilRetry returns the time until a failed task may be retried, or 0 if it may run now.
 func timeUntilRetry(v View, kind TaskKind) time.Duration {
 	e := v.Retries.lastAttempt(kind)
-	if e.Failed == "" || e.SucceededAt != 0 {
+	if !e.isFailing() {
 		return 0
 	}
 	return max(backoff(e.Failures)-(v.Now-e.At), 0)

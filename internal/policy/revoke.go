@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -19,27 +18,21 @@ import (
 // QuorumMustDisconnect reports whether the members of the sync key have to disconnect from the lease holder before one
 // of them replaces it. A Patroni member never disconnects, so a cluster that has one relies on the expiry of the lease.
 func QuorumMustDisconnect(v View, c Config) bool {
-	hasStandbys := c.Dynamic.SynchronousMode != "" && len(v.Cluster.Sync.Standbys) > 0
+	hasStandbys := c.isSynchronous() && len(v.Cluster.Sync.Standbys) > 0
 	return v.Lease.Held && hasStandbys && !v.Cluster.HasPatroniMember()
 }
 
 // maxDisconnectFailures is how often a standby tries to disconnect from an expired leader before it is stopped instead.
 const maxDisconnectFailures = 2
 
-// leaveExpiredEpoch disconnects this member from a holder whose lease has expired, so that it counts toward a quorum.
+// leaveExpiredEpoch disconnects this member from a leader whose lease has expired. If that leader is still running, it
+// could otherwise acknowledge commits during the election, and the winner would lack them.
 func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
-	s, sync := v.Server, v.Cluster.Sync
-	inSyncKey := sync.IsVoter(v.Self.Name) || strings.EqualFold(sync.Leader, v.Self.Name)
-	isNeeded := QuorumMustDisconnect(v, c) && inSyncKey && !s.Disconnected
-	isRunningStandby := s.Process == ProcessRunning && s.Role == RoleReplica
-	hasPosition := isRunningStandby || s.Process == ProcessNone && s.Data == DataReady
-	// A holder that runs on failsafe grants cannot renew the record, so a standby that left it could not return.
-	onGrants := func(p Peer) bool { return p.HoldsLease || p.Granting }
-	holderIsGone := v.Lease.Acquirable || v.Lease.NeedVotes && peersFresh(v) && !slices.ContainsFunc(v.Peers, onGrants)
-	if v.Store.Failed { // Only the members that can read the record know whether it has expired.
-		holderIsGone = slices.ContainsFunc(v.Peers, isDisconnected) && !slices.ContainsFunc(v.Peers, onGrants)
-	}
-	if !isNeeded || !hasPosition || !holderIsGone {
+	s := v.Server
+	isNeeded := QuorumMustDisconnect(v, c) && isInSyncKey(v.Cluster.Sync, v.Self.Name) && !s.Disconnected
+	isRunningStandby := s.isRunningReplica()
+	hasPosition := isRunningStandby || s.isStoppedWithData()
+	if !isNeeded || !hasPosition || !holderIsGone(v) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonRevoking, Wake: leaderlessCycleInterval,
@@ -51,32 +44,48 @@ func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
 	return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{}), true
 }
 
-// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
-// is possible, provided that enough synchronous standbys are available.
+// holderIsGone reports whether the lease has expired, and its holder does not seem to be running in failsafe mode. A
+// standby reconnects only after the lease record has changed. A holder in failsafe mode cannot write that record, so a
+// standby that left it could not return, and its commits would hang.
+func holderIsGone(v View) bool {
+	holderMayRun := slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.HoldsLease || p.Granting })
+	if v.Store.Failed { // Only the members that can read the record know whether it has expired.
+		return slices.ContainsFunc(v.Peers, isDisconnected) && !holderMayRun
+	}
+	lacksOnlyVotes := v.Lease.NeedVotes && peersFresh(v) && !holderMayRun
+	return v.Lease.Acquirable || lacksOnlyVotes
+}
+
+// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if
+// early failover is possible, provided that enough synchronous standbys are available.
 func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	switch {
 	case c.Dynamic.Pause:
 		return "the cluster is paused"
 	case c.Dynamic.ManualFailover:
 		return "failover is manual"
-	case c.Dynamic.SynchronousMode == "":
+	case !c.isSynchronous():
 		return "synchronous_mode is off"
 	case !c.Dynamic.EarlyFailover:
 		return "early_failover is off"
-	case !strings.EqualFold(s.Leader, leader):
+	case !isSyncLeader(s, leader):
 		return "the leader has not published its synchronous standbys yet"
 	}
 	return ""
 }
 
-// mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's
-// member key reports asynchronous commits. Nor may it while that key still reports a replica: other members would later
-// mistake the old leader for one and might stream from it (see cluster.Cluster.Upstream).
+// mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's member
+// key reports asynchronous commits, because disconnecting would not stop that leader from acknowledging them. Nor may it
+// while that key still reports a replica: members with a replicatefrom tag would later mistake the old leader for one, and
+// might stream from it.
 func mayJoinEarlyFailover(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
+	if heldByOther := !v.Lease.Open && v.Lease.Held && holder != v.Self.Name; !heldByOther {
+		return false
+	}
 	m, _ := v.Cluster.Member(holder)
-	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.AsyncCommit &&
-		WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
+	isSynchronousPrimary := m.Role != cluster.RoleReplica && !m.AsyncCommit
+	return isSynchronousPrimary && WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
 }
 
 // MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
@@ -87,15 +96,16 @@ func MonitorsLeader(v View, c Config) bool {
 // LeaseRevoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous
 // standbys has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
 func LeaseRevoked(v View, c Config) bool {
-	return mayJoinEarlyFailover(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 &&
-		hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
+	hasLeftHolder := v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0
+	return hasLeftHolder && mayJoinEarlyFailover(v, c) && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
 func isDisconnected(p Peer) bool { return p.Disconnected }
 
-// maxReachabilityAge returns how long a peer's report on the leader's reachability counts. The age includes the request
-// and up to two DCS reads, which between sites can exceed a cycle's interval every time. There, a report counts if it was
-// requested after the leader's last response. Reports only start the procedure; LeaseRevoked does not rely on them.
+// maxReachabilityAge returns how long a peer's report that it cannot reach the leader counts. Between sites, the request
+// and up to two DCS reads can take longer than an HA cycle's interval every time, so a fixed limit would prevent any early
+// failover. There, a report counts if it was requested after the leader's last response. An old report is harmless: it
+// only makes this node disconnect, and the acquisition of the lease does not rely on it.
 func maxReachabilityAge(v View) time.Duration {
 	if v.Self.Site == "" {
 		return leaderlessCycleInterval
@@ -151,17 +161,19 @@ const minQuorumPollInterval = 10 * time.Millisecond
 // is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
 // acquire the lease.
 func revokeBackingOff(v View) bool {
-	return v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
+	triedRecently := v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4
+	return triedRecently && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
 
 // decideEarlyFailover decides while the leader's host is unreachable. A synchronous standby that can still reach it
 // vetoes the early failover, because then only the network path has failed.
 func decideEarlyFailover(v View, c Config) (Decision, bool) {
-	if !mayJoinEarlyFailover(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
+	if !mayJoinEarlyFailover(v, c) || v.Lease.mayAcquire() || !v.Server.isResponsiveReplica() {
 		return Decision{}, false
 	}
 	holder, unreachable := v.Lease.Holder, v.Lease.HolderUnreachableFor
-	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), PollPeers: unreachable > 0}
+	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval),
+		PollPeers: unreachable > 0}
 	switch {
 	case v.Server.Disconnected && unreachable == 0:
 		d.Detail = fmt.Sprintf("the leader %s is reachable again; waiting for it to renew its lease before reconnecting", holder)
@@ -173,13 +185,15 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 	maxAge := maxReachabilityAge(v)
 	cannotReachLeader := func(p Peer) bool { return p.Disconnected || p.LeaderUnreachable && p.Age <= maxAge }
 	for _, p := range v.Peers {
-		if p.Reachable && p.Age <= maxAge && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
+		hasResponded := p.Reachable && p.Age <= maxAge
+		if hasResponded && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
 			return d, true
 		}
 	}
 	switch {
-	case LeaseRevoked(v, c): // That does not suffice if the lease was renewed during a pause.
+	case LeaseRevoked(v, c):
+		// Enough standbys have disconnected, but the lease is still not available, as after a renewal during a pause.
 		d.Detail += "; " + v.Lease.AcquireDetail
 	case v.Server.Disconnected:
 		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"

@@ -25,7 +25,8 @@ const (
 // planRewind adds to a rewind its expected duration, and the size of the source up to which a base backup is faster. It
 // returns a description of the plan, which is empty for a short rewind.
 func planRewind(v View, a Rewind) (Rewind, string) {
-	// If the redo point lies after the fork, the last common checkpoint is an earlier one, and this is too low.
+	// The rewind starts at the last checkpoint before the fork. If the redo point lies after the fork, that checkpoint is
+	// unknown, and the estimate is too low.
 	start := min(v.Server.Redo, a.Fork.LSN)
 	if start == 0 || start > v.Server.Branch.End.LSN {
 		return a, ""
@@ -53,6 +54,6 @@ func mayReplaceRewind(v View) bool {
 	// The tag clonefrom asks to spare the leader base backups, and a remote cluster may be far away.
 	spareLeader := v.Cluster.Config.StandbyCluster ||
 		slices.ContainsFunc(v.Cluster.Members, func(m cluster.Member) bool { return m.Tags.CloneFrom() })
-	failed := v.Retries.lastAttempt(TaskRewind).Failed != "" // possibly in the base backup
+	failed := v.Retries.lastAttempt(TaskRewind).Failed != "" // It may have been the base backup that failed.
 	return v.Self.CanReplaceRewind && !spareLeader && !failed
 }

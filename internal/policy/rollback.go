@@ -9,7 +9,8 @@ import (
 )
 
 // A data directory that was rolled back to a disk snapshot looks like one that crashed. Only positions recorded
-// elsewhere show that it has lost WAL. "Rolled-back data" in docs/safety.md gives the safety argument.
+// elsewhere show that it has lost WAL. As a primary, it would lose acknowledged commits, and write new WAL at positions
+// where its standbys have the old WAL. "Rolled-back data" in docs/safety.md gives the safety argument.
 
 // Rollback is what this node's agent knows about lost WAL, in addition to the lease metadata.
 type Rollback struct {
@@ -27,7 +28,8 @@ type Rollback struct {
 	AheadOn wal.Timeline
 }
 
-// flushedWAL returns the recorded positions that apply to the local data directory.
+// flushedWAL returns how far each member has flushed WAL according to the lease record. It ignores positions that belong
+// to another database system than the local one.
 func flushedWAL(v View) cluster.FlushedWAL {
 	if v.Cluster.Config.StandbyCluster || v.Lease.Metadata.StandbyLeader {
 		return cluster.FlushedWAL{} // The WAL comes from the remote cluster, which still has it.
@@ -60,7 +62,8 @@ func lostWALBytes(v View) int64 {
 	return lost
 }
 
-// endsInOverwrittenWAL reports whether the local WAL ends in a range that exists in two versions.
+// endsInOverwrittenWAL reports whether the local WAL ends in a range that a rolled-back primary has written a second time.
+// The position then does not show which of the two versions this node has.
 func endsInOverwrittenWAL(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
 	return end.LSN != 0 && end.Timeline == overwritten.Timeline && end.LSN <= overwritten.LSN
@@ -68,27 +71,28 @@ func endsInOverwrittenWAL(v View) bool {
 
 // IsRolledBack reports whether this node may lack commits that it once had. Such a node neither becomes the leader nor
 // counts toward another candidate's quorum, unless an operator forces a failover to it.
-func IsRolledBack(v View) bool { return whyRolledBack(v) != "" }
+func IsRolledBack(v View) bool { return whyRolledBack(v).Applies() }
 
-// whyRolledBack describes the evidence for IsRolledBack, or returns "" if there is none.
-func whyRolledBack(v View) string {
+// whyRolledBack returns the evidence that this node may lack commits that it once had.
+func whyRolledBack(v View) Cause {
 	end, promotion := v.Server.Branch.End, v.Lease.Metadata.Promotion
+	// A node that is about to be promoted on such data got the lease by a forced failover, and must not give it up again.
 	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	switch {
 	case (v.Server.Rollback.Overwrote || endsInOverwrittenWAL(v)) && !forced:
-		return fmt.Sprintf("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
+		return causef("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
 			"and this member may lack acknowledged commits", end.Timeline)
 	case lostWALBytes(v) > 0:
-		return fmt.Sprintf("the data directory was rolled back: its WAL ends at %v, at least %d bytes before the "+
+		return causef("the data directory was rolled back: its WAL ends at %v, at least %d bytes before the "+
 			"position that this member had flushed", end, lostWALBytes(v))
 	}
-	return ""
+	return noCause
 }
 
 // RollbackProblem returns the cause and the remedy for a node that IsRolledBack, and "" for any other.
 func RollbackProblem(v View) string {
 	why := whyRolledBack(v)
-	if why == "" {
+	if !why.Applies() {
 		return ""
 	}
 	if name := memberWithMostWAL(v); name != v.Self.Name {
@@ -104,21 +108,21 @@ func memberWithMostWAL(v View) string {
 	best := selfAsPeer(v)
 	for _, p := range v.Peers {
 		hasMore := p.Reachable && p.End.Compare(best.End) > 0
-		if hasMore && (p.RolledBack || whyBranchDiverged(v, p.History, p.End, p.Promotions) == "") {
+		if hasMore && (p.RolledBack || !whyBranchDiverged(v, p.History, p.End, p.Promotions).Applies()) {
 			best = p
 		}
 	}
 	return best.Name
 }
 
-// whyPrimaryLostWAL returns the evidence that the running primary has lost WAL, or "" if there is none.
-func whyPrimaryLostWAL(v View) string {
+// whyPrimaryLostWAL returns the evidence that the running primary has lost WAL.
+func whyPrimaryLostWAL(v View) Cause {
 	if v.Server.Role != RolePrimary || !v.Lease.Open {
-		return ""
+		return noCause
 	}
 	for _, m := range v.Cluster.Members {
 		if m.AheadOfEpoch == v.Lease.Epoch {
-			return fmt.Sprintf("standby %s is ahead of this primary on the same timeline: the data directory was "+
+			return causef("standby %s is ahead of this primary on the same timeline: the data directory was "+
 				"rolled back", m.Name)
 		}
 	}
@@ -128,26 +132,32 @@ func whyPrimaryLostWAL(v View) string {
 // releaseIfRolledBack releases the lease of a leader that has lost WAL and does not run as primary.
 func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 	why := whyRolledBack(v)
-	if why == "" {
+	if !why.Applies() {
 		return Decision{}, false
 	}
 	if v.Server.ReplayingLocalWAL && v.LastTask.Ago < primaryStartTimeout(v, c) {
 		return Decision{Reason: ReasonStarting, Wake: leaderlessCycleInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
-	d := Decision{Reason: ReasonRolledBack, Detail: why + "; releasing the lease", Wake: leaderlessCycleInterval,
-		Actions: []Action{Release{Unable: true}}}
-	if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete.
-		d.Actions = []Action{Fence{Why: why}}
+	d := rolledBack(why.String() + "; releasing the lease")
+	d.Actions = []Action{Release{Unable: true}}
+	if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete, so the lease is not safe to release.
+		d.Actions = []Action{Fence{Why: why.String()}}
 	}
 	return d, true
 }
 
+// rolledBack returns the decision of a node that has lost WAL, without any action.
+func rolledBack(detail string) Decision {
+	return Decision{Reason: ReasonRolledBack, Finding: FindingRolledBack, Detail: detail, Wake: leaderlessCycleInterval}
+}
+
 // findOverwrittenWALEnd finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release
-// can record it. After a failure the release goes ahead and records the whole timeline.
+// can record it. Members with WAL beyond that position have the original version and stay eligible. After a failure, the
+// release goes ahead and marks the whole timeline as overwritten.
 func findOverwrittenWALEnd(v View) (Decision, bool) {
 	s := v.Server
-	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Retries.lastAttempt(TaskFindWALEnd).Failed == ""
+	measurable := s.isStoppedWithData() && v.Retries.lastAttempt(TaskFindWALEnd).Failed == ""
 	if !s.Rollback.Overwrote || s.Branch.End.LSN != 0 || !measurable {
 		return Decision{}, false
 	}
@@ -161,10 +171,10 @@ func findOverwrittenWALEnd(v View) (Decision, bool) {
 func decideRolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
-		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: leaderlessCycleInterval}
+		d := rolledBack(why.String() + "; starting PostgreSQL read-only")
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
-	if v.Server.ReplayingLocalWAL && !failoverRequestedAfterRestore(v) {
+	if v.Server.ReplayingLocalWAL && !operatorForcedThisNode(v) {
 		return Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval,
 			Detail: "no leader; waiting for PostgreSQL to replay its local WAL"}
 	}
@@ -172,33 +182,31 @@ func decideRolledBack(v View, c Config) Decision {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
 			return acquireToRelease(v, c, why)
 		}
-		return skipLeaderRace(v, ReasonRolledBack, RollbackProblem(v))
+		return skipLeaderRace(v, rolledBack(RollbackProblem(v)))
 	}
-	if why := whySelfIneligible(v, c, true); why != "" {
-		return skipLeaderRace(v, ReasonNotEligible, textIneligible+why)
-	}
-	if !v.Lease.mayAcquire() {
-		return waitForLease(v)
-	}
-	return runLeaderRace(v, c, true)
+	k := electionCandidacy(v, true)
+	k.isNamed = true
+	return tryAcquire(v, c, k)
 }
 
-// acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
-// (rule R4b). It announces no promotion, so the recorded positions remain and releaseIfRolledBack releases the lease.
-func acquireToRelease(v View, c Config, why string) Decision {
-	why += "; this node held the lease while the cluster was paused, and acquires it only to release it"
-	d := tryAcquire(v, c, Acquire{}, why)
-	if !v.Lease.mayAcquire() {
-		d.Reason, d.Detail = ReasonRolledBack, why
+// acquireToRelease acquires the lease only to release it. This node last renewed it during a pause, and such a lease never
+// expires for the other members (rule R4b), so the cluster would stay without a leader. The acquisition announces no
+// promotion. The evidence of the rollback therefore stays in the record, and the next decision releases the lease.
+func acquireToRelease(v View, c Config, why Cause) Decision {
+	detail := why.String() + "; this node held the lease while the cluster was paused, and acquires it only to release it"
+	d := tryAcquire(v, c, candidacy{detail: detail})
+	if d.Obstacle == ObstacleLeaseHeld { // The operator has to know of the rollback while the node waits.
+		d.Reason, d.Finding, d.Detail = ReasonRolledBack, FindingRolledBack, detail
 	}
 	return d
 }
 
 // acceptsRolledBackData reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so
-// that the acquisition of the lease announces a promotion and thereby resets the recorded positions.
+// that it is promoted to a new timeline. That also resets the recorded flush positions, which would otherwise get the new
+// primary fenced as rolled back.
 func acceptsRolledBackData(v View) bool {
 	onlyCopy := memberThatMayHaveData(v) == "" && len(v.Peers) == 0
-	return v.Server.Role == RoleReplica && (failoverRequestedAfterRestore(v) || onlyCopy)
+	return v.Server.Role == RoleReplica && (operatorForcedThisNode(v) || onlyCopy)
 }
 
 // holdIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only
@@ -211,16 +219,16 @@ func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 		return Decision{}, false
 	}
 	if relation, _ := compareWithLeader(v); relation != ancestry.RelationBehind {
-		return Decision{}, false // Another promotion to the same timeline number.
+		return Decision{}, false // The two timelines only share their ID, so their positions cannot be compared.
 	}
-	d := Decision{Reason: ReasonAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonAheadOfPrimary, Finding: FindingAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(
 		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it; if %s stays "+
 			"the leader, stop it, or discard the local data with pgregent reinit %s",
 		timeline, leader, leader, v.Self.Name)}
 	if v.Timeline.Age > d.Wake/2 {
 		d.Probe = leader
 	}
-	if v.Server.Process == ProcessRunning && v.Server.Upstream != "" {
+	if v.Server.Process == ProcessRunning && v.Server.Upstream != NoUpstream {
 		d.Actions = []Action{Follow{}}
 	}
 	return d, true

@@ -23,8 +23,8 @@ const (
 	rollingLeaderInterval = 250 * time.Millisecond
 	// rollingMemberInterval is the same for the other members, which publish their position in each cycle.
 	rollingMemberInterval = time.Second
-	// maxWithdrawals bounds a rolling restart in a cluster whose members keep failing, because each withdrawal of a
-	// step restarts the timeout.
+	// maxWithdrawals is how often the leader may take back a step because another member has failed. Each time restarts
+	// the timeout, so without a limit a rolling restart would never end in a cluster whose members keep failing.
 	maxWithdrawals = 3
 )
 
@@ -65,18 +65,19 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 	if r.InProgress() {
 		d.Wake = minWakeInterval(d.Wake, rollingMemberInterval)
 	}
-	if why := whyRestartStepFailed(v); why != "" && !slices.ContainsFunc(d.Actions, isFence) { // Fencing never waits for the DCS.
-		refusal := Refuse{Request: RequestRolling, Why: textRestartFailed + ": " + why}
+	// The refusal writes to the DCS, and a fence must never wait for that.
+	if why := whyRestartStepFailed(v); why.Applies() && !hasAction[Fence](d) {
+		refusal := Refuse{Request: RequestRolling, Why: textRestartFailed + ": " + why.String()}
 		d.Actions = append([]Action{refusal}, d.Actions...)
 		return d
 	}
-	leads := slices.Contains([]Reason{ReasonLeader, ReasonStandbyLeader, ReasonScheduled, ReasonPausedLeader}, d.Reason)
-	idle := len(d.Actions) == 0 && (leads || d.Reason == ReasonFollower)
-	awaitsDelay := d.Reason == ReasonNotStreaming && MayStayDisconnected(v.Cluster, v.Self.Name)
+	idle := len(d.Actions) == 0 && (d.Service.isLeader() || d.Service == ServiceReplica)
+	// A standby with recovery_min_apply_delay may not stream for hours, and would never get its turn.
+	awaitsDelay := d.Service == ServiceReplicaNotStreaming && MayStayDisconnected(v.Cluster, v.Self.Name)
 	if !idle && !awaitsDelay {
 		return d
 	}
-	if leads {
+	if d.Service.isLeader() {
 		if d = coordinateRollingRestart(v, c, d); len(d.Actions) > 0 {
 			return d
 		}
@@ -90,18 +91,16 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 	return d
 }
 
-func isFence(a Action) bool { _, is := a.(Fence); return is }
-
-// whyRestartStepFailed returns why this node has just failed to carry out the current step, or "".
-func whyRestartStepFailed(v View) string {
+// whyRestartStepFailed returns why this node has just failed to carry out the current step.
+func whyRestartStepFailed(v View) Cause {
 	switch last := v.LastTask; {
 	case v.Cluster.RollingRestart.Step.Member != v.Self.Name:
 	case v.RollingRestart.FellBack:
 		return "PostgreSQL does not start with the new settings, so the last working ones are used"
 	case last.Kind == TaskRestart && last.Ago < v.RollingRestart.VersionAge:
-		return last.Failed
+		return Cause(last.Failed)
 	}
-	return ""
+	return noCause
 }
 
 // rollingRestartDue reports whether the current step asks this node to restart the server that it is running.
@@ -111,8 +110,10 @@ func rollingRestartDue(v View, c Config) bool {
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
 	shouldStream := !v.Self.Tags.NoStream() && !MayStayDisconnected(v.Cluster, v.Self.Name)
 	lostUpstream := r.Step.Method == cluster.RestartStandby && shouldStream && !v.Server.Streaming
-	mayBePromoted := lostUpstream || v.Cluster.Failover.Requested() && failoverRequestDue(v)
-	return isOwnStep && isCurrent && !mayBePromoted && !c.Dynamic.Pause
+	// A restart would keep this standby from taking over if its leader has failed or is about to hand over.
+	mayBePromoted := lostUpstream || hasDueFailoverRequest(v)
+	mustWait := mayBePromoted || c.Dynamic.Pause
+	return isOwnStep && isCurrent && !mustWait
 }
 
 // coordinateRollingRestart is the leader's part. It adds a write of the record to d, or says what it is waiting for.
@@ -187,7 +188,8 @@ func concludeRollingRestart(c cluster.Cluster, r cluster.RollingRestart) cluster
 	return r
 }
 
-// superviseRestartStep is nextRollingRecord while a step is in progress.
+// superviseRestartStep returns the record after the current step has succeeded, failed or been taken back. Otherwise it
+// returns what the step is waiting for.
 func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) {
 	r := v.Cluster.RollingRestart
 	step := r.Step
@@ -197,8 +199,7 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 		return r, step.Member + " has not come back: " + cmp.Or(whyNotUp(v.Cluster, step.Member), "it does not report its server")
 	case m.PostmasterStart != step.PostmasterStart:
 		return completeRestartStep(v), ""
-	case step.Leader != v.Self.Name,
-		step.Method == cluster.RestartStandby && peersFresh(v) && whyMemberUnavailable(v, step.Member) != "":
+	case step.Leader != v.Self.Name, step.Method == cluster.RestartStandby && hasOtherFailure(v, step.Member):
 		// The member has not stopped yet, and the cluster now needs it. The step begins again when all are up.
 		r.Step = cluster.RestartStep{}
 		if r.Withdrawals++; r.Withdrawals > maxWithdrawals {
@@ -210,6 +211,11 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 		return r.Failed("the switchover did not take place: " + cmp.Or(v.Cluster.Failover.Refused, "its request was removed")), ""
 	}
 	return r, step.Member + " has not restarted yet"
+}
+
+// hasOtherFailure reports whether a member other than the named one is known to be down or not replicating.
+func hasOtherFailure(v View, name string) bool {
+	return peersFresh(v) && whyMemberUnavailable(v, name) != ""
 }
 
 // completeRestartStep returns the record after the member of the current step has started again.
@@ -248,10 +254,10 @@ func whyMemberUnavailable(v View, except string) string {
 		case m.PostmasterStart == 0:
 			return name + " has not acknowledged the rolling restart; its agent may be too old"
 		case name == v.Self.Name:
-		case !p.Reachable || p.Age > maxPeerAge:
+		case !p.respondedRecently():
 			return name + " has not responded"
 		case p.Running && MayStayDisconnected(v.Cluster, name):
-		case !p.Running || isDirect && !p.Connected:
+		case !p.Running, isDirect && !p.Connected:
 			return name + " is not streaming"
 		}
 	}
@@ -279,7 +285,7 @@ func whyNotInSync(v View, c Config) string {
 	for _, m := range candidates {
 		fallback := leaderPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
 		switch {
-		case sync.IsVoter(m.Name) && strings.EqualFold(sync.Leader, v.Self.Name):
+		case sync.IsVoter(m.Name) && isSyncLeader(sync, v.Self.Name):
 			voters++
 		case c.Dynamic.SynchronousMode == "quorum" && !m.Tags.NoFailover() && !fallback:
 			return m.Name + " is not a synchronous standby yet"

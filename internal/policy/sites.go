@@ -13,7 +13,7 @@ import (
 // favoredSite returns the site whose members win a tie between candidates: the one that a due request names, or else
 // the last leader's. Both come from the DCS, so all members rank alike. It is empty if there is neither.
 func favoredSite(v View) string {
-	if r := v.Cluster.Failover; r.Site != "" && r.Requested() && failoverRequestDue(v) {
+	if r := v.Cluster.Failover; r.Site != "" && hasDueFailoverRequest(v) {
 		return r.Site
 	}
 	return v.Cluster.Status.CurrentSite
@@ -41,15 +41,17 @@ func PreferredSiteIsReady(v View, c Config) bool {
 	d, state := c.Dynamic, v.Cluster
 	enabled := d.PreferredSite != "" && !d.Pause && !d.ManualFailover
 	busy := state.Failover.Requested() || state.RollingRestart.InProgress() || state.Upgrade.Active()
-	if !enabled || busy || !v.Lease.Open || v.Store.Failed || v.Self.Site == d.PreferredSite {
+	leadsElsewhere := v.Lease.Open && !v.Store.Failed && v.Self.Site != d.PreferredSite
+	if !enabled || busy || !leadsElsewhere {
 		return false
 	}
 	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
 		m, _ := state.Member(p.Name)
-		healthy := p.Connected && m.State == cluster.StateRunning && !m.DiskFull && !m.Incomplete
-		hasCommits := d.SynchronousMode == "" || state.Sync.IsVoter(p.Name)
-		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
-		return m.Site == d.PreferredSite && healthy && hasCommits && isCandidate
+		isStreaming := p.Connected && m.State == cluster.StateRunning
+		isHealthy := isStreaming && !m.DiskFull && !m.Incomplete
+		hasCommits := !c.isSynchronous() || state.Sync.IsVoter(p.Name)
+		isCandidate := hasCommits && !m.Tags.NoFailover() && m.Degraded == ""
+		return m.Site == d.PreferredSite && isHealthy && isCandidate
 	})
 }
 

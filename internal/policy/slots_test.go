@@ -22,7 +22,7 @@ func TestRestartForSlots(t *testing.T) {
 		Lease: policy.Lease{Present: true, Held: true, Holder: "a"},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000000000000000", Process: policy.ProcessRunning,
 			Responsive: true, Role: policy.RoleReplica, StartedAs: policy.RoleReplica, Upstream: "a", Streaming: true,
-			Slots: "l"},
+			SlotsNeedRestart: "l"},
 	}
 	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 	d := policy.Decide(v, c)

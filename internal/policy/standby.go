@@ -18,35 +18,40 @@ import (
 
 // isStandbyClusterReplica reports whether this node is in a standby cluster and runs a replica or no server at all.
 func isStandbyClusterReplica(v View) bool {
-	return v.Cluster.Config.StandbyCluster && v.Server.Role != RolePrimary &&
-		(v.Server.Process == ProcessNone || v.Server.Process == ProcessRunning && v.Server.StartedAs == RoleReplica)
+	s := v.Server
+	isStoppedOrReplica := s.Process == ProcessNone || s.runsAs(RoleReplica)
+	return v.Cluster.Config.StandbyCluster && s.Role != RolePrimary && isStoppedOrReplica
 }
 
 // demotedToStandby reports whether this node's primary was just shut down to turn the cluster into a standby cluster.
 func demotedToStandby(v View) bool {
-	return v.LastTask.Kind == TaskDemote && v.LastTask.Member == cluster.RemotePrimary && v.LastTask.Failed == "" &&
-		v.LastTask.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stopping
+	last := v.LastTask
+	justDemoted := last.succeeded(TaskDemote) && last.Member == cluster.RemotePrimary && last.Ago < demotionValidity
+	return justDemoted && v.Server.Data == DataReady && !v.Stopping
 }
 
 // decideAsStandbyLeader decides for the lease holder of a standby cluster.
 func decideAsStandbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
-		return startTaskUnlessBackingOff(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: leaderlessCycleInterval,
-			Detail: "converting to a standby cluster; shutting down the primary and sending its remaining WAL"},
-			Demote{Target: cluster.RemotePrimary, Force: true})
+		d := Decision{Reason: ReasonStandbyLeader, Service: ServiceStandbyLeader, Wake: leaderlessCycleInterval,
+			Detail: "converting to a standby cluster; shutting down the primary and sending its remaining WAL"}
+		return startTaskUnlessBackingOff(v, TaskDemote, d, Demote{Target: cluster.RemotePrimary, Force: true})
 	}
-	for _, other := range []func() (Decision, bool){
-		func() (Decision, bool) {
-			return decideIneligibleLeader(v, c), v.Self.Ineligible != "" || v.Self.StepDown != ""
-		},
-		func() (Decision, bool) {
-			return decideUnresponsiveLeader(v, c), v.Server.Process == ProcessRunning && !v.Server.Responsive
-		},
-		func() (Decision, bool) { return handleSwitchover(v, c) },
-	} {
-		if d, ok := other(); ok && (d.PollPeers || len(d.Actions) > 0) {
+	// The rules for handing over apply only while they have something to do. If they merely waited, as they do for a
+	// primary, nothing would keep this node following the remote cluster.
+	makesProgress := func(d Decision) bool { return d.PollPeers || len(d.Actions) > 0 }
+	if v.Self.shouldNotLead() {
+		if d := decideIneligibleLeader(v, c); makesProgress(d) {
 			return d
 		}
+	}
+	if v.Server.Process == ProcessRunning && !v.Server.Responsive {
+		if d := decideUnresponsiveLeader(v, c); makesProgress(d) {
+			return d
+		}
+	}
+	if d, ok := handleSwitchover(v, c); ok && makesProgress(d) {
+		return d
 	}
 	d := followRemoteCluster(v, c)
 	if len(d.Actions) == 0 && !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
@@ -58,7 +63,7 @@ func decideAsStandbyLeader(v View, c Config) Decision {
 // followRemoteCluster keeps the standby leader replicating from the remote cluster. The server stays readable while the
 // remote cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
 func followRemoteCluster(v View, c Config) Decision {
-	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
+	d := Decision{Reason: ReasonStandbyLeader, Service: ServiceStandbyLeader, Wake: c.Dynamic.LoopWait}
 	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
 	asked := v.Timeline.Member == cluster.RemotePrimary && v.Timeline.Age <= maxProbeAge
 	if c.Dynamic.Remote.Host == "" {
@@ -67,10 +72,9 @@ func followRemoteCluster(v View, c Config) Decision {
 	switch s := v.Server; {
 	case known || !asked:
 		d = followLeader(v, c, cluster.RemotePrimary)
-		if d.Reason == ReasonFollower {
-			d.Reason, d.Detail = ReasonStandbyLeader, fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v)",
-				v.Lease.Epoch,
-				s.Branch.End)
+		if d.Service == ServiceReplica {
+			d.Reason, d.Service = ReasonStandbyLeader, ServiceStandbyLeader
+			d.Detail = fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v)", v.Lease.Epoch, s.Branch.End)
 		}
 	case s.Process == ProcessNone:
 		d.Detail = "starting PostgreSQL as the standby leader; " + why
@@ -80,7 +84,7 @@ func followRemoteCluster(v View, c Config) Decision {
 	default:
 		d.Detail = fmt.Sprintf("this node is the standby leader (epoch %d, WAL position %v); %s", v.Lease.Epoch, s.Branch.End,
 			why)
-		if s.Responsive && s.Upstream != "" && s.Upstream != cluster.RemotePrimary {
+		if s.Responsive && s.Upstream != NoUpstream && s.Upstream != RemoteUpstream {
 			d.Actions = []Action{Follow{}}
 		}
 		if c.Dynamic.Remote.Host == "" {
@@ -89,7 +93,7 @@ func followRemoteCluster(v View, c Config) Decision {
 		d.Wake = time.Second
 	}
 	if v.Timeline.Member != cluster.RemotePrimary || v.Timeline.Age >= min(d.Wake, c.Dynamic.LoopWait) {
-		d.Probe = cluster.RemotePrimary // its position shows how much WAL a promotion would lose
+		d.Probe = cluster.RemotePrimary // Its position shows how much WAL a promotion would lose.
 	}
 	return d
 }
@@ -114,8 +118,9 @@ func mustReplaceWAL(v View) bool {
 func localWALAbandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
-	return member && m.Remote.End != 0 && !m.Remote.Replica && id != "" && v.Lease.Metadata.StandbyLeader &&
-		slices.Contains(v.Lease.Metadata.Discarded, id)
+	remoteAcceptsWrites := member && m.Remote.End != 0 && !m.Remote.Replica
+	isDiscarded := id != "" && v.Lease.Metadata.StandbyLeader && slices.Contains(v.Lease.Metadata.Discarded, id)
+	return remoteAcceptsWrites && isDiscarded
 }
 
 // awaitRemoteWAL delays the promotion of a standby leader while WAL is outstanding from a remote cluster that was shut
@@ -123,7 +128,7 @@ func localWALAbandoned(v View, leader string) bool {
 // response may predate its shutdown. The wait ends if it is unreachable or streaming does not start.
 func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	l, local := v.Timeline, v.Server.Branch.End
-	if !v.Lease.Metadata.StandbyLeader || v.Server.Upstream != "?" {
+	if !v.Lease.Metadata.StandbyLeader || v.Server.Upstream != UnknownUpstream {
 		return d, false
 	}
 	if l.Member != cluster.RemotePrimary {
@@ -132,8 +137,10 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 		return d, true
 	}
 	rel, _ := compareWithLeader(v)
-	if !l.Known || !l.Replica || rel != ancestry.RelationBehind || l.Branch.End.LSN <= local.LSN ||
-		!v.Server.Streaming && l.Age > reconnectTimeout {
+	remoteIsDemoted := l.Known && l.Replica
+	remoteHasMoreWAL := rel == ancestry.RelationBehind && l.Branch.End.LSN > local.LSN
+	mayReceiveIt := v.Server.Streaming || l.Age <= reconnectTimeout
+	if !remoteIsDemoted || !remoteHasMoreWAL || !mayReceiveIt {
 		return d, false
 	}
 	d.Wake = 20 * time.Millisecond
@@ -148,16 +155,3 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 
 // reconnectTimeout is how long the WAL receiver may take to reconnect to the remote cluster after that was stopped.
 const reconnectTimeout = 10 * time.Second
-
-// mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
-// receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
-func mayHandOver(v View, to Candidate) bool {
-	return to.Eligible && (to.Connected || isStandbyClusterReplica(v) && to.Running)
-}
-
-func handOverAction(v View, to Candidate) Action {
-	if isStandbyClusterReplica(v) {
-		return Release{Target: to.Name}
-	}
-	return Demote{Target: to.Name}
-}

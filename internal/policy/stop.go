@@ -3,11 +3,11 @@ package policy
 // decideShutdown decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL.
 // While the cluster is paused, it leaves PostgreSQL running and keeps the lease.
 func decideShutdown(v View, c Config) Decision {
-	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete"}
+	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete", Exit: true}
 	if c.Dynamic.Pause {
 		// Until the lease is renewed as paused, the guard still has a deadline and would stop the primary.
-		holds := v.Lease.Open && v.Lease.Verdict == VerdictHeld
-		if holds && !v.Lease.NoDeadline && !v.Store.Failed && v.StoppingFor < c.Dynamic.RetryTimeout {
+		hasDeadline := v.Lease.isConfirmedHere() && !v.Lease.NoDeadline
+		if hasDeadline && !v.Store.Failed && v.StoppingFor < c.Dynamic.RetryTimeout {
 			return Decision{Reason: ReasonStopping, Detail: "shutting down; renewing the lease as paused",
 				Actions: []Action{Renew{}}, Wake: leaderlessCycleInterval}
 		}
@@ -17,18 +17,18 @@ func decideShutdown(v View, c Config) Decision {
 	mustRelease := v.Lease.Open || v.Lease.Unreleased && mayRelease(v)
 	running := v.Server.Process == ProcessRunning
 	switch {
-	case v.Lease.Open && running && (v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary):
+	case v.Lease.Open && running && v.Server.mayAcceptWrites():
 		return decideLeaderShutdown(v, c)
-	case v.Server.Process == ProcessUnknown: // a server may still be running; Run eventually times out
+	case v.Server.Process == ProcessUnknown: // A server may still be running. The agent's stop timeout ends this wait.
 		d := Decision{Reason: ReasonStopping, Detail: "shutting down; the guard process is not responding", Wake: leaderlessCycleInterval}
-		if v.Server.Responsive && v.Server.Role == RoleReplica {
-			d = detachFromUpstream(v, d, "") // the old upstream may return with different WAL meanwhile
+		if v.Server.isResponsiveReplica() {
+			d = detachFromUpstream(v, d, "") // The old upstream may return with different WAL meanwhile.
 		}
 		return d
 	case running:
 		return Decision{Reason: ReasonStopping, Detail: "shutting down; stopping PostgreSQL", Actions: []Action{Stop{}},
 			Wake: leaderlessCycleInterval}
-	case mustRelease && !v.Store.Failed && v.Store.Known:
+	case mustRelease && v.Store.isReachable():
 		r := releaseAction(v)
 		return Decision{Reason: ReasonReleasing, Detail: "shutting down; releasing the lease to " + nameOrAnyMember(r.Target),
 			Actions: []Action{r}, Wake: leaderlessCycleInterval}
@@ -36,6 +36,8 @@ func decideShutdown(v View, c Config) Decision {
 	return done
 }
 
+// decideLeaderShutdown shuts the primary down in favor of the best standby that streams from it. Unlike a switchover, it
+// proceeds without such a standby, because the agent has to exit.
 func decideLeaderShutdown(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStopping, Detail: "shutting down; choosing a switchover candidate"}
 	if !peersFresh(v) && !v.Store.Failed {

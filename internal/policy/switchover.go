@@ -14,9 +14,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	drop := func(format string, args ...any) (Decision, bool) {
-		why := fmt.Sprintf(format, args...)
-		return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-			Wake: leaderlessCycleInterval}, true
+		return refuseLeaderChange(format, args...), true
 	}
 	scheduled := !r.ScheduledAt.IsZero()
 	preparation, begun := preparationFor(v, RequestSwitchover)
@@ -28,20 +26,20 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	case scheduled && c.Dynamic.Pause:
 		return Decision{}, false
 	case scheduled && v.ScheduledIn > 0:
-		return Decision{Reason: ReasonScheduled,
+		return Decision{Reason: ReasonScheduled, Service: ServicePrimaryUnsettled,
 			Detail: fmt.Sprintf("this node is the leader; a switchover is scheduled in %v", v.ScheduledIn.Round(time.Second)),
 			Wake:   min(v.ScheduledIn, c.Dynamic.LoopWait)}, true
 	case scheduled && !begun && v.ScheduledIn < -c.Dynamic.LoopWait*3/2:
 		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("a switchover needs a candidate while the cluster is paused")
-	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < failoverRequestDueFor(v):
+	case v.LastTask.failed(TaskDemote) && v.LastTask.Ago < failoverRequestDueFor(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
 	case !scheduled && !begun && v.RequestedFor > switchoverStartTimeout:
 		return drop("the leader could not begin it within %v; repeat the request if it is still needed", switchoverStartTimeout)
 	case preparation.Failed != "":
 		return drop("%s", preparation.Failed)
-	case preparation.Running() && v.Self.StepDown == "":
+	case preparation.Running() && !v.Self.StepDown.Applies():
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested"}, true
 	}
 	waited := failoverRequestDueFor(v)
@@ -62,10 +60,11 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	}
 	// A standby that streams may only have fallen behind in a burst of WAL.
 	isWorthWaiting := to.Connected || r.Candidate != "" || r.Site != ""
+	mayCatchUp := to.Eligible || to.Transient && isWorthWaiting
 	switch {
 	case mayHandOver(v, to):
 		return handOverWhenPrepared(v, to), true
-	case (to.Eligible || to.Transient && isWorthWaiting) && waited <= targetConnectTimeout:
+	case mayCatchUp && waited <= targetConnectTimeout:
 		return awaitTargetStreaming(to.Name), true
 	case r.Candidate == "" && r.Site != "":
 		return drop("no member of site %s can be promoted: %s", r.Site, describeRejections(all))
@@ -77,8 +76,15 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	return drop("the candidate %q cannot be promoted: %s", r.Candidate, to.Why)
 }
 
-// switchoverStartTimeout is how long an immediate request may wait for the leader to begin it. It is shorter than the wait of
-// the REST API, so the sender learns of the refusal.
+// refuseLeaderChange clears the switchover or failover request in the failover key, and leaves the reason for its sender.
+func refuseLeaderChange(format string, args ...any) Decision {
+	why := fmt.Sprintf(format, args...)
+	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
+		Wake: leaderlessCycleInterval}
+}
+
+// switchoverStartTimeout is how long an immediate request may wait for the leader to begin it. It is shorter than the
+// wait of the REST API, so the sender learns of the refusal.
 const switchoverStartTimeout = 15 * time.Second
 
 // refuseStalledSwitchover removes an immediate request that the leader cannot begin, because its server does not respond
@@ -90,18 +96,17 @@ func refuseStalledSwitchover(v View, d Decision) Decision {
 	r := v.Cluster.Failover
 	_, preparing := preparationFor(v, RequestSwitchover)
 	immediate := r.Requested() && r.ScheduledAt.IsZero()
-	isLeader := v.Lease.Open && v.Lease.Verdict == VerdictHeld && !v.Store.Failed
+	isLeader := v.Lease.isConfirmedHere() && !v.Store.Failed
 	steppingDown := v.Stopping || v.Task.Kind == TaskDemote || v.Task.Kind == TaskFence
 	working := preparing || len(d.Actions) > 0 || d.PollPeers
-	hopeless := v.Server.LockedOut != "" && v.Task.Kind == TaskNone
-	stalled := !steppingDown && !working && (hopeless || v.RequestedFor > switchoverStartTimeout)
+	hopeless := v.Server.LockedOut.Applies() && v.Task.Kind == TaskNone
+	overdue := hopeless || v.RequestedFor > switchoverStartTimeout
+	stalled := !steppingDown && !working && overdue
 	if !immediate || !isLeader || !stalled {
 		return d
 	}
-	why := fmt.Sprintf("%s cannot hand over (%s); repeat the request when that has ended, or stop its agent so that "+
+	return refuseLeaderChange("%s cannot hand over (%s); repeat the request when that has ended, or stop its agent so that "+
 		"another member takes over", v.Self.Name, d.Detail)
-	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-		Wake: leaderlessCycleInterval}
 }
 
 // targetConnectTimeout is how long a planned leader change waits for its target to stream from the leader.
@@ -113,4 +118,20 @@ func awaitTargetStreaming(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
 		Detail: fmt.Sprintf("switchover requested; waiting for %s to stream from this node", target), PollPeers: true,
 		Wake: leaderlessCycleInterval}
+}
+
+// mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
+// receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
+func mayHandOver(v View, to Candidate) bool {
+	getsRestFromRemote := isStandbyClusterReplica(v) && to.Running
+	return to.Eligible && (to.Connected || getsRestFromRemote)
+}
+
+// handOverAction returns the action that hands the leadership to a candidate. A primary is shut down first, so that it
+// sends its remaining WAL. A standby leader accepts no writes, and only has to release the lease.
+func handOverAction(v View, to Candidate) Action {
+	if isStandbyClusterReplica(v) {
+		return Release{Target: to.Name}
+	}
+	return Demote{Target: to.Name}
 }

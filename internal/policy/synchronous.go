@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -13,14 +12,19 @@ import (
 
 // With synchronous replication, the sync key determines who may be promoted when its leader is gone: that leader or one
 // of the listed standbys. In quorum mode the standby must also be at least as advanced as a quorum of the others. The
-// key is read together with the lease record, and the acquisition is conditional on its version.
+// key is read together with the lease record, and the acquisition is conditional on its version. Otherwise the old leader
+// could remove the candidate from the key in between, and acknowledge commits without it.
+
+// hasSyncKey reports whether replication is synchronous and the sync key restricts who may be promoted.
+func hasSyncKey(s cluster.Sync, c Config) bool { return c.isSynchronous() && s.Leader != "" }
 
 // hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
 // recorded the end of its WAL when it released the lease. A Patroni member that has been the leader since leaves the
 // lease record unchanged, but updates the status key.
 func hasAllWAL(v View, at wal.LSN) bool {
-	l := v.Lease
-	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehindLeader(v, l.Metadata.End.LSN) == 0
+	end := v.Lease.Metadata.End.LSN
+	isLastWAL := v.Lease.isReleased() && end != 0 && lagBehindLeader(v, end) == 0
+	return isLastWAL && at >= end
 }
 
 // LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
@@ -39,98 +43,106 @@ type LossAssessment struct {
 func AssessLoss(v View, c Config) LossAssessment {
 	end := v.Server.Branch.End.LSN
 	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingWALBytes(v), lagBehindLeader(v, end))}
-	i.Synchronous = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
-		whyMayLackCommits(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
+	if hasSyncKey(v.Cluster.Sync, c) && !i.Complete {
+		i.Synchronous = !whyMayLackCommits(v, c, v.Self.Name, end).Applies() && !whyNoQuorum(v, c).Applies()
+	}
 	if IsRolledBack(v) {
 		return LossAssessment{MissingBytes: max(i.MissingBytes, lostWALBytes(v)), RolledBack: v.Self.Name}
 	}
 	last := flushedWAL(v).Primary
-	if p, _ := peerByName(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Metadata.RolledBack {
+	releasedAsRolledBack := last == v.Lease.Holder && v.Lease.Metadata.RolledBack
+	if p, _ := peerByName(v, last); p.RolledBack || releasedAsRolledBack {
 		i.RolledBack = last
 	}
 	return i
 }
 
-// whyMayLackCommits returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns
-// "" if the member has them all or replication is asynchronous.
-func whyMayLackCommits(v View, c Config, name string, at wal.LSN) string {
+// whyMayLackCommits returns why a member whose WAL ends at the given position may lack acknowledged commits. It does not
+// apply if replication is asynchronous.
+func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 	s := v.Cluster.Sync
-	// The holder maintains the key, so one without a leader has been damaged or is yet to be written. It names no standby.
+	// A sync key without a leader has been deleted, damaged or not written yet. If it restricted nobody, any standby
+	// could be promoted, so it counts as naming the last primary and no standby.
 	holderWasPrimary := v.Lease.Present && !v.Lease.Metadata.StandbyLeader && lastLeader(v) == v.Lease.Holder
 	isElection := !runsPrimary(v) && !v.Cluster.HasPatroniMember()
 	if s.Leader == "" && holderWasPrimary && isElection {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
-		hasAllWAL(v, at) || name == v.Self.Name && wasPromotedByForce(v) {
-		return ""
+	switch {
+	case !hasSyncKey(s, c), isInSyncKey(s, name), hasAllWAL(v, at):
+		return noCause
+	case name == v.Self.Name && wasPromotedByForce(v):
+		return noCause
 	}
-	return fmt.Sprintf(
-		"it is not a synchronous standby of %s, so it may lack acknowledged commits",
-		s.Leader)
+	return causef("it is not a synchronous standby of %s, so it may lack acknowledged commits", s.Leader)
 }
 
-// whyNoQuorum returns an explanation if too few other synchronous standbys are known not to be ahead of this node, and
-// "" otherwise.
-//
-// The leader named in the sync key needs no quorum if it was also the last lease holder, because no member has written
-// since. The key alone does not prove that: another member may have become the leader and failed before updating it,
-// and its commits are then on the other standbys.
-//
-// A member without data does not count toward the quorum, because it may have acknowledged commits that this node lacks.
-// That is not so if this node was the last lease holder: it had every commit when it acquired the lease, and later ones
-// are its own. It would otherwise wait forever for standbys that it had begun to reinitialize. As a Patroni leader or a
-// restore of the DCS can hide a later leader, all members in the sync key must then respond, and none may be ahead. The
-// same applies to a member whose timeline this node has replaced with its own promotion.
-func whyNoQuorum(v View, c Config) string {
-	s, local := v.Cluster.Sync, v.Server.Branch.End
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, local.LSN) || wasPromotedByForce(v) ||
-		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
-		return ""
+// whyNoQuorum applies if too few other synchronous standbys are known not to be ahead of this node. In quorum mode, a
+// commit is acknowledged once some of the standbys have it, so it may exist only on those that this node has not heard
+// from.
+func whyNoQuorum(v View, c Config) Cause {
+	s := v.Cluster.Sync
+	// The leader in the sync key has every commit only if it was also the last lease holder. Otherwise another member may
+	// have become the leader and failed before updating the key, and its commits are then on the other standbys.
+	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name
+	hasEveryCommit := wasLastPrimary || hasAllWAL(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
+	if !hasSyncKey(s, c) || hasEveryCommit {
+		return noCause
 	}
 	hasLeft := v.Server.Disconnected || v.Server.Restore.Present // A restored backup has never followed the holder.
 	if QuorumMustDisconnect(v, c) && !hasLeft {
-		return "it has not disconnected from " + v.Lease.Holder + ", which may still be running"
+		return causef("it has not disconnected from %s, which may still be running", v.Lease.Holder)
 	}
 	have, unusable := 0, 0
 	for _, p := range v.Peers {
-		if !p.Reachable || !s.IsVoter(p.Name) && !strings.EqualFold(s.Leader, p.Name) {
+		if !p.Reachable || !isInSyncKey(s, p.Name) {
 			continue
 		}
-		if QuorumMustDisconnect(v, c) && !p.Disconnected && !peerHasNoData(v, p) && !p.Superseded {
-			continue // It may still acknowledge a commit of the holder.
-		}
-		no := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
-		if p.RolledBack {
-			continue // It may have acknowledged commits beyond the position that it reports.
-		}
-		if mayHaveNewerBranch(v, p, v.Server.Branch) {
-			continue
-		}
-		// A member of the old version has acknowledged no commit of the new one.
-		if p.End.LSN != 0 && no || p.Superseded && positionIsFinal(v, p) {
+		mayStillStream := !p.Disconnected && !peerHasNoData(v, p) && !p.Superseded
+		switch {
+		case QuorumMustDisconnect(v, c) && mayStillStream: // It may still acknowledge a commit of the holder.
+		case p.RolledBack: // It may have acknowledged commits beyond the position that it reports.
+		case mayHaveNewerBranch(v, p, v.Server.Branch):
+		case hasNoLaterCommit(v, p):
 			have++
-		} else if peerHasNoData(v, p) || onReplacedTimeline(v, p) {
+		case peerHasNoData(v, p) || onReplacedTimeline(v, p):
 			unusable++
 		}
 	}
-	if have >= s.Quorum || wasLastHolder(v, v.Self.Name) && have+unusable >= countOtherSyncMembers(s, v.Self.Name) {
-		return ""
+	// A member that has lost its data, or whose timeline this node has replaced, normally does not count, because it
+	// may have acknowledged commits that this node lacks. The last lease holder cannot lack any: it had every commit
+	// when it acquired the lease, and later ones are its own. It would otherwise wait forever for standbys that it had
+	// begun to reinitialize. A Patroni leader or a restore of the DCS can hide a later leader, so all members in the
+	// sync key must then respond.
+	allAccountedFor := have+unusable >= countOtherSyncMembers(s, v.Self.Name)
+	if have >= s.Quorum || wasLastHolder(v, v.Self.Name) && allAccountedFor {
+		return noCause
 	}
-	return fmt.Sprintf("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
-		"ahead of it (need %d, have %d)",
-		s.Quorum, have)
+	return causef("it may lack acknowledged commits; too few other synchronous standbys are reachable and not "+
+		"ahead of it (need %d, have %d)", s.Quorum, have)
+}
+
+// hasNoLaterCommit reports whether a member certainly has no acknowledged commit that this node lacks.
+func hasNoLaterCommit(v View, p Peer) bool {
+	local := v.Server.Branch.End
+	switch {
+	case p.Superseded && positionIsFinal(v, p): // A member of the old major version has acknowledged no commit of the new one.
+		return true
+	case p.End.LSN == 0:
+		return false
+	}
+	isNotAhead := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p)
+	return isNotAhead || onAbandonedBranch(v, p)
 }
 
 // wasPromotedByForce reports whether this node was the last primary although the sync key does not name it. It failed
-// between a forced failover and its first write of the key.
+// between a forced failover and its first write of the key. Without this exception, it could not resume as the leader.
 //
-// Safety: the operator gave up the commits that it lacked at its promotion. All later ones are its own, because no other member
-// has acquired the lease since. A Patroni member could have been the leader without doing so.
+// Safety: the operator gave up the commits that it lacked at its promotion. All later ones are its own, because no
+// other member has acquired the lease since. A Patroni member could have been the leader without doing so.
 func wasPromotedByForce(v View) bool {
 	s, own, last := v.Cluster.Sync, v.Server.Branch, v.Lease.Metadata.Promotion
-	inSyncKey := s.IsVoter(v.Self.Name) || strings.EqualFold(s.Leader, v.Self.Name)
-	if inSyncKey || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
+	if isInSyncKey(s, v.Self.Name) || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
 	}
 	return lastLeader(v) == v.Self.Name && last.Member() == v.Self.Name && promotionID(own.Promotions, own.End.Timeline) == last.ID
@@ -156,31 +168,35 @@ func countOtherSyncMembers(s cluster.Sync, name string) int {
 	return n
 }
 
-// lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. Such a member
-// is not waited for. This node may be the previous leader, which needs no quorum.
+// lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. If this node
+// deferred to such a member, the cluster would stay without a leader, even if this node is the previous leader and needs
+// no quorum itself.
 func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
-	needsNone := strings.EqualFold(s.Leader, p.Name) && (v.Lease.Present || p.Patroni)
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || needsNone {
+	needsNone := isSyncLeader(s, p.Name) && (v.Lease.Present || p.Patroni)
+	if !hasSyncKey(s, c) || hasAllWAL(v, p.End.LSN) || needsNone {
 		return false
 	}
 	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
 	self := Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End, Promotions: v.Server.Branch.Promotions}
 	for _, o := range append(slices.Clip(v.Peers), self) {
-		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
-		counts := !o.RolledBack && (!peerHasNoData(v, o) || wasLastHolder(v, p.Name)) && !mayHaveNewerBranch(v, o, branch)
-		if o.Name != p.Name && o.Reachable && counts && votes && o.End.LSN <= p.End.LSN {
+		isOtherVoter := o.Name != p.Name && o.Reachable && isInSyncKey(s, o.Name)
+		mayHaveLostCommits := o.RolledBack || peerHasNoData(v, o) && !wasLastHolder(v, p.Name)
+		isNotAhead := o.End.LSN <= p.End.LSN && !mayHaveNewerBranch(v, o, branch)
+		if isOtherVoter && !mayHaveLostCommits && isNotAhead {
 			have++
 		}
 	}
 	return have < s.Quorum
 }
 
-// mayHaveNewerBranch reports whether a voter has left a candidate's branch and may have acknowledged commits since. The
-// lease record shows which of two branches was abandoned. Once the DCS has lost it, timeline IDs and LSNs prove nothing,
-// because a later leader may have continued the earlier timeline. Both members may also remember being the last leader.
+// mayHaveNewerBranch reports whether a synchronous standby has WAL outside a candidate's timeline history, and may have
+// acknowledged commits since. The lease record shows which of two branches was abandoned. Once the DCS has lost it,
+// timeline IDs and LSNs prove nothing, because a later leader may have continued the earlier timeline. Both members may
+// also remember being the last leader.
 func mayHaveNewerBranch(v View, voter Peer, candidate ancestry.Branch) bool {
-	if v.Lease.Present || voter.Superseded || voter.End.LSN == 0 || voter.End.Timeline == 0 || !candidate.History.Known() {
+	isComparable := voter.End.LSN != 0 && voter.End.Timeline != 0 && candidate.History.Known()
+	if v.Lease.Present || voter.Superseded || !isComparable {
 		return false
 	}
 	ours, theirs := promotionID(candidate.Promotions, voter.End.Timeline), promotionID(voter.Promotions, voter.End.Timeline)
@@ -200,7 +216,9 @@ func positionIsFinal(v View, p Peer) bool {
 	if v.Lease.Held {
 		unchangedFor -= writesEndAfter(v.Lease.TTL)
 	}
-	return !p.ReplayingLocalWAL && (p.Disconnected || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= unchangedFor)
+	// A Patroni member reads its position for each request. Without a lease record, the time of the last write is unknown.
+	isRecent := p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= unchangedFor
+	return !p.ReplayingLocalWAL && (p.Disconnected || isRecent)
 }
 
 // onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
@@ -216,8 +234,8 @@ func onAbandonedBranch(v View, p Peer) bool {
 func onReplacedTimeline(v View, p Peer) bool {
 	ours := cluster.Promotion{ID: promotionID(v.Server.Branch.Promotions, p.End.Timeline)}
 	theirs := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}
-	return ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch() &&
-		positionIsFinal(v, p) && !knowsLaterTimeline(p)
+	wasReplacedHere := ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
+	return wasReplacedHere && positionIsFinal(v, p) && !knowsLaterTimeline(p)
 }
 
 // knowsLaterTimeline reports whether a member has recorded a promotion beyond the timeline that it reports. It may have

@@ -106,6 +106,7 @@ const (
 func decideUpgrade(v View, c Config) (Decision, bool) {
 	u, local := v.Cluster.Upgrade, v.Upgrade
 	between := local.Phase == UpgradeLinking || local.Phase == UpgradeLinked
+	involvedInLease := v.Lease.Open || v.Lease.Unreleased
 	switch {
 	case local.Busy:
 		return upgradeDecision("waiting for an interrupted step of the upgrade to end"), true
@@ -115,13 +116,14 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 		return d, true
 	case local.Phase == UpgradeCommitting && !v.Stopping:
 		return switchVersion(v), true
-	case v.Store.Failed || !v.Store.Known:
-		return Decision{}, false // The data directory cannot be started while it is between two versions.
+	case !v.Store.isReachable():
+		// The usual rules are safe meanwhile, because a data directory that is between two versions cannot be started.
+		return Decision{}, false
 	case u.State == cluster.UpgradeCutover && u.Leader == v.Self.Name:
 		return concludeCutover(v, c), true
 	case between:
 		return resolveDataDirectory(v)
-	case hasOldVersion(v) && !v.Stopping && !v.Lease.Open && !v.Lease.Unreleased:
+	case hasOldVersion(v) && !v.Stopping && !involvedInLease:
 		return decideOnOldVersion(v, c), true
 	}
 	return Decision{}, false
@@ -132,11 +134,14 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 func isStuckAsLeader(v View) bool {
 	last := v.LastTask
 	failing := (last.Kind == TaskSwitchVersion || last.Kind == TaskRollBackUpgrade) && last.Failures >= 3
-	return failing && (v.Lease.Open || v.Lease.Unreleased) && v.Server.Process == ProcessNone && !v.Store.Failed
+	holdsLease := v.Lease.Open || v.Lease.Unreleased
+	mayRelease := holdsLease && v.Server.Process == ProcessNone && !v.Store.Failed
+	return failing && mayRelease
 }
 
 func upgradeDecision(format string, args ...any) Decision {
-	return Decision{Reason: ReasonUpgrading, Detail: fmt.Sprintf(format, args...), Wake: leaderlessCycleInterval}
+	return Decision{Reason: ReasonUpgrading, Detail: fmt.Sprintf(format, args...), Wake: leaderlessCycleInterval,
+		isUpgradeStep: true}
 }
 
 func switchVersion(v View) Decision {
@@ -149,7 +154,7 @@ func concludeCutover(v View, c Config) Decision {
 	why := whyUpgradeCannotCommit(v, c)
 	switch {
 	case why != "":
-	case v.LastTask.Kind == TaskUpgradePrimary && v.LastTask.Failed != "":
+	case v.LastTask.failed(TaskUpgradePrimary):
 		why = v.LastTask.Failed
 	case local.Phase != UpgradeLinked || local.ID != u.ID:
 		why = "the cutover on " + u.Leader + " was interrupted"
@@ -183,8 +188,8 @@ func whyUpgradeCannotCommit(v View, c Config) string {
 
 // resolveDataDirectory completes or rolls back a data directory that is between two versions.
 //
-// Safety: the upgrade record is not in the cutover of this node, so a commit that is still in flight fails. The
-// DCS therefore has the final outcome.
+// Safety: the commit is conditional on an upgrade record that shows this node's cutover, and the record no longer does. A
+// commit that is still in flight therefore fails, and cannot arrive after the data directory was rolled back.
 func resolveDataDirectory(v View) (Decision, bool) {
 	local := v.Upgrade
 	u := v.Cluster.Upgrade
@@ -203,9 +208,13 @@ func resolveDataDirectory(v View) (Decision, bool) {
 // hasOldVersion reports whether the cluster has committed an upgrade that this node has not followed yet.
 func hasOldVersion(v View) bool {
 	u := v.Cluster.Upgrade
-	lostAfterPreflight := v.Upgrade.Phase == UpgradePrepared && v.Upgrade.ID == u.ID &&
-		(v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted)
+	lostAfterPreflight := isPreparedForUpgrade(v) && v.Server.hasNoData()
 	return u.Supersedes(v.Server.SystemID) || u.Committed() && lostAfterPreflight
+}
+
+// isPreparedForUpgrade reports whether this node has completed the preparations for the current upgrade.
+func isPreparedForUpgrade(v View) bool {
+	return v.Upgrade.Phase == UpgradePrepared && v.Upgrade.ID == v.Cluster.Upgrade.ID
 }
 
 // decideOnOldVersion stops a standby of the old version at the old primary's shutdown checkpoint, and relinks it.
@@ -226,10 +235,13 @@ func decideOnOldVersion(v View, c Config) Decision {
 		return holdOldVersion(v, "this node stays on the old version, with PostgreSQL stopped")
 	}
 	last := v.Retries.lastAttempt(TaskRelink)
-	prepared := v.Upgrade.Phase == UpgradePrepared && v.Upgrade.ID == u.ID && s.Data == DataReady && !u.Cleanup
+	prepared := isPreparedForUpgrade(v) && s.Data == DataReady && !u.Cleanup
 	hopeless := !prepared || last.Permanent
-	// Failures count only if the leader is found healthy right after one. Otherwise they may stem from its absence.
-	if sinceFailure := v.Now - last.At; hopeless || last.Failures >= maxRelinkFailures && sinceFailure < maxPeerAge {
+	// Repeated failures lead to a clone only if the leader is found healthy right after one. Otherwise they may stem from
+	// the leader's absence, and a standby that could be relinked would be cloned without need.
+	sinceFailure := v.Now - last.At
+	keepsFailing := last.Failures >= maxRelinkFailures && sinceFailure < maxPeerAge
+	if hopeless || keepsFailing {
 		if hopeless {
 			sinceFailure = maxPeerAge
 		}
@@ -244,7 +256,8 @@ func decideOnOldVersion(v View, c Config) Decision {
 	if last.Failed == "" {
 		d = upgradeDecision("relinking to the new version, with the catalogs of %s", u.Leader)
 	}
-	if wait := timeUntilRetry(v, TaskRelink); wait == 0 || v.Lease.EpochAge < v.Now-last.At { // A new leader ends the backoff.
+	hasNewLeader := v.Lease.EpochAge < v.Now-last.At // The failure may have been due to the previous one.
+	if timeUntilRetry(v, TaskRelink) == 0 || hasNewLeader {
 		d.Actions = []Action{Relink{Member: u.Leader}}
 	}
 	return d
@@ -254,16 +267,19 @@ func decideOnOldVersion(v View, c Config) Decision {
 // pg_control of a clean shutdown shows whether it has the old primary's shutdown checkpoint.
 func needsCleanShutdown(v View) bool {
 	s := v.Server
-	tried := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor || v.Retries.lastAttempt(TaskRelink).Failed != ""
+	ranTaskSinceCommit := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor
+	tried := ranTaskSinceCommit || v.Retries.lastAttempt(TaskRelink).Failed != ""
 	involved := v.Upgrade.Phase == UpgradePrepared || v.Cluster.Upgrade.Keeps(v.Self.Name)
-	return s.Data == DataReady && !s.CleanStop && !s.WasPrimary && involved && !tried
+	isCrashedStandby := s.Data == DataReady && !s.CleanStop && !s.WasPrimary
+	return isCrashedStandby && involved && !tried
 }
 
 // stopOldVersion stops a running standby once it has replayed the WAL that it has.
 func stopOldVersion(v View) Decision {
 	s := v.Server
 	pending := s.Replayed <= v.Cluster.Upgrade.Checkpoint.LSN && (s.ReplayingLocalWAL || s.Branch.End.LSN > s.Replayed)
-	if (s.Starting || s.Responsive && pending) && v.Upgrade.StateFor < finalReplayTimeout {
+	isReplaying := s.Starting || s.Responsive && pending
+	if isReplaying && v.Upgrade.StateFor < finalReplayTimeout {
 		d := upgradeDecision("the cluster has been upgraded; waiting for PostgreSQL to replay the last WAL of the old version")
 		d.Wake = leaderlessCycleInterval / 5
 		return d
@@ -311,7 +327,7 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 	case !leader.Polled || leader.Age > maxPollAge:
 		d.PollPeers = true
 		return d, true
-	case !leader.Reachable || !leader.Running || leader.InRecovery:
+	case !leader.Reachable || !leader.runsPrimary():
 		return d, false
 	}
 	return startTaskUnlessBackingOff(v, TaskSwitchVersion, d, SwitchVersion{ForClone: true}), true
@@ -320,6 +336,6 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 // acquireToRevert makes this node the leader of the old version again, at an operator's request. The lease excludes a
 // primary of the new version as it does any other.
 func acquireToRevert(v View, c Config) Decision {
-	return tryAcquire(v, c, Acquire{RevertUpgrade: true},
-		"returning to the old version as requested; every commit since the upgrade is lost")
+	return tryAcquire(v, c, candidacy{acquire: Acquire{RevertUpgrade: true},
+		detail: "returning to the old version as requested; every commit since the upgrade is lost"})
 }

@@ -32,7 +32,8 @@ type UpgradeJob struct {
 	Warnings []string      // of JobFinish
 }
 
-// StartUpgradeJob starts a job in the background, and cancels the one that is running. It may follow a long-running action.
+// StartUpgradeJob starts a job in the background, and cancels the one that is running. It may follow a long-running
+// action.
 type StartUpgradeJob struct{ Kind UpgradeJobKind }
 
 // CancelUpgradeJob cancels the running job. It may follow a long-running action.
@@ -59,7 +60,8 @@ const (
 // upgrade record and without leftovers of an upgrade, it returns d unchanged.
 func superviseUpgrade(v View, c Config, d Decision) Decision {
 	u := v.Cluster.Upgrade
-	if !u.Present && v.Upgrade.Phase == UpgradeNone || v.Store.Failed || !v.Store.Known {
+	isInvolved := u.Present || v.Upgrade.Phase != UpgradeNone
+	if !isInvolved || !v.Store.isReachable() {
 		return d
 	}
 	if v.Task.Kind == TaskUpgradePrimary {
@@ -68,10 +70,10 @@ func superviseUpgrade(v View, c Config, d Decision) Decision {
 	if v.Task.Kind == TaskRelink && (v.Stopping || !u.Committed()) {
 		d.Actions = append(d.Actions, Cancel{Why: "the standby is no longer to be relinked"})
 	}
-	if d.Reason == ReasonUpgrading || v.Upgrade.Busy {
+	if d.isUpgradeStep || v.Upgrade.Busy {
 		return d
 	}
-	if v.Lease.Open && v.Lease.Verdict == VerdictHeld && !slices.ContainsFunc(d.Actions, endsEpoch) {
+	if v.Lease.isConfirmedHere() && !slices.ContainsFunc(d.Actions, endsEpoch) {
 		d = advanceUpgrade(v, c, d)
 	}
 	if a := nextUpgradeJob(v); a != nil && !v.Stopping {
@@ -80,6 +82,7 @@ func superviseUpgrade(v View, c Config, d Decision) Decision {
 	return d
 }
 
+// endsEpoch reports whether an action ends this node's term as the leader.
 func endsEpoch(a Action) bool {
 	switch a.(type) {
 	case Fence, Release, Demote:
@@ -94,7 +97,7 @@ func superviseCutover(v View, c Config, d Decision) Decision {
 	if v.Cluster.Upgrade.State != cluster.UpgradeCutover {
 		why = "the upgrade was canceled"
 	}
-	if why != "" && d.Reason == ReasonBusy {
+	if why != "" && d.awaitsTask { // A fence replaces the task anyway.
 		d.Actions = append(d.Actions, Cancel{Why: why})
 	}
 	return d
@@ -109,7 +112,7 @@ func advanceUpgrade(v View, c Config, d Decision) Decision {
 			return d
 		}
 	}
-	if d.Reason != ReasonLeader && d.Reason != ReasonPausedLeader && d.Reason != ReasonScheduled || len(d.Actions) > 0 {
+	if isIdlePrimary := d.Service.isPrimary() && len(d.Actions) == 0; !isIdlePrimary {
 		return d
 	}
 	switch {
@@ -191,12 +194,16 @@ func finishUpgrade(v View) []Action {
 	retry := job.Failed != "" && job.Failures < maxFinishFailures
 	pending := func(m cluster.Member) bool {
 		starting := m.Upgrade.State == cluster.MemberUpgraded && m.State != cluster.StateRunning
-		return m.Upgrade.ID == u.ID && m.Upgrade.State != cluster.MemberKept && m.Upgrade.State != cluster.MemberUpgraded || starting
+		hasFollowed := m.Upgrade.State == cluster.MemberKept || m.Upgrade.State == cluster.MemberUpgraded
+		isFollowing := m.Upgrade.ID == u.ID && !hasFollowed
+		return isFollowing || starting
 	}
+	retryIsDue := retry && !job.Running && job.Ago >= backoff(job.Failures+1)
+	awaitsMembers := slices.ContainsFunc(v.Cluster.Members, pending) && job.Ago < followTimeout
 	switch {
-	case !ran || retry && !job.Running && job.Ago >= backoff(job.Failures+1):
+	case !ran || retryIsDue:
 		return []Action{StartUpgradeJob{JobFinish}}
-	case job.Running || retry || slices.ContainsFunc(v.Cluster.Members, pending) && job.Ago < followTimeout:
+	case job.Running || retry || awaitsMembers:
 		return nil
 	}
 	u.State, u.Warnings = cluster.OperationDone, slices.Concat(u.Warnings, job.Warnings)
@@ -232,16 +239,19 @@ func nextUpgradeJob(v View) Action {
 	beforeCommit := local.Job.Kind == JobPreflight || local.Job.Kind == JobCheckpoint
 	inUse := local.ID == u.ID && (u.Active() || u.Committed())
 	_, checkpointed := latestJob(v, JobCheckpoint)
+	primaryHasStopped := u.State == cluster.UpgradeCutover && s.Role == RoleReplica && !s.Streaming
+	runsNewVersion := local.Phase == UpgradeCommitted && s.Responsive && s.SystemID == v.Cluster.Initialize.SystemID
 	switch {
 	case u.State == cluster.UpgradePreflight && local.Checked != u.ID && s.Responsive:
 		return StartUpgradeJob{JobPreflight}
 	case local.Job.Running && beforeCommit && !u.Active():
 		return CancelUpgradeJob{}
-	case u.State == cluster.UpgradeCutover && s.Role == RoleReplica && !s.Streaming && !checkpointed:
-		return start(JobCheckpoint) // A restartpoint during pg_upgrade takes the standby's shutdown out of the outage.
+	case primaryHasStopped && !checkpointed:
+		// A restartpoint while pg_upgrade runs keeps the standby's own shutdown short, which would add to the outage.
+		return start(JobCheckpoint)
 	case local.Phase == UpgradePrepared && !inUse && u.State != cluster.UpgradePreflight:
 		return start(JobDiscard)
-	case local.Phase == UpgradeCommitted && u.Cleanup && s.Responsive && s.SystemID == v.Cluster.Initialize.SystemID:
+	case runsNewVersion && u.Cleanup:
 		return start(JobCleanup)
 	}
 	return nil

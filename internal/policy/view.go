@@ -59,19 +59,19 @@ type Self struct {
 	Session   string // ID of the DCS session that this node's keys are bound to, if any
 	Tags      cluster.Tags
 	Bootstrap bool // the local configuration allows this node to create a new cluster
-	// BootstrapFailed, if set, is why this node does not attempt another bootstrap until it is restarted.
-	BootstrapFailed       string
+	// BootstrapFailed is why this node does not attempt another bootstrap until it is restarted.
+	BootstrapFailed       Cause
 	CanCloneWithoutLeader bool // a replica creation method works without a leader (no_leader)
 	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
 	CanReplaceRewind      bool // the settings allow a base backup in place of pg_rewind
-	// Ineligible, if set, is why this node must never be the leader, such as an unsupported safety setting.
-	Ineligible string
-	// DiskFailed reports that the state or data directory completes no writes. Ineligible and StepDown are then set too.
+	// Ineligible is why this node must never be the leader, such as an unsupported safety setting.
+	Ineligible Cause
+	// DiskFailed reports that the state or data directory completes no writes. Ineligible and StepDown then apply too.
 	DiskFailed bool
-	// StepDown, if set, is why another member should be the leader if possible, such as a full disk or a server that
-	// fails to start or keeps crashing.
-	StepDown       string
-	Unfenced       string        // if set, why no primary may run here: fencing is required but not guaranteed
+	// StepDown is why another member should be the leader if possible, such as a full disk or a server that fails to
+	// start or keeps crashing.
+	StepDown       Cause
+	Unfenced       Cause         // why no primary may run here: fencing is required but not guaranteed
 	FenceHeadStart time.Duration // how long before the deadline fencing starts
 }
 
@@ -87,7 +87,7 @@ type Store struct {
 	LastHolder string
 }
 
-// Verdict is the state of this node's open epoch according to the lease record.
+// Verdict says whether the lease record in the DCS still belongs to the epoch that this node's guard has open.
 type Verdict int
 
 // Verdict values.
@@ -102,7 +102,7 @@ const (
 
 // Lease is the state of the lease as evaluated by the lease protocol.
 type Lease struct {
-	Open    bool // this node's guard has an open epoch
+	Open    bool // this node has acquired the lease, and its guard still allows a primary to run (the epoch is open)
 	Epoch   uint64
 	Verdict Verdict
 	// Remaining is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
@@ -111,8 +111,8 @@ type Lease struct {
 	SinceRenewal time.Duration
 	RenewEvery   time.Duration
 
-	// Unreleased indicates that the epoch is closed but the record is still held under the nonce of this node's guard.
-	// The node must release it once nothing is running, or acquire it again.
+	// Unreleased indicates that the guard allows no primary any more (the epoch is closed), but the record in the DCS
+	// still shows this node as the holder. The node must release it once nothing is running, or acquire it again.
 	Unreleased bool
 	// Orphan indicates that the leader key is bound to this node's session although it does not hold the record.
 	Orphan bool
@@ -122,7 +122,7 @@ type Lease struct {
 	Holder      string
 	Held        bool // false if released
 	RecordEpoch uint64
-	Restored    bool // written back from a member's copy, and not renewed since
+	Restored    bool // a member wrote it back after the DCS had lost it, and it was not renewed since
 	Metadata    cluster.LeaseMetadata
 	VersionAge  time.Duration // time since this node first saw this version of the record
 	EpochAge    time.Duration // time since this node first saw the record's epoch
@@ -135,12 +135,14 @@ type Lease struct {
 	Acquirable    bool
 	AcquirableIn  time.Duration
 	AcquireDetail string
-	// SoleCandidate indicates that no other member may acquire this record by waiting, so this node does not defer to them.
+	// SoleCandidate indicates that this node last renewed the record during a pause. Such a record never expires for the
+	// other members, so this node would wait forever if it deferred to them.
 	SoleCandidate bool
 	// HolderUnreachableFor is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
 	// responds in time or is not being monitored.
 	HolderUnreachableFor time.Duration
-	// AcquireBackoff is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
+	// AcquireBackoff is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last
+	// error.
 	AcquireBackoff time.Duration
 	AcquireError   string
 	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
@@ -197,15 +199,16 @@ type Server struct {
 	Major      int    // major version of the data directory; 0 if unknown
 	// Uninspected indicates that Data is unknown only because the first observation has not finished.
 	Uninspected bool
-	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
-	Incomplete string
-	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.
-	LockedOut string
+	// Incomplete describes the unavailable parts, such as a tablespace, of a data directory that is DataReady.
+	Incomplete Cause
+	// LockedOut is the error with which the running server rejects the agent's login.
+	LockedOut Cause
 
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
 	Branch ancestry.Branch
-	// EndFromTail indicates that Branch.End of a stopped server was found with FindWALEnd.TailOnly.
+	// EndFromTail indicates that Branch.End of a stopped server was found by reading only the last WAL segments. It is too
+	// high if earlier WAL is damaged.
 	EndFromTail bool
 	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
 	// down cleanly.
@@ -213,33 +216,33 @@ type Server struct {
 	// Redo is the redo point in pg_control, where crash recovery starts. It is 0 if unknown.
 	Redo wal.LSN
 
-	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
+	Upstream  Upstream // the server that it is configured to stream from
 	Streaming bool
-	// LastUpstream stands in for Upstream while the server is not responsive. It is the member that the server was last
-	// configured or seen to stream from, "" for none, and "?" if that is unknown.
-	LastUpstream string
+	// LastUpstream stands in for Upstream while the server is not responsive. It is the server that it was last
+	// configured or seen to stream from.
+	LastUpstream Upstream
 	// UpstreamLost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
 	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
 	UpstreamLost bool
 	Reconnected  bool
-	// MissingWAL, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
-	// set, is why the replica cannot be reinitialized either.
-	MissingWAL   string
-	CloneBlocked string
+	// MissingWAL describes WAL that this replica needs next and that is no longer available. CloneBlocked is why the
+	// replica cannot be reinitialized either.
+	MissingWAL   Cause
+	CloneBlocked Cause
 	ReplayPaused bool
 	Replayed     wal.LSN // replay position of a running standby; otherwise 0
 	ReadySlots   int     // number of a running standby's logical slots that are ready for a failover
-	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
-	// until the lease record changes.
+	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and
+	// will not until the lease record changes.
 	Disconnected bool
-	// Slots, if set, names the logical slots that require a restart now to be copied to or dropped from this replica.
-	Slots string
+	// SlotsNeedRestart names the logical slots that require a restart now to be copied to or dropped from this replica.
+	SlotsNeedRestart Cause
 	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
 	// healthy.
 	DownFor time.Duration
 
-	// ReplayingLocalWAL reports whether this standby is still replaying the WAL that it was started with, which may end beyond
-	// Branch.End.
+	// ReplayingLocalWAL reports whether this standby is still replaying the WAL that it was started with, which may end
+	// beyond Branch.End.
 	ReplayingLocalWAL bool
 	Rollback          Rollback
 	Crash             Crash
@@ -249,13 +252,13 @@ type Server struct {
 
 	Version        int  // server_version_num, or 0 if unknown
 	PendingRestart bool // a parameter change requires a restart
-	// ParameterTooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
+	// ParameterTooLow names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
 	// and needs a restart.
-	ParameterTooLow string
+	ParameterTooLow Cause
 	// SinceStandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
 	SinceStandbyLost time.Duration
-	// StartPending indicates that an operator's request stopped the server and it has not started since. It is started even
-	// while the cluster is paused, and after a restart of the agent.
+	// StartPending indicates that an operator's request stopped the server and it has not started since. It is started
+	// even while the cluster is paused, and after a restart of the agent.
 	StartPending bool
 	// StartTimeout is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
 	StartTimeout time.Duration
@@ -314,14 +317,14 @@ type Peer struct {
 	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members
 	Patroni           bool          // not a pgregent member
 	Detail            string        // why it is ineligible or unreachable, if known
-	HoldsLease        bool          // it reports an open epoch; false for Patroni members
+	HoldsLease        bool          // it reports that it holds the lease; false for Patroni members
 	Streaming         bool          // it reports that its WAL receiver is streaming
-	Granting          bool          // it has an active failsafe grant
+	Granting          bool          // it has promised a leader in failsafe mode not to help replace it
 	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
 	Record            KnownRecord
-	MayHaveCopy       bool // the DCS has no lease record, and it has not reported that it has none either
-	MayBeReplacement  bool // it has neither failsafe voter state nor data of its own
+	MayHaveCopy       bool // the DCS has lost the lease record, and this member may have a saved copy
+	MayBeReplacement  bool // it has no saved state and no data, so it may be a new machine under an old name
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool
 	LeaderUnreachable bool
@@ -329,7 +332,7 @@ type Peer struct {
 	Promotions        []cluster.Promotion
 	History           wal.History
 	// Degraded is why it would serve worse than other members. EvaluateCandidates sets it from the member key.
-	Degraded string
+	Degraded Cause
 	// ReadySlotNames names the logical slots of a running standby that are ready for a failover.
 	ReadySlotNames []string
 }

@@ -131,7 +131,7 @@ func codeBugs() []codeBug {
 		{"a failed renewal is treated as a lost lease", "internal/agent/renew.go", "-sent, err)\n\tif err != nil {\n\t\treturn err",
 			"-sent, err)\n\tif err != nil {\n\t\tn.lease.MarkEpochClosed()\n\t\treturn err", sim.Options{Late: true}},
 		{"a switchover candidate takes over with missing WAL", "internal/policy/lastleader.go",
-			"if v.Lease.Held || !v.Lease.Present || end <= at {", "if true {",
+			"if !v.Lease.isReleased() || end <= at {", "if true {",
 			focus("switchover", "freeze-receiver")},
 		{"a Patroni member takes over with missing WAL", "internal/agent/stop.go",
 			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",

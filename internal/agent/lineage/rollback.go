@@ -53,7 +53,8 @@ type Rollback struct {
 	waitStart commitWaitStart
 }
 
-// commitWaitStart is the position from which a server's commits have waited for standbys by default. It is zero while they do not.
+// commitWaitStart is the position from which a server's commits have waited for standbys by default. It is zero while
+// they do not.
 type commitWaitStart struct {
 	postmasterStart time.Time
 	lsn             wal.LSN
@@ -148,22 +149,22 @@ func (r *Rollback) View() policy.Rollback {
 // RecordDecision remembers the findings of a decision and shows them in the member's problems.
 func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 	timeline := v.Server.Branch.End.Timeline
-	switch d.Reason {
-	case policy.ReasonRolledBack:
+	switch {
+	case d.Finding == policy.FindingRolledBack:
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markOverwritten(timeline)
 		} else {
 			r.problems.SetFromExplanation(problem.WALRolledBack, policy.RollbackProblem(v))
 			r.problems.Clear(problem.AheadOfPrimary)
 		}
-	case policy.ReasonAheadOfPrimary:
+	case d.Finding == policy.FindingAheadOfPrimary:
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAheadOfPrimary(timeline)
 		r.problems.SetFromExplanation(problem.AheadOfPrimary, d.Detail)
 		r.problems.Clear(problem.WALRolledBack)
-	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
+	case keepsProblems(d.Reason):
 	default:
 		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
@@ -173,6 +174,16 @@ func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 	if r.lineage.AheadOfPrimaryTimeline == 0 {
 		r.AheadOfEpoch = 0
 	}
+}
+
+// keepsProblems reports whether a decision was made without a check of the WAL. Clearing the problems then would make them
+// disappear and return while their cause persists.
+func keepsProblems(reason policy.Reason) bool {
+	switch reason {
+	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
+		return true
+	}
+	return false
 }
 
 // FlushedWAL returns the positions to publish with the next write of the lease, given the published ones.
@@ -234,11 +245,11 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	})
 }
 
-// trackCommitWait reports whether the server's settings make commits wait for standbys, and updates r.waitStart. end is the end
-// of its WAL.
+// trackCommitWait reports whether the server's settings make commits wait for standbys, and updates r.waitStart. end is
+// the end of its WAL.
 //
-// Only the WAL before that start can hold commits that did not wait. If the standbys had to catch up with the current position
-// instead, a bulk load that begins soon after a promotion would prevent a failover for as long as it runs.
+// Only the WAL before that start can hold commits that did not wait. If the standbys had to catch up with the current
+// position instead, a bulk load that begins soon after a promotion would prevent a failover for as long as it runs.
 func (r *Rollback) trackCommitWait(end wal.LSN) bool {
 	s := r.server.Status
 	waits := r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit)

@@ -44,7 +44,8 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	switch {
 	case err == nil && member == cluster.RemotePrimary:
 		from.Host = p.config.Remote.Host // all of its hosts
-	case member == cluster.RemotePrimary && p.server.UpstreamMember() == "?": // It was just removed from the configuration.
+	case member == cluster.RemotePrimary && p.server.UpstreamMember() == policy.UnknownUpstream:
+		// It was just removed from the configuration.
 		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
 	case err != nil:
 		return

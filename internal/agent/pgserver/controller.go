@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -40,7 +41,7 @@ type Controller struct {
 
 	// pendingUpstream is the upstream that was last configured, until an observation shows it; see ExpectedUpstream.
 	pendingUpstream *string
-	lastUpstream    string // see LastUpstream
+	lastUpstream    policy.Upstream // see LastUpstream
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
@@ -55,7 +56,7 @@ func NewController(env component.Env, pg postgres.Controller) *Controller {
 		inbox:        env.Inbox,
 		problems:     env.Problems,
 		Postgres:     sched.NewPostgres(env.Host, pg),
-		lastUpstream: "?",
+		lastUpstream: policy.UnknownUpstream,
 	}
 }
 
@@ -71,7 +72,7 @@ func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, rol
 		return done, err
 	}
 	if role == postgres.RoleReplica && !up.Keep {
-		p.lastUpstream = up.Name
+		p.lastUpstream = policy.Upstream(up.Name)
 	}
 	refused := p.warnUnknownParameters(done.Rejected)
 	p.hasRejectedSettings = len(refused) > 0
@@ -138,18 +139,18 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 //
 // Safety: the observation may predate the last change of the upstream. Writing it back would reconnect a replica that
 // was just disconnected, without a comparison of its WAL with the upstream's (invariant I10).
-func (p *Controller) ExpectedUpstream(observed string) string {
-	if p.pendingUpstream != nil && *p.pendingUpstream != observed {
+func (p *Controller) ExpectedUpstream(observed policy.Upstream) string {
+	if p.pendingUpstream != nil && !observed.Is(*p.pendingUpstream) {
 		return *p.pendingUpstream
 	}
 	p.pendingUpstream = nil
 	p.lastUpstream = observed
-	return observed
+	return string(observed)
 }
 
-// LastUpstream returns the upstream that was last configured or observed, "" if there was none, or "?" if this agent has
+// LastUpstream returns the upstream that was last configured or observed, or UnknownUpstream if this agent has
 // done neither. It is all that is known about a replica that does not respond.
-func (p *Controller) LastUpstream() string { return p.lastUpstream }
+func (p *Controller) LastUpstream() policy.Upstream { return p.lastUpstream }
 
 // ForgetUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
 func (p *Controller) ForgetUpstream() { p.pendingUpstream = nil }

@@ -416,11 +416,10 @@ func streamsTo(s postgres.Status, member string) bool {
 	})
 }
 
-// UpstreamMember returns the member that the server is configured to stream from, "" if there is none, or "?" if the
-// host is not a member.
-func (s *Server) UpstreamMember() string {
+// UpstreamMember returns the server that the local one is configured to stream from.
+func (s *Server) UpstreamMember() policy.Upstream {
 	if s.FollowsHost == "" {
-		return ""
+		return policy.NoUpstream
 	}
 	for _, m := range s.store.Members {
 		if !strings.Contains(m.ConnURL, s.FollowsHost) {
@@ -428,13 +427,13 @@ func (s *Server) UpstreamMember() string {
 		}
 		h, p := m.HostPort()
 		if h == s.FollowsHost && p == s.FollowsPort {
-			return m.Name
+			return policy.Upstream(m.Name)
 		}
 	}
 	if h, p := s.config.PostgresAddress(cluster.RemotePrimary); h == s.FollowsHost && p == s.FollowsPort {
-		return cluster.RemotePrimary
+		return policy.RemoteUpstream
 	}
-	return "?"
+	return policy.UnknownUpstream
 }
 
 // IncompleteDataReason returns why an incomplete data directory keeps this node from being the leader, or "".

@@ -204,7 +204,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	}
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
 		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
-		w.Direct = s.server.UpstreamMember() == o.leader
+		w.Direct = s.server.UpstreamMember().Is(o.leader)
 	}
 	s.problems.Set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w

@@ -103,7 +103,7 @@ func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 		return
 	}
 	sources := make([]postgres.Source, 0, 2)
-	for _, name := range []string{leader, s.server.UpstreamMember()} { // With replicatefrom, either may have the WAL.
+	for _, name := range []string{leader, string(s.server.UpstreamMember())} { // With replicatefrom, either may have the WAL.
 		if src, err := s.config.SourceFor(name); err == nil && (len(sources) == 0 || name != leader) {
 			sources = append(sources, src)
 		}
