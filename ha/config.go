@@ -7,7 +7,6 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
@@ -37,9 +36,9 @@ type Config struct {
 	ConnURL string
 	// ProxyURL is the address of a connection pooler. It is only published in the DCS, for service discovery.
 	ProxyURL string
-	// Peers sends requests to other members. It defaults to a client that sends no credentials and verifies
-	// certificates against the system's roots. Use rest.NewClient for authentication or a private CA.
-	Peers Peers
+	// Peers holds the credentials and TLS settings for requests to other members. The zero value sends no credentials and
+	// verifies certificates against the system's roots.
+	Peers rest.ClientOptions
 
 	// StateDir is an absolute path outside the data directory for the guard's socket, the event log and other state
 	// that must survive a restart. It defaults to the controller's state directory.
@@ -125,21 +124,6 @@ type Config struct {
 // Tags are a member's Patroni tags by name, such as Tags{"nofailover": true}.
 type Tags map[string]any
 
-// Peers sends requests to other members. [rest.Client] implements it. Methods are called concurrently and must
-// return when their context is done. If the value also has the WatchHeartbeats method of [rest.Client], a synchronous
-// standby monitors the leader with that instead of calling Status five times a second. Without the OpenUpgradeStream
-// method, a major upgrade clones this member instead of relinking it. Without the Comparison method, this member is not
-// compared with the leader.
-type Peers interface {
-	// Post sends a request for a failsafe grant, a vote, prewarming or a WAL transfer, and returns the body and status
-	// code of the response. Prewarming can take minutes, so only ctx should limit the time.
-	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
-	// Status fetches the status of the member whose REST API is at apiURL.
-	Status(ctx context.Context, apiURL string) (rest.Status, error)
-	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
-	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
-}
-
 // Scripts runs the hooks that precede a promotion and a graceful stop. Fencing does not wait for a hook; it cancels the
 // hook's context. A hook must return soon after that.
 type Scripts interface {
@@ -161,6 +145,9 @@ type Reloaded struct {
 	// Tags and Local replace the fields of the same names in Config.
 	Tags  Tags
 	Local postgres.Settings
+	// Peers, if not nil, replaces Config.Peers. A member that rejects the new credentials receives the previous ones, so
+	// that a password can be changed on one member at a time.
+	Peers *rest.ClientOptions
 	// Waiting is a sentence that names the changes that have not taken effect and says how to apply them. It is
 	// reported in [Status.Problems] until the next reload. It is empty if all changes took effect.
 	Waiting string
@@ -172,6 +159,7 @@ type Reloaded struct {
 }
 
 func (c Config) agentConfig() agent.Config {
+	peers := newPeerCaller(c.Peers)
 	a := agent.Config{
 		Name:                  c.Name,
 		Scope:                 c.Scope,
@@ -180,7 +168,7 @@ func (c Config) agentConfig() agent.Config {
 		APIURL:                c.APIURL,
 		ConnURL:               c.ConnURL,
 		ProxyURL:              c.ProxyURL,
-		Peers:                 c.Peers,
+		Peers:                 peers,
 		StateDir:              c.StateDir,
 		Site:                  c.Site,
 		Tags:                  cluster.Tags(c.Tags),
@@ -211,6 +199,9 @@ func (c Config) agentConfig() agent.Config {
 	if c.OnReload != nil {
 		a.OnReload = func(ctx context.Context) (settings.Reloaded, error) {
 			r, err := c.OnReload(ctx)
+			if err == nil && r.Peers != nil {
+				peers.configure(*r.Peers)
+			}
 			return settings.Reloaded{
 				Tags:              cluster.Tags(r.Tags),
 				Local:             r.Local,

@@ -12,7 +12,7 @@
 //  1. Call [fence.Main] first in main. The program's executable also serves as the guard, a separate process that stops
 //     a primary whose lease has expired, even if the program hangs.
 //  2. Open the DCS and the controller, and pass them to [New].
-//  3. Serve the REST API at [Config.APIURL], with authentication; see [Node.API]. Members query each other through it
+//  3. Serve the REST API at [Config.APIURL], with authentication; see [Node.Handler]. Members query each other through it
 //     during an election.
 //  4. Call [Node.Run]. When its context is done, the node hands leadership over and stops PostgreSQL.
 //

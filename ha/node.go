@@ -9,6 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
 )
 
 // Node is one member of a cluster. Its methods are safe for concurrent use.
@@ -23,9 +25,6 @@ type Node struct {
 func New(c Config) (*Node, error) {
 	subscribers := newSubscribers()
 	config := c.agentConfig()
-	if c.Peers == nil {
-		config.Peers = rest.NewClient(rest.ClientOptions{})
-	}
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
 	config.Judge = func(ctx context.Context, o api.Observation) health.Verdict { return check.Judge(ctx, diagnostics, o) }
@@ -63,10 +62,14 @@ func (n *Node) Detach() { n.agent.Detach() }
 // problem until a reload succeeds.
 func (n *Node) Reload(ctx context.Context) (messages []string, err error) { return n.agent.Reload(ctx) }
 
-// API returns the node as package rest serves it:
+// Handler returns the node's REST API, with the access control, audit log and headers that o specifies:
 //
-//	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: password})
+//	handler := node.Handler(rest.Options{Username: "admin", Password: password})
 //	err := rest.NewServer(handler, logger).Serve(listener)
 //
-// The result also offers the less common operations of the REST API, such as scheduled restarts and the event history.
-func (n *Node) API() rest.Node { return n.agent }
+// Call it once, because each handler has its own caches and limits. It may be served before Run is called.
+func (n *Node) Handler(o rest.Options) rest.Handler { return internalrest.NewHandler(n.agent, o) }
+
+func init() {
+	nodeaccess.Agent = func(node any) *agent.Node { return node.(*Node).agent }
+}

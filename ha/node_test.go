@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 )
 
 func withCluster(t *testing.T, test func(*testing.T, *hatest.Cluster)) {
@@ -109,7 +110,7 @@ func TestPatchConfig(t *testing.T) {
 		node := c.Node("pg1")
 		require.ErrorIs(t, node.PatchConfig(t.Context(), map[string]any{"ttl": "soon"}), ha.ErrInvalid)
 		require.NoError(t, node.PatchConfig(t.Context(), map[string]any{"ttl": 30}))
-		c.WaitFor("the new ttl", func() bool { return node.Report().TTL == 30*time.Second })
+		c.WaitFor("the new ttl", func() bool { return nodeaccess.Agent(node).Report().TTL == 30*time.Second })
 	})
 }
 

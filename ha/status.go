@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -87,7 +86,3 @@ func (n *Node) Status() Status {
 		Problems:       slices.Clone(r.ProblemDetails),
 	}
 }
-
-// Report returns the detailed snapshot from which [Node.Status], the REST API and the metrics are derived. It never
-// blocks. The caller may keep the result but must not modify it.
-func (n *Node) Report() *rest.Report { return n.agent.Report() }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 )
 
 func TestUpgrade(t *testing.T) {
@@ -32,7 +33,7 @@ func TestUpgrade(t *testing.T) {
 		_, err = node.Upgrade(ctx, ha.UpgradeOptions{To: 18})
 		require.NoError(t, err)
 		c.WaitForReplicas()
-		require.Equal(t, 180000, node.API().Report().Server.Version)
+		require.Equal(t, 180000, nodeaccess.Agent(node).Report().Server.Version)
 		require.ErrorIs(t, node.RevertUpgrade(ctx, leader), ha.ErrRejected)
 		_, err = node.Upgrade(ctx, ha.UpgradeOptions{To: 19})
 		require.ErrorIs(t, err, ha.ErrRejected, "the old files must be removed first")

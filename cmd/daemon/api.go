@@ -17,16 +17,18 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/rest"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // apiServer serves the node's REST API.
 type apiServer struct {
 	server        *http.Server
-	api           *rest.API
+	api           rest.Handler
 	postgres      *local.Server
 	log           *slog.Logger
 	tlsConfig     atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
@@ -35,9 +37,9 @@ type apiServer struct {
 
 // serveAPI listens on restapi.listen and serves in the background until stop is called. If joins is not nil, it
 // handles the paths under join.PathPrefix, which have their own authentication.
-func serveAPI(c *config.Config, node rest.Node, server *local.Server, joins http.Handler, log *slog.Logger) (*apiServer, error) {
+func serveAPI(c *config.Config, node *ha.Node, server *local.Server, joins http.Handler, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
-	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), postgres: server, log: log, appliedConfig: r}
+	a := &apiServer{api: node.Handler(rest.Options{}), postgres: server, log: log, appliedConfig: r}
 	apply, err := a.prepareReload(r)
 	if err != nil {
 		return nil, err
@@ -53,7 +55,7 @@ func serveAPI(c *config.Config, node rest.Node, server *local.Server, joins http
 			r.Listen, err)
 	}
 	if r.CertFile != "" {
-		l = tls.NewListener(l, rest.ReloadableTLSConfig(&a.tlsConfig))
+		l = tls.NewListener(l, internalrest.ReloadableTLSConfig(&a.tlsConfig))
 	}
 	a.server = rest.NewServer(a.api, log)
 	a.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -139,14 +141,13 @@ func openAuditLog(name string) (io.Writer, error) {
 	return file, nil
 }
 
-// newPeerClient returns the REST client that members and commands use, as configured by the ctl section.
-func newPeerClient(c config.Ctl) (*rest.Client, error) {
+// peerOptions returns the options with which members and commands call the REST API, as the ctl section specifies them.
+func peerOptions(c config.Ctl) (rest.ClientOptions, error) {
 	t, err := clientTLS(c)
 	if err != nil {
-		return nil, err
+		return rest.ClientOptions{}, err
 	}
-	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t,
-		RequireTLS: c.RequireTLS}), nil
+	return rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t, RequireTLS: c.RequireTLS}, nil
 }
 
 func adminConfig(c *config.Config) (admin.Config, error) {
@@ -158,14 +159,14 @@ func clientTLS(c config.Ctl) (*tls.Config, error) {
 	// As in Patroni, certificates are not verified without a CA.
 	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {
-		pool, err := rest.LoadCertPool("ctl.cacert", c.CACert)
+		pool, err := internalrest.LoadCertPool("ctl.cacert", c.CACert)
 		if err != nil {
 			return nil, err
 		}
 		t.RootCAs = pool
 	}
 	if c.CertFile != "" {
-		pair, err := rest.LoadKeyPair("ctl", c.CertFile, c.KeyFile, c.KeyPassword)
+		pair, err := internalrest.LoadKeyPair("ctl", c.CertFile, c.KeyFile, c.KeyPassword)
 		if err != nil {
 			return nil, err
 		}

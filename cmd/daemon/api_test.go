@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"crypto/tls"
 	"io"
 	"log/slog"
@@ -16,16 +15,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testserver/certs"
 )
-
-// apiNode is a node that supports only Report and Reload.
-type apiNode struct{ rest.Node }
-
-func (apiNode) Report() *rest.Report { return &rest.Report{Name: "a"} }
-
-func (apiNode) Reload(context.Context) ([]string, error) { return nil, nil }
 
 // A reload replaces users and allowlists, and reopens the audit log so that it can be rotated.
 func TestReloadOfTheAPI(t *testing.T) {
@@ -35,7 +31,10 @@ func TestReloadOfTheAPI(t *testing.T) {
 	require.NoError(t, l.Close())
 	audit := filepath.Join(t.TempDir(), "audit.log")
 	c := &config.Config{RestAPI: config.RestAPI{Listen: address, AuditLog: audit}}
-	a, err := serveAPI(c, apiNode{}, nil, nil, slog.New(slog.DiscardHandler))
+	node, err := ha.New(ha.Config{Name: "a", Scope: "demo", StateDir: t.TempDir(), ConnURL: "postgres://a:5432/postgres",
+		Postgres: fakepg.NewFake(), Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo")})
+	require.NoError(t, err)
+	a, err := serveAPI(c, node, nil, nil, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer a.stop()
 	post := func(user string) int {
@@ -96,9 +95,9 @@ func TestPeerClientVerifiesOnlyWithCACert(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	connect := func(c config.Ctl) error {
-		client, err := newPeerClient(c)
+		options, err := peerOptions(c)
 		require.NoError(t, err)
-		_, _, err = client.Post(t.Context(), server.URL, nil)
+		_, _, err = rest.NewClient(options).Post(t.Context(), server.URL, nil)
 		return err
 	}
 	require.NoError(t, connect(config.Ctl{}))

@@ -144,6 +144,6 @@ func (m *machineCheck) checkAPICertificates() {
 		_, err := api.TLSOptions.Config()
 		m.addError("restapi", err)
 	}
-	_, err := newPeerClient(m.config.Ctl)
+	_, err := peerOptions(m.config.Ctl)
 	m.addError("ctl", err)
 }

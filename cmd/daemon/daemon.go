@@ -31,6 +31,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -147,7 +148,6 @@ type daemon struct {
 	// Components that a reload reconfigures.
 	logOutput     *logging.Log
 	scripts       *scripts
-	peers         peerCaller
 	store         *connectingStore
 	storeSettings any // the reloadable DCS settings in effect
 	postgres      *local.Server
@@ -180,11 +180,10 @@ func (d *daemon) run(ctx context.Context) error {
 		return fmt.Errorf("postgresql: %w", err)
 	}
 	defer d.postgres.Close()
-	applyPeers, err := d.peers.prepareReload(c.Ctl)
+	peers, err := peerOptions(c.Ctl)
 	if err != nil {
 		return err
 	}
-	applyPeers()
 	allCallbacks, err := d.buildCallbacks()
 	if err != nil {
 		return err
@@ -197,7 +196,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
 		Postgres:     d.postgres,
 		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
-		Peers:   &d.peers,
+		Peers:   peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: ha.Tags(c.Tags),
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
@@ -241,7 +240,7 @@ func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 	exportCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer close(exported)
-		if err := spans.Run(exportCtx, node.Report, d.log); err != nil {
+		if err := spans.Run(exportCtx, nodeaccess.Agent(node).Report, d.log); err != nil {
 			d.log.Error("failed to export OpenTelemetry spans", "error", err)
 		}
 	}()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 )
 
 const (
@@ -25,7 +26,7 @@ func (d *daemon) verifyOnSchedule(ctx context.Context, node *ha.Node) {
 			return
 		case <-tick.C:
 		}
-		report := node.Report()
+		report := nodeaccess.Agent(node).Report()
 		interval := report.Cluster.Config.DeepCheckInterval
 		enabled := interval > 0 && !report.Paused
 		due := time.Since(d.postgres.VerifiedAt()) >= interval && time.Since(attemptedAt) >= min(interval, deepCheckBackoff)

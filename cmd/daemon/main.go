@@ -73,9 +73,12 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), CustomSections: o.extensionSections(),
 		MemberConfigGlob: "/etc/pgregent/*.yml",
 		UserConfigGlob:   setup.UserConfigGlob(),
-		NewClient:        func(c *config.Config) (*rest.Client, error) { return newPeerClient(c.Ctl) },
-		AdminConfig:      adminConfig,
-		DetachAgent:      detachAgent,
+		NewClient: func(c *config.Config) (*rest.Client, error) {
+			o, err := peerOptions(c.Ctl)
+			return rest.NewClient(o), err
+		},
+		AdminConfig: adminConfig,
+		DetachAgent: detachAgent,
 		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
 		},

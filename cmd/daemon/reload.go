@@ -68,7 +68,7 @@ func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []s
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	applyPeers, err := d.peers.prepareReload(r.ctl)
+	peers, err := peerOptions(r.ctl)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
@@ -86,7 +86,6 @@ func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []s
 	}
 	d.reloaded.Store(c)
 	logs()
-	applyPeers()
 	applyAPI(ctx)
 	d.scripts.reload(r.scripts)
 	changes := config.Compare(d.config, c)
@@ -94,7 +93,7 @@ func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []s
 	if err := d.reloadStore(ctx, r.dcsSettings); err != nil {
 		waiting = strings.TrimPrefix(waiting+"; "+err.Error(), "; ")
 	}
-	return ha.Reloaded{Tags: r.tags, Local: r.postgresSettings, Waiting: waiting,
+	return ha.Reloaded{Tags: r.tags, Local: r.postgresSettings, Peers: &peers, Waiting: waiting,
 		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		Messages: slices.Concat(refused, changes.Warnings(), warnings)}, nil
 }

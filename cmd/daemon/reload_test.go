@@ -210,9 +210,6 @@ func newReloadableDaemon(t *testing.T, path string) (*daemon, *bytes.Buffer) {
 	logs, err := logging.Open(c.Log, out)
 	require.NoError(t, err)
 	d := &daemon{config: c, configPath: path, log: logs.Logger, logOutput: logs, scripts: newScripts(c.Scripts)}
-	applyPeers, err := d.peers.prepareReload(c.Ctl)
-	require.NoError(t, err)
-	applyPeers()
 	return d, out
 }
 
@@ -259,10 +256,10 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 			"log": map[string]any{"level": "DEBUG"}},
 	} {
 		d.configPath = settingsFile(t, bad)
-		_, err := d.reload(t.Context())
+		r, err := d.reload(t.Context())
 		require.ErrorContains(t, err, want)
 		require.False(t, d.log.Enabled(t.Context(), slog.LevelDebug), want)
-		require.Equal(t, "old", d.peers.credentials.Load().config.Password, want)
+		require.Nil(t, r.Peers, want)
 	}
 	d.configPath = settingsFile(t, map[string]any{"postgresql.listen": "127.0.0.1:9999", "name": "pg2"})
 	r, err := d.reload(t.Context())
@@ -272,4 +269,5 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 	r, err = d.reload(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, r.Waiting, "a reverted change must not require a restart")
+	require.Equal(t, "old", r.Peers.Password)
 }

@@ -64,14 +64,14 @@ func main() {
 		Bootstrap:   map[string]any{"postgresql": map[string]any{"use_slots": false}},
 
 		APIURL: "http://" + api + "/patroni",
-		Peers:  rest.NewClient(rest.ClientOptions{Username: "admin", Password: apiPassword}),
+		Peers:  rest.ClientOptions{Username: "admin", Password: apiPassword},
 		Log:    slog.Default(),
 	})
 	must(err)
 
 	listener, err := net.Listen("tcp", api)
 	must(err)
-	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: apiPassword})
+	handler := node.Handler(rest.Options{Username: "admin", Password: apiPassword})
 	go func() { must(rest.NewServer(handler, slog.Default()).Serve(listener)) }()
 
 	must(node.Run(ctx))

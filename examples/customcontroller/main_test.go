@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"

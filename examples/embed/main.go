@@ -67,7 +67,7 @@ func main() {
 		Store:     store,
 		Postgres:  server,
 		APIURL:    "http://" + api + "/patroni",
-		Peers:     rest.NewClient(rest.ClientOptions{Username: "admin", Password: apiPassword}),
+		Peers:     rest.ClientOptions{Username: "admin", Password: apiPassword},
 		Fence:     fence.Options{AwaitAgent: time.Second, Release: self},
 		Callbacks: []callbacks.Callback{changed},
 		Log:       slog.Default(),
@@ -77,7 +77,7 @@ func main() {
 	// rest.NewServer sets timeouts. On an untrusted network, use ServeTLS and set rest.ClientOptions.TLS.
 	listener, err := net.Listen("tcp", api)
 	must(err)
-	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: apiPassword})
+	handler := node.Handler(rest.Options{Username: "admin", Password: apiPassword})
 	go func() { must(rest.NewServer(handler, slog.Default()).Serve(listener)) }()
 
 	must(node.Run(ctx)) // when ctx is done, hands over leadership and returns

@@ -29,7 +29,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -43,6 +42,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -94,7 +94,7 @@ type member struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when Run has returned
 
-	handler     atomic.Pointer[http.Handler]
+	handler     atomic.Pointer[rest.Handler]
 	killed      atomic.Bool
 	partitioned atomic.Bool
 }
@@ -142,7 +142,7 @@ func (c *Cluster) startMember(m *member) {
 		Postgres:  m.postgres,
 		APIURL:    "http://" + m.name + "/patroni",
 		ConnURL:   "postgres://" + m.name + ":5432/postgres",
-		Peers:     rest.NewClient(rest.ClientOptions{Username: apiUser, Password: apiUser, Transport: inMemoryTransport{from: m, members: c.members}}),
+		Peers:     rest.ClientOptions{Username: apiUser, Password: apiUser, Transport: inMemoryTransport{from: m, members: c.members}},
 		StateDir:  m.stateDir,
 		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
 		Guard:     m.guard,
@@ -158,7 +158,7 @@ func (c *Cluster) startMember(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	m.node, m.cancel, m.done = node, cancel, done
-	handler := rest.NewHandler(node.API(), rest.Options{Username: apiUser, Password: apiUser})
+	handler := node.Handler(rest.Options{Username: apiUser, Password: apiUser})
 	m.handler.Store(&handler)
 	go func() {
 		defer close(done)
@@ -291,7 +291,7 @@ func (c *Cluster) WaitForReplicas() {
 			changed = time.Now()
 			return false
 		}
-		r := leader.node.Report()
+		r := nodeaccess.Agent(leader.node).Report()
 		if now := fmt.Sprint(r.Cluster.Failsafe.Members, r.Cluster.Sync.Version); now != records {
 			records = now
 			changed = time.Now()

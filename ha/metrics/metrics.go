@@ -2,7 +2,7 @@
 //
 //	registry.MustRegister(metrics.NewCollector(node))
 //
-// The metrics are the same as those of GET /metrics, which rest.NewHandler serves without a registry (see
+// The metrics are the same as those of GET /metrics, which ha.Node.Handler serves without a registry (see
 // docs/reference/metrics.md), so docs/grafana.json and docs/alerts.yml work with both. The package is a separate module
 // so that programs that do not use it do not depend on the Prometheus client library.
 package metrics
@@ -13,22 +13,19 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/internal/rest"
 )
-
-// Node is the part of ha.Node that a collector uses.
-type Node interface {
-	Report() *rest.Report // the node's latest observations and decision
-}
 
 // NewCollector returns a collector for the node's metrics. Every metric has the labels scope and name, so nodes of
 // several clusters can share a registry. Collection never waits for the node, PostgreSQL or the DCS.
 //
 // Counters whose names do not end in _total, such as some of Patroni's, are exported as untyped, because the
 // OpenMetrics format would otherwise rename them.
-func NewCollector(node Node) prometheus.Collector {
-	c := collector{node: node}
-	r := node.Report()
+func NewCollector(node *ha.Node) prometheus.Collector {
+	c := collector{report: nodeaccess.Agent(node).Report}
+	r := c.report()
 	for _, m := range rest.Metrics() {
 		if !strings.HasPrefix(m.Name, "patroni_") && !strings.HasPrefix(m.Name, "pgregent_") {
 			continue // a process metric; the registry has its own collector for those
@@ -40,7 +37,7 @@ func NewCollector(node Node) prometheus.Collector {
 }
 
 type collector struct {
-	node    Node
+	report  func() *rest.Report
 	metrics []metric
 }
 
@@ -58,7 +55,7 @@ func (c collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	r, now := c.node.Report(), time.Now()
+	r, now := c.report(), time.Now()
 	for _, m := range c.metrics {
 		for _, s := range m.Samples(r, now) {
 			to <- m.toPrometheus(s)

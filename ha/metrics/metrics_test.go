@@ -23,9 +23,10 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/metrics"
+	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 )
 
 // withLeader runs a node until it is the leader and then calls f, in a synctest bubble whose clock does not advance
@@ -40,8 +41,8 @@ func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- node.Run(ctx) }()
-		for began := time.Now(); !node.Report().Writable; <-time.After(50 * time.Millisecond) {
-			require.Less(t, time.Since(began), time.Minute, node.Report().Detail)
+		for began := time.Now(); !nodeaccess.Agent(node).Report().Writable; <-time.After(50 * time.Millisecond) {
+			require.Less(t, time.Since(began), time.Minute, nodeaccess.Agent(node).Report().Detail)
 		}
 		f(t, node)
 		cancel()
@@ -54,7 +55,7 @@ func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 func TestSameAsTheAPI(t *testing.T) {
 	withLeader(t, func(t *testing.T, node *ha.Node) {
 		w := httptest.NewRecorder()
-		rest.Handler(node.API()).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+		node.Handler(rest.Options{}).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 		parser := expfmt.NewTextParser(model.LegacyValidation)
 		want, err := parser.TextToMetricFamilies(w.Body)
 		require.NoError(t, err)

@@ -28,12 +28,12 @@ func Example() {
 		Store:    memory.NewServer(dcs.ProcessClock()).Open("/service/orders"),
 		Postgres: simulatedServer(dir),
 		APIURL:   "http://10.0.0.1:8008/patroni",
-		Peers:    rest.NewClient(rest.ClientOptions{Username: "admin", Password: "secret"}),
+		Peers:    rest.ClientOptions{Username: "admin", Password: "secret"},
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: "secret"})
+	handler := node.Handler(rest.Options{Username: "admin", Password: "secret"})
 	server := rest.NewServer(handler, nil) // A real program calls server.Serve and node.Run.
 
 	response := httptest.NewRecorder()

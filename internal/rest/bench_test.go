@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	public "github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -64,7 +65,7 @@ func BenchmarkServer(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := NewServer(NewHandler(newBenchNode(), Options{}), nil)
+	s := public.NewServer(NewHandler(newBenchNode(), Options{}), nil)
 	go func() { _ = s.Serve(l) }()
 	defer func() { _ = s.Close() }()
 	for _, clients := range []int{1, 16} {

@@ -19,19 +19,6 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 )
 
-// ClientOptions configures a Client. The zero value sends no credentials.
-type ClientOptions struct {
-	Username, Password string
-	// TLS is used for https URLs. If it is nil, the server's certificate is verified against the system's roots. Set
-	// RootCAs for a private CA, or InsecureSkipVerify to accept any certificate.
-	TLS *tls.Config
-	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
-	// and one that says http would otherwise receive the password in clear text.
-	RequireTLS bool
-	// Transport, if not nil, replaces the default transport. TLS is then ignored.
-	Transport http.RoundTripper
-}
-
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
 // trip.
 type Client struct {

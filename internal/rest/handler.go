@@ -76,9 +76,10 @@ func NewHandler(n Node, o Options) *API {
 	return a
 }
 
-// Configure replaces the options after a configuration reload. Requests in progress keep the old options. Configure may
-// block for up to 5 s while it resolves the host names in Options.Allow. A name that cannot be resolved is logged and
-// matches no client.
+// CloseStreams implements the Handler of package ha/rest.
+func (a *API) CloseStreams() { a.uiStreams.cancel() }
+
+// Configure implements the Handler of package ha/rest.
 func (a *API) Configure(ctx context.Context, o Options) {
 	o.Log, o.Certificates = logqueue.New(o.Log), maps.Clone(o.Certificates) // the caller may modify its map
 	s := &settings{Options: o, users: usersOf(o), allowedNetworks: resolveAllowlist(ctx, o.Allow, o.Log),

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	public "github.com/pgregent/pgregent/ha/rest"
 )
 
 // watchHeartbeats returns the notifications of a watch, and its result.
@@ -29,7 +31,7 @@ func watchHeartbeats(t *testing.T, url string, overdueAfter time.Duration) (onTi
 // A stream does not delay the shutdown of the server, and its end is reported at once.
 func TestHeartbeatStreamEndsWithTheServer(t *testing.T) {
 	server := httptest.NewUnstartedServer(nil)
-	server.Config = NewServer(Handler(primaryNode()), nil)
+	server.Config = public.NewServer(Handler(primaryNode()), nil)
 	server.Start()
 	defer server.Close()
 	onTime, result := watchHeartbeats(t, server.URL+"/patroni", time.Hour)

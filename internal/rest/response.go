@@ -17,6 +17,9 @@ type cachedStatus struct {
 	contentLength []string // the Content-Length header
 }
 
+// responseTimeout is how long a client may take to read a response.
+const responseTimeout = 20 * time.Second
+
 // statusCacheTTL limits how stale the ages in a cached status can be.
 const statusCacheTTL = 100 * time.Millisecond
 

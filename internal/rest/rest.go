@@ -3,7 +3,7 @@
 //
 // Status requests are served from the node's latest [Report] and never wait for PostgreSQL or the HA loop. The package
 // makes no decisions: a handler parses and authorizes a request, calls package ops or the node, and renders the result.
-// Package ha/rest exposes the part that programs that embed a node need.
+// Package ha/rest defines the options.
 package rest
 
 import (

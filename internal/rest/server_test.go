@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	public "github.com/pgregent/pgregent/ha/rest"
 )
 
 // authority issues certificates for tests.
@@ -82,7 +84,7 @@ func serve(t *testing.T, h http.Handler, c *tls.Config) string {
 	if c != nil {
 		l = tls.NewListener(l, c)
 	}
-	s := NewServer(h, nil)
+	s := public.NewServer(h, nil)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(func() { _ = s.Close() })
 	return address
@@ -246,7 +248,7 @@ func TestKeepAlive(t *testing.T) {
 // Slow clients are disconnected, and oversized bodies are not read.
 func TestSlowAndLargeRequests(t *testing.T) {
 	n := primaryNode()
-	s := NewServer(NewHandler(n, Options{}), nil)
+	s := public.NewServer(NewHandler(n, Options{}), nil)
 	s.ReadHeaderTimeout, s.ReadTimeout = 100*time.Millisecond, 200*time.Millisecond
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -285,7 +287,7 @@ func TestLongRequestOutlivesTimeouts(t *testing.T) {
 			n.setLeader("b", "primary")
 		})
 	}
-	s := NewServer(NewHandler(n, Options{}), nil)
+	s := public.NewServer(NewHandler(n, Options{}), nil)
 	s.ReadTimeout, s.WriteTimeout = 100*time.Millisecond, 200*time.Millisecond
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
+	public "github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/api"
 )
 
@@ -147,7 +148,7 @@ func inBubble(t *testing.T, f func(t *testing.T, n *watchedNode, w pipeListener,
 	synctest.Test(t, func(t *testing.T) {
 		n := &watchedNode{fakeNode: primaryNode(), over: Overview{Summary: "a is the leader"}}
 		a := NewHandler(n, Options{})
-		s, w := NewServer(a, nil), make(pipeListener)
+		s, w := public.NewServer(a, nil), make(pipeListener)
 		go func() { _ = s.Serve(w) }()
 		defer func() { _ = s.Close() }()
 		f(t, n, w, s, a)

@@ -19,6 +19,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -30,6 +32,7 @@ import (
 type libNode struct {
 	name   string
 	node   *ha.Node
+	agent  *agent.Node
 	port   int
 	cancel context.CancelFunc
 	done   chan error
@@ -74,7 +77,8 @@ func startLibWith(t *testing.T, store dcs.Store, name, root, bin string, bootstr
 				"host replication all 127.0.0.1/32 scram-sha-256"}},
 	})
 	require.NoError(t, err)
-	web := &http.Server{Handler: rest.Handler(n.node.API()), ReadHeaderTimeout: time.Second}
+	n.agent = nodeaccess.Agent(n.node)
+	web := &http.Server{Handler: n.node.Handler(rest.Options{}), ReadHeaderTimeout: time.Second}
 	go func() { _ = web.Serve(api) }()
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
@@ -103,7 +107,7 @@ func (n *libNode) stop(t *testing.T) {
 func healthy(nodes []*libNode) bool {
 	leaders, replicas := 0, 0
 	for _, n := range nodes {
-		r := n.node.Report()
+		r := n.agent.Report()
 		switch {
 		case r.Writable:
 			leaders++
@@ -116,7 +120,7 @@ func healthy(nodes []*libNode) bool {
 
 func leaderOf(nodes []*libNode) *libNode {
 	for _, n := range nodes {
-		if n.node.Report().Writable {
+		if n.agent.Report().Writable {
 			return n
 		}
 	}
@@ -160,7 +164,7 @@ func TestLibraryAdoptsRunningServer(t *testing.T) {
 	again := startLib(t, srv.Open("/service/demo"), other.name, root, bin)
 	rig.Eventually(t, 5*time.Second, "the process exits", func() bool { return !fence.Alive(pid) })
 	rig.Eventually(t, 30*time.Second, "the member rejoins as a replica", func() bool {
-		return again.node.Report().Server.Streaming
+		return again.agent.Report().Server.Streaming
 	})
 }
 

@@ -76,10 +76,10 @@ func TestOperateNodes(t *testing.T) {
 	r := replicas[0]
 
 	t.Run("RestartPrimary", func(t *testing.T) {
-		before := l.node.Report()
+		before := l.agent.Report()
 		done := make(chan error, 1)
 		began := time.Now()
-		go func() { done <- l.node.API().Restart(context.Background(), rest.RestartRequest{Role: "primary"}) }()
+		go func() { done <- l.agent.Restart(context.Background(), rest.RestartRequest{Role: "primary"}) }()
 		for restarted := false; !restarted; {
 			select {
 			case err := <-done:
@@ -87,14 +87,14 @@ func TestOperateNodes(t *testing.T) {
 				restarted = true
 			case <-time.After(5 * time.Millisecond):
 			}
-			require.True(t, l.node.Report().IsLeader)
+			require.True(t, l.agent.Report().IsLeader)
 			for _, n := range replicas {
-				require.False(t, n.node.Report().IsLeader || n.node.Report().Writable)
+				require.False(t, n.agent.Report().IsLeader || n.agent.Report().Writable)
 			}
 		}
 		t.Logf("restarted in %v", time.Since(began))
 		await("healthy", func() bool { return healthy(nodes) })
-		after := l.node.Report()
+		after := l.agent.Report()
 		require.Equal(t, before.Epoch, after.Epoch)
 		require.Equal(t, before.Server.Timeline, after.Server.Timeline)
 		require.NotEqual(t, before.Server.PostmasterStart, after.Server.PostmasterStart)
@@ -103,43 +103,43 @@ func TestOperateNodes(t *testing.T) {
 	t.Run("Raised", func(t *testing.T) {
 		r.configure(t, maxConnections(130))
 		await("a restart is pending", all(func(n *libNode) bool {
-			return n.node.Report().PendingRestart["max_connections"].New == "130"
+			return n.agent.Report().PendingRestart["max_connections"].New == "130"
 		}))
-		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{Pending: true}))
+		require.NoError(t, l.agent.Restart(t.Context(), rest.RestartRequest{Pending: true}))
 		// Replay is now paused on the replicas, and they restart by themselves.
 		await("all members have the value", all(func(n *libNode) bool {
-			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
+			return len(n.agent.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
 		}))
 	})
 
 	t.Run("Lowered", func(t *testing.T) {
 		r.configure(t, maxConnections(90))
 		await("a restart is pending", all(func(n *libNode) bool {
-			return n.node.Report().PendingRestart["max_connections"].New == "90"
+			return n.agent.Report().PendingRestart["max_connections"].New == "90"
 		}))
-		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, r.agent.Restart(t.Context(), rest.RestartRequest{}))
 		await("the replica keeps its primary's value and still has a pending restart", all(func(n *libNode) bool {
-			return n.node.Report().PendingRestart["max_connections"].New == "90" &&
+			return n.agent.Report().PendingRestart["max_connections"].New == "90" &&
 				n.show(t, "max_connections") == "130"
 		}))
-		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, l.agent.Restart(t.Context(), rest.RestartRequest{}))
 		for _, n := range replicas {
 			await("the replica has received the primary's value", func() bool {
-				return n.node.Report().Server.Control.Settings["max_connections"] == 90
+				return n.agent.Report().Server.Control.Settings["max_connections"] == 90
 			})
-			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
+			require.NoError(t, n.agent.Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
 		}
 		await("all members have the value", all(func(n *libNode) bool {
-			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "90"
+			return len(n.agent.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "90"
 		}))
 	})
 
 	t.Run("Reinitialize", func(t *testing.T) {
 		mark := filepath.Join(root, r.name, "old.mark")
 		require.NoError(t, os.WriteFile(mark, nil, 0o600))
-		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{FromLeader: true}))
+		require.NoError(t, r.agent.Reinitialize(rest.ReinitializeRequest{FromLeader: true}))
 		var refusal *rest.Refusal
-		require.ErrorAs(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}), &refusal)
+		require.ErrorAs(t, r.agent.Reinitialize(rest.ReinitializeRequest{}), &refusal)
 		require.Equal(t, "reinitialize already in progress", refusal.Text)
 		await("the member is reinitialized", func() bool {
 			_, err := os.Stat(mark)
@@ -155,27 +155,27 @@ func TestOperateNodes(t *testing.T) {
 
 	t.Run("Paused", func(t *testing.T) {
 		l.configure(t, map[string]any{"pause": true})
-		await("all members are paused", all(func(n *libNode) bool { return n.node.Report().Paused }))
+		await("all members are paused", all(func(n *libNode) bool { return n.agent.Report().Paused }))
 		for _, n := range []*libNode{r, l} {
-			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{}))
+			require.NoError(t, n.agent.Restart(t.Context(), rest.RestartRequest{}))
 			await("healthy", func() bool { return healthy(nodes) })
 		}
-		before := r.node.Report().Server.PostmasterStart
-		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}))
+		before := r.agent.Report().Server.PostmasterStart
+		require.NoError(t, r.agent.Reinitialize(rest.ReinitializeRequest{}))
 		await("the member is reinitialized", func() bool {
-			s := r.node.Report().Server
-			return s.Responding && !s.PostmasterStart.Equal(before) && r.node.Report().Task == "" && healthy(nodes)
+			s := r.agent.Report().Server
+			return s.Responding && !s.PostmasterStart.Equal(before) && r.agent.Report().Task == "" && healthy(nodes)
 		})
-		pid := r.node.Report().Server.Control.PostmasterPIDNow
+		pid := r.agent.Report().Server.Control.PostmasterPIDNow
 		require.NotZero(t, pid)
 		require.NoError(t, syscall.Kill(pid, syscall.SIGQUIT))
-		await("the crash is detected", func() bool { return r.node.Report().Reason == "paused" })
+		await("the crash is detected", func() bool { return r.agent.Report().Reason == "paused" })
 		<-time.After(3 * time.Second) // Observe that the server is not restarted.
-		require.False(t, r.node.Report().Server.Responding, "a server that crashes during a pause must stay down")
-		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "a requested restart must start the server")
+		require.False(t, r.agent.Report().Server.Responding, "a server that crashes during a pause must stay down")
+		require.NoError(t, r.agent.Restart(t.Context(), rest.RestartRequest{}), "a requested restart must start the server")
 		await("healthy", func() bool { return healthy(nodes) })
 		l.configure(t, map[string]any{"pause": nil})
 		await("healthy", func() bool { return healthy(nodes) })
-		require.True(t, l.node.Report().IsLeader)
+		require.True(t, l.agent.Report().IsLeader)
 	})
 }

@@ -37,10 +37,10 @@ func TestReplicaWithoutItsWAL(t *testing.T) {
 	}
 	back := start(away.name)
 	rig.Eventually(t, 60*time.Second, "the replica is reinitialized", func() bool {
-		return back.node.Report().Counters["task_clone_total"] == 1
+		return back.agent.Report().Counters["task_clone_total"] == 1
 	})
-	rig.Eventually(t, 30*time.Second, "the replica streams", func() bool { return back.node.Report().Server.Streaming })
-	require.EqualValues(t, 1, back.node.Report().Counters["task_clone_total"])
-	require.Empty(t, back.node.Report().Problems)
+	rig.Eventually(t, 30*time.Second, "the replica streams", func() bool { return back.agent.Report().Server.Streaming })
+	require.EqualValues(t, 1, back.agent.Report().Counters["task_clone_total"])
+	require.Empty(t, back.agent.Report().Problems)
 	require.DirExists(t, root+"/"+away.name+".old", "the old data must be preserved")
 }

@@ -35,8 +35,8 @@ func TestAlerts(t *testing.T) {
 		{"a switchover", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			before := c.requireLeader()
-			request := cluster.Failover{Leader: before.Report().Name}
-			require.NoError(c.t, ops.WriteFailover(c.t.Context(), before.API(), request, nil))
+			request := cluster.Failover{Leader: before.agent().Report().Name}
+			require.NoError(c.t, ops.WriteFailover(c.t.Context(), before.agent(), request, nil))
 			c.advance(5 * time.Minute)
 			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},

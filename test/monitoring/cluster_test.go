@@ -1,15 +1,12 @@
 package check_test
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"os"
 	"slices"
 	"sync/atomic"
@@ -22,11 +19,12 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -42,13 +40,16 @@ type testCluster struct {
 
 type node struct {
 	*ha.Node
-	fake   *fakepg.Fake
-	guard  *guard
-	store  *memory.Store
-	lost   bool // the machine has failed
-	cancel context.CancelFunc
-	done   chan error
+	handler http.Handler
+	fake    *fakepg.Fake
+	guard   *guard
+	store   *memory.Store
+	lost    bool // the machine has failed
+	cancel  context.CancelFunc
+	done    chan error
 }
+
+func (n *node) agent() *agent.Node { return nodeaccess.Agent(n.Node) }
 
 // guard is a fake guard that can report whether its fencing time is bounded.
 type guard struct {
@@ -80,10 +81,12 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			var err error
 			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", AllowInvalidBootstrap: true, StateDir: tmpfsDir(t),
 				APIURL: "http://" + name + "/patroni", ConnURL: "postgres://" + name + ":5432/postgres",
-				Store: n.store, Postgres: fake, Guard: n.guard, Peers: network{c, n}, Clock: clock, Bootstrap: settings,
+				Store: n.store, Postgres: fake, Guard: n.guard, Clock: clock, Bootstrap: settings,
+				Peers:             rest.ClientOptions{Username: "member", Password: "secret", Transport: network{c, n}},
 				CertificateExpiry: map[string]time.Time{"restapi.certfile": time.Now().AddDate(1, 0, 0)},
 				Log:               slog.New(slog.DiscardHandler)})
 			require.NoError(t, err)
+			n.handler = n.Handler(rest.Options{Username: "member", Password: "secret"})
 			c.nodes[name], fakes[name] = n, fake
 		}
 		fakepg.Connect(fakes)
@@ -114,7 +117,7 @@ func (c *testCluster) requireLeader() *node {
 		return n
 	}
 	for name, n := range c.nodes {
-		c.t.Logf("%s: %s: %s", name, n.Report().Reason, n.Report().Detail)
+		c.t.Logf("%s: %s: %s", name, n.agent().Report().Reason, n.agent().Report().Detail)
 	}
 	require.FailNow(c.t, "the cluster has no leader")
 	return nil
@@ -143,7 +146,7 @@ func (c *testCluster) advance(d time.Duration) {
 			if !n.lost {
 				c.series.add(int(time.Since(c.began)/interval), name, scrape(c.t, n))
 			}
-			if n.Report().Writable {
+			if n.agent().Report().Writable {
 				n.fake.WriteWAL(100_000)
 			}
 		}
@@ -152,7 +155,7 @@ func (c *testCluster) advance(d time.Duration) {
 
 func scrape(t *testing.T, n *node) []byte {
 	w := httptest.NewRecorder()
-	rest.Handler(n.API()).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	n.handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	require.Equal(t, http.StatusOK, w.Code)
 	return w.Body.Bytes()
 }
@@ -160,7 +163,7 @@ func scrape(t *testing.T, n *node) []byte {
 // leader returns the node that accepts writes, or nil.
 func (c *testCluster) leader() *node {
 	for _, n := range c.nodes {
-		if r := n.Report(); !n.lost && r.Writable && time.Now().Before(r.LeaderUntil) {
+		if r := n.agent().Report(); !n.lost && r.Writable && time.Now().Before(r.LeaderUntil) {
 			return n
 		}
 	}
@@ -182,55 +185,24 @@ func (c *testCluster) lose(n *node) {
 	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
 }
 
-// network implements ha.Peers in memory, because real network I/O does not work with synctest.
+// network passes requests between nodes in memory, because real network I/O does not work with synctest.
 type network struct {
 	*testCluster
 	from *node
 }
 
-func (c network) find(to string) (*node, error) {
-	u, err := url.Parse(to)
-	if err != nil {
-		return nil, err
+// RoundTrip implements http.RoundTripper.
+func (c network) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.URL.Path == "/diagnostics" {
+		c.diagnosticsRequests.Add(1)
 	}
-	if n := c.nodes[u.Hostname()]; n != nil && !n.lost && !c.from.lost {
-		return n, nil
+	n := c.nodes[req.URL.Hostname()]
+	if n == nil || n.lost || c.from.lost {
+		return nil, errors.New("connection refused")
 	}
-	return nil, errors.New("connection refused")
-}
-
-// Status implements ha.Peers.
-func (c network) Status(_ context.Context, apiURL string) (rest.Status, error) {
-	n, err := c.find(apiURL)
-	if err != nil {
-		return rest.Status{}, err
-	}
-	return n.Report().PeerStatus(time.Now()), nil
-}
-
-// ObservedDiagnostics is the method of rest.Client.
-func (c network) ObservedDiagnostics(_ context.Context, apiURL string) (rest.Diagnostics, error) {
-	c.diagnosticsRequests.Add(1)
-	n, err := c.find(apiURL)
-	if err != nil {
-		return rest.Diagnostics{}, err
-	}
-	d := rest.NewDiagnostics(n.Report())
-	d.Authentication = true
-	return d, nil
-}
-
-// Post implements ha.Peers.
-func (c network) Post(ctx context.Context, to string, body []byte) (string, int, error) {
-	n, err := c.find(to)
-	if err != nil {
-		return "", 0, err
-	}
+	received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
+	received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
 	w := httptest.NewRecorder()
-	rest.Handler(n.API()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body)))
-	return w.Body.String(), cmp.Or(w.Code, http.StatusOK), nil
-}
-
-func (network) Events(context.Context, string, time.Time, int) (events.Lines, error) {
-	return nil, errors.ErrUnsupported
+	n.handler.ServeHTTP(w, received)
+	return w.Result(), nil
 }

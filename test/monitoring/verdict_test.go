@@ -82,7 +82,7 @@ func TestVerdictIsContinuous(t *testing.T) {
 		require.LessOrEqual(c.t, c.diagnosticsRequests.Load()-before, int64(5*pairs))
 		for _, n := range c.nodes {
 			require.Equal(c.t, &health.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true)},
-				n.Report().Verdict)
+				n.agent().Report().Verdict)
 		}
 
 		c.nodes["pg2"].fake.UpdateState(func(s *fakepg.FakeState) {
@@ -91,8 +91,8 @@ func TestVerdictIsContinuous(t *testing.T) {
 		c.advance(90 * time.Second)
 		for _, n := range c.nodes {
 			require.Contains(c.t, string(scrape(c.t, n)), `code="disk_low",severity="warning",member="pg2"} 1`)
-			background := n.Report().Verdict
-			o, err := n.API().Overview(c.t.Context())
+			background := n.agent().Report().Verdict
+			o, err := n.agent().Overview(c.t.Context())
 			require.NoError(c.t, err)
 			require.False(c.t, o.Healthy)
 			require.Equal(c.t, background, o.Verdict)

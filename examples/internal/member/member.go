@@ -49,11 +49,11 @@ func Run(change func(*ha.Config)) {
 	if password == "" {
 		log.Fatal("API_PASSWORD is not set")
 	}
-	c.Peers = rest.NewClient(rest.ClientOptions{Username: "admin", Password: password})
+	c.Peers = rest.ClientOptions{Username: "admin", Password: password}
 	change(&c)
 	node, err := ha.New(c)
 	Must(err)
-	http.Handle("/", rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: password}))
+	http.Handle("/", node.Handler(rest.Options{Username: "admin", Password: password}))
 	listener, err := net.Listen("tcp", api)
 	Must(err)
 	go func() { Must(rest.NewServer(http.DefaultServeMux, c.Log).Serve(listener)) }()

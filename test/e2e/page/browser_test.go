@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/health"
+	public "github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -52,7 +53,7 @@ func (n *node) setOverview(o health.Overview, err error) {
 func serve(t *testing.T, n *node, o rest.Options, address string) (s *http.Server, at string) {
 	l, err := net.Listen("tcp", address)
 	require.NoError(t, err)
-	s = rest.NewServer(rest.NewHandler(n, o), nil)
+	s = public.NewServer(rest.NewHandler(n, o), nil)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(func() { _ = s.Close() })
 	return s, l.Addr().String()

@@ -1,4 +1,4 @@
-package daemon
+package ha
 
 import (
 	"context"
@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -22,33 +20,28 @@ type peerCaller struct {
 }
 
 type peerCredentials struct {
-	config   config.Ctl
+	options  rest.ClientOptions
 	client   *rest.Client
-	previous *peerCredentials // the client with the previous credentials, or nil
+	previous *rest.Client // the client with the previous credentials, or nil
 }
 
-var _ ha.Peers = (*peerCaller)(nil)
+func newPeerCaller(o rest.ClientOptions) *peerCaller {
+	p := &peerCaller{}
+	p.credentials.Store(&peerCredentials{options: o, client: rest.NewClient(o)})
+	return p
+}
 
-// prepareReload loads the certificates of the ctl section. Calling apply puts the section into effect.
-func (p *peerCaller) prepareReload(c config.Ctl) (apply func(), err error) {
-	client, err := newPeerClient(c)
-	if err != nil {
-		return nil, err
+// configure puts new options into effect. Calls must not overlap.
+func (p *peerCaller) configure(o rest.ClientOptions) {
+	last := p.credentials.Load()
+	next := &peerCredentials{options: o, client: rest.NewClient(o), previous: last.previous}
+	if last.options.Username != o.Username || last.options.Password != o.Password {
+		next.previous = last.client
 	}
-	return func() {
-		next, last := &peerCredentials{config: c, client: client}, p.credentials.Load()
-		switch {
-		case last == nil:
-		case last.config.Username == c.Username && last.config.Password == c.Password:
-			next.previous = last.previous
-		default:
-			next.previous = &peerCredentials{client: last.client}
-		}
-		p.credentials.Store(next)
-	}, nil
+	p.credentials.Store(next)
 }
 
-// Status implements ha.Peers.
+// Status implements peers.Client.
 func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, error) {
 	return p.credentials.Load().client.Status(ctx, apiURL)
 }
@@ -84,12 +77,12 @@ func (p *peerCaller) Events(ctx context.Context, apiURL string, since time.Time,
 	return p.credentials.Load().client.Events(ctx, apiURL, since, newest)
 }
 
-// Post implements ha.Peers. A request rejected with 401 had no effect, so it is retried with the previous credentials.
+// Post implements peers.Client. A request rejected with 401 had no effect, so it is retried with the previous credentials.
 func (p *peerCaller) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	current := p.credentials.Load()
 	text, code, err = current.client.Post(ctx, url, body)
 	if err == nil && code == http.StatusUnauthorized && current.previous != nil {
-		return current.previous.client.Post(ctx, url, body)
+		return current.previous.Post(ctx, url, body)
 	}
 	return text, code, err
 }

@@ -1,0 +1,87 @@
+package rest
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"log/slog"
+	"net/http"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Options configures the REST API. The zero value has no access control, like Patroni by default.
+type Options struct {
+	// Username and Password define an admin user and thereby protect all state-changing endpoints. An empty Username
+	// defines no user.
+	Username, Password string
+	// Credentials lists additional users and their roles. Certificates maps the common names of verified client
+	// certificates to roles. Once any user or common name is configured, anonymous callers cannot change anything.
+	Credentials  []Credential
+	Certificates map[string]Role
+	// ProtectReads requires at least RoleRead for read endpoints. Health checks stay public but omit their body.
+	ProtectReads bool
+	// ClientCert requires a verified client certificate for state-changing requests (restapi.verify_client).
+	ClientCert bool
+	// Allow lists the networks, addresses and host names that may send state-changing requests. AllowMembers adds the
+	// members' addresses. If neither is set, all addresses are allowed.
+	Allow        []string
+	AllowMembers bool
+	// Headers are added to every response (restapi.http_extra_headers).
+	Headers map[string]string
+	Log     *slog.Logger // nil discards the log
+	// Audit, if not nil, receives one JSON line for each state-changing request, whether accepted or rejected. Writes
+	// are serialized, and each contains one whole line.
+	Audit io.Writer
+	// Token is the Server header. It defaults to pgregent and its version.
+	Token string
+	// Verify, if not nil, serves POST /verify for `pgregent check --deep`. Set it to the Verify method of a local.Server.
+	Verify func(context.Context, postgres.VerifyOptions) postgres.Verification
+	// Inspect, if not nil, adds facts from PostgreSQL to GET /diagnostics. It is called only for such a request, at most
+	// once per second. Set it to the Inspect method of a local.Server.
+	Inspect func(context.Context) (postgres.Inspection, error)
+}
+
+// Credential is a user of the REST API.
+type Credential struct {
+	Name, Password string
+	Role           Role
+}
+
+// Role is a caller's privilege level. Each role includes the lower ones.
+type Role int
+
+// Roles.
+const (
+	RoleNone     Role = iota // an anonymous caller
+	RoleRead                 // use the read endpoints
+	RoleOperator             // change the cluster: switchover, restart, settings
+	RoleAdmin                // also change settings that run commands or grant access to PostgreSQL
+)
+
+// String returns the name of the role in a configuration file, such as "operator".
+func (r Role) String() string {
+	switch r {
+	case RoleRead:
+		return "read"
+	case RoleOperator:
+		return "operator"
+	case RoleAdmin:
+		return "admin"
+	}
+	return "none"
+}
+
+// ClientOptions configures the requests that a node sends to other members; see ha.Config.Peers. The zero value
+// sends no credentials.
+type ClientOptions struct {
+	Username, Password string
+	// TLS is used for https URLs. If it is nil, the server's certificate is verified against the system's roots. Set
+	// RootCAs for a private CA, or InsecureSkipVerify to accept any certificate.
+	TLS *tls.Config
+	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
+	// and one that says http would otherwise receive the password in clear text.
+	RequireTLS bool
+	// Transport, if not nil, replaces the default transport. TLS is then ignored.
+	Transport http.RoundTripper
+}
