@@ -253,6 +253,9 @@ func (n *Node) serve(ctx context.Context) error {
 // loadStateAndConnect loads the persistent state and connects to the guard. Background work that it starts ends with
 // runCtx.
 func (n *Node) loadStateAndConnect(ctx, runCtx context.Context) error {
+	if err := n.checkStoredFormats(); err != nil {
+		return err
+	}
 	if err := n.lineage.Open(); err != nil {
 		return err
 	}

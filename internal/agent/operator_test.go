@@ -132,7 +132,7 @@ func TestRestartLosesTheLease(t *testing.T) {
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
 		_, err := b.nodes[b.replica().name].store.Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease,
-				[]byte(`{"epoch":1,"holder":"x","nonce":"x","ttl":8,"state":"held","incarnations":["x"]}`))}})
+				[]byte(`{"format":1,"epoch":1,"holder":"x","nonce":"x","ttl":8,"state":"held","incarnations":["x"]}`))}})
 		require.NoError(t, err)
 		var refusal *rest.Refusal
 		require.ErrorAs(t, <-done, &refusal)

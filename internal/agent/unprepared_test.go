@@ -29,10 +29,10 @@ func withStateFile(t *testing.T, n *bubbleNode, text string) {
 // scripts would run in production, and a failure would discard the cluster.
 func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	for what, text := range map[string]string{
-		"another cluster": `{"system_id":"6999999999999999999","bootstrap_incomplete":true}`,
-		"no identifier":   `{"bootstrap_incomplete":true}`,
+		"another cluster": `{"format":1,"system_id":"6999999999999999999","bootstrap_incomplete":true}`,
+		"no identifier":   `{"format":1,"bootstrap_incomplete":true}`,
 		// The data directory has been emptied since.
-		"the same identifier": `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`,
+		"the same identifier": `{"format":1,"system_id":"7000000000000000001","bootstrap_incomplete":true}`,
 	} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -70,7 +70,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		a.node.Detach()
 		require.NoError(t, <-a.done)
 		require.Equal(t, 1, calls(a, "PrepareCluster"))
-		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
+		withStateFile(t, a, `{"format":1,"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 2 })
@@ -103,7 +103,7 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 		a.fake.UpdateState(func(s *fakepg.FakeState) {
 			s.Timeline, s.History = 2, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: s.LSN}}}
 		})
-		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
+		withStateFile(t, a, `{"format":1,"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		b.start("a")
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == a })
 		<-time.After(time.Minute)
@@ -122,7 +122,7 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 		b.until("created", 20*time.Second, func() bool { return b.leader() != nil })
 		a.node.Detach()
 		require.NoError(t, <-a.done)
-		withStateFile(t, a, `{"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
+		withStateFile(t, a, `{"format":1,"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
 		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: too many clients"))
 		b.start("a")
 		b.until("user creation was retried four times", 5*time.Minute, func() bool { return calls(a, "PrepareCluster") == 5 })

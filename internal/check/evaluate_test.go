@@ -34,7 +34,7 @@ func healthy() *fixture {
 	f := &fixture{options: DefaultOptions(), keys: map[string]string{
 		"initialize": "7712020754714095450",
 		"leader":     "pg1",
-		"lease":      `{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
+		"lease":      `{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
 		"status":     `{"optime":5000,"retain_slots":["pg1","pg2","pg3"]}`,
 	}}
 	f.Cluster = "demo"

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -16,10 +15,13 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // registryKey is the DCS key that holds the registry.
 const registryKey = "join"
+
+var registryFormat = versioned.Format{Name: `the DCS key "join"`, Version: 1}
 
 // DefaultTokenTTL is the default lifetime of a token.
 const DefaultTokenTTL = time.Hour
@@ -83,11 +85,11 @@ func (r *registry) authenticate(ca *pki.Authority, req request) error {
 }
 
 // decodeRegistry returns the registry in snap. A damaged one counts as empty, which revokes all tokens and lets the next
-// update repair it.
+// update repair it. So does one in an unsupported format, but updateRegistry does not replace that.
 func decodeRegistry(snap dcs.Snapshot) *registry {
 	item, _ := snap.Item(registryKey)
 	r := &registry{}
-	if json.Unmarshal(item.Value, r) != nil {
+	if registryFormat.Unmarshal(item.Value, r) != nil {
 		return &registry{}
 	}
 	return r
@@ -100,17 +102,20 @@ func updateRegistry(ctx context.Context, store dcs.Store, change func(*registry,
 		if err != nil {
 			return fmt.Errorf("read the DCS: %w", err)
 		}
+		item, _ := snap.Item(registryKey)
+		if err := registryFormat.Check(item.Value); err != nil {
+			return err
+		}
 		r, now := decodeRegistry(snap), time.Now()
 		r.Tokens = slices.DeleteFunc(r.Tokens, func(t TokenRecord) bool { return now.Sub(t.Expires) > expiredTokenRetention })
 		r.Reservations = slices.DeleteFunc(r.Reservations, func(r reservation) bool { return now.After(r.Expires) })
 		if err := change(r, snap); err != nil {
 			return err
 		}
-		value, err := json.Marshal(r)
+		value, err := registryFormat.Marshal(r)
 		if err != nil {
 			return err
 		}
-		item, _ := snap.Item(registryKey)
 		_, err = store.Commit(ctx, dcs.Txn{
 			If:   []dcs.Cond{{Key: registryKey, Version: item.Version}},
 			Then: []dcs.Op{dcs.Put(registryKey, value)},

@@ -1,12 +1,14 @@
 package lease
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // Acquire returns the step of rules R4, R5 and R6. One transaction writes the record with the next epoch and this node's
@@ -79,6 +81,9 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		return AcquireCheck{Why: "the DCS has not been read yet"}
 	case l.epochOpen:
 		return AcquireCheck{Why: "this node already holds the lease"}
+	case errors.Is(l.recordErr, versioned.ErrUnsupported):
+		// No waiting time is known to be enough: the record may have a longer ttl, be paused, or require votes.
+		return AcquireCheck{Why: l.recordErr.Error()}
 	case l.leaderItem.Version != dcs.Absent && !l.leaderKeyRemovable():
 		return AcquireCheck{Why: fmt.Sprintf("%q holds the leader key", l.leaderItem.Value)}
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:

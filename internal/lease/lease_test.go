@@ -189,6 +189,24 @@ func TestGarbageRecord(t *testing.T) {
 	require.NoError(t, a.take(true))
 }
 
+// A record of another release may be valid for any length of time, so waiting does not make it free.
+func TestUnsupportedRecordNeverExpires(t *testing.T) {
+	for _, record := range []string{
+		`{"format":2,"epoch":3,"holder":"b","state":"released","proof":"empty"}`,
+		`{"format":2,"epoch":"3-b"}`,
+		`{"epoch":3,"holder":"b","nonce":"n","ttl":8,"state":"held"}`,
+	} {
+		clock, _, a, _ := pair(t)
+		a.put(lease.KeyLease, record)
+		a.observe()
+		clock.Advance(2 * lease.MaxTTL)
+		check := a.lease.CheckAcquire(clock.Now(), true)
+		require.False(t, check.Allowed, record)
+		require.False(t, check.NeedVotes, record)
+		require.Contains(t, check.Why, "format version", record)
+	}
+}
+
 // R5: an acquisition replaces the dead holder's key only if that is bound to the session in the holder's record.
 func TestAcquireReplacesOnlyHoldersKey(t *testing.T) {
 	clock, srv, a, b := pair(t)
@@ -390,7 +408,7 @@ func TestLimitOfTTL(t *testing.T) {
 	require.True(t, ok, err)
 	require.EqualValues(t, lease.MaxTTL, r.TTL)
 	for _, ttl := range []string{"1000000000", "1e300"} {
-		a.put(lease.KeyLease, `{"epoch":7,"holder":"x","nonce":"n","counter":1,"ttl":`+ttl+
+		a.put(lease.KeyLease, `{"format":1,"epoch":7,"holder":"x","nonce":"n","counter":1,"ttl":`+ttl+
 			`,"session":"s","state":"held"}`)
 		a.delete(lease.KeyLeader)
 		require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)

@@ -7,6 +7,8 @@ import (
 	"math"
 	"strconv"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // DCS keys of the lease protocol, relative to the cluster's prefix. KeyLeader has the same format as in Patroni: the
@@ -86,9 +88,26 @@ type Record struct {
 	Metadata json.RawMessage `json:"metadata,omitempty"` // lease metadata, opaque to this package
 }
 
-// ParseRecord parses and validates a lease record. On error, the caller must treat the lease as held by an unknown
-// member, so the waiting time of rule R4d applies.
+// recordFormat is the format of a Record, including its metadata.
+var recordFormat = versioned.Format{Name: `the DCS key "lease"`, Version: 1}
+
+// ParseRecord parses and validates a lease record. If the error matches versioned.ErrUnsupported, another release of pgregent
+// has written the record, and the caller must never replace it. After any other error the record is damaged: the caller must
+// treat the lease as held by an unknown member, so the waiting time of rule R4d applies.
 func ParseRecord(b []byte) (Record, error) {
+	r, err := parseRecordFields(b)
+	var unsupported *versioned.UnsupportedError
+	if !errors.As(recordFormat.Check(b), &unsupported) {
+		return r, err
+	}
+	// An object that has neither a version nor the fields of a record, such as {}, is no release's record.
+	if isDamaged := unsupported.Found == "" && err != nil; isDamaged {
+		return Record{}, err
+	}
+	return Record{}, unsupported
+}
+
+func parseRecordFields(b []byte) (Record, error) {
 	var r Record
 	if err := json.Unmarshal(b, &r); err != nil {
 		return Record{}, fmt.Errorf("lease: key %q does not hold a valid lease record: %w", KeyLease, err)
@@ -108,7 +127,7 @@ func ParseRecord(b []byte) (Record, error) {
 }
 
 // Encode returns the record as it is stored in the DCS.
-func (r Record) Encode() ([]byte, error) { return json.Marshal(r) }
+func (r Record) Encode() ([]byte, error) { return recordFormat.Marshal(r) }
 
 // MaxClockDrift is the assumed bound on clock drift: every clock runs at between 1-drift and 1+drift times the real rate.
 const MaxClockDrift = 0.1

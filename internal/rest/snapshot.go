@@ -1,8 +1,10 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // DCSSnapshot is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
@@ -84,11 +87,15 @@ func serveSnapshot(a *API, x *exchange) *textResponse {
 // redactNonce hides the holder's nonce in a lease record.
 func redactNonce(record []byte) []byte {
 	r, err := lease.ParseRecord(record)
+	var unsupported *versioned.UnsupportedError
+	if errors.As(err, &unsupported) { // Any field of another format may hold the nonce.
+		return []byte(`{"format":` + cmp.Or(unsupported.Found, "0") + `}`)
+	}
 	if err != nil || r.Nonce == "" {
 		return record
 	}
 	r.Nonce = "hidden"
-	if b, err := json.Marshal(r); err == nil {
+	if b, err := r.Encode(); err == nil {
 		return b
 	}
 	return nil

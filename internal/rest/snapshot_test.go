@@ -16,7 +16,7 @@ import (
 // A member serves its last DCS snapshot, without the lease holder's nonce.
 func TestDCSSnapshot(t *testing.T) {
 	n := primaryNode()
-	lease := `{"epoch":3,"holder":"a","nonce":"secret","counter":1,"ttl":8,"session":"s","state":"held"}`
+	lease := `{"format":1,"epoch":3,"holder":"a","nonce":"secret","counter":1,"ttl":8,"session":"s","state":"held"}`
 	n.report.Snapshot = dcs.Snapshot{Items: []dcs.Item{{Key: "leader", Value: []byte("a"), Version: 7, Session: "s"},
 		{Key: "lease", Value: []byte(lease), Version: 8}}}
 	n.report.ClusterFresh, n.report.StoreError = false, "it is forbidden"

@@ -101,6 +101,9 @@ func Open(cfg Config) (*Server, error) {
 	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
 	s.createComponents()
+	if err := s.dir.CheckFormat(); err != nil {
+		return nil, fmt.Errorf("local: %w", err)
+	}
 	if err := s.upgrader.Load(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}

@@ -68,7 +68,7 @@ plugin: {anything: canary-custom}
 var dcsKeys = map[string]string{
 	"config": `{"ttl":8,"postgresql":{"parameters":{"archive_command":"push --auth canary-dynamic %p"},` +
 		`"recovery_conf":{"primary_conninfo":"password=canary-conninfo"}}}`,
-	"lease":       `{"epoch":1,"holder":"pg1","nonce":"canary-nonce","counter":1,"ttl":8,"state":"held"}`,
+	"lease":       `{"format":1,"epoch":1,"holder":"pg1","nonce":"canary-nonce","counter":1,"ttl":8,"state":"held"}`,
 	"members/pg1": `{"conn_url":"postgres://replicator:canary-member@pg1/postgres"}`,
 }
 

@@ -31,7 +31,7 @@ func member(t *testing.T) (address string) {
 			s := rest.DCSSnapshot{By: "pg1", Scope: "demo", At: time.Now(), Stale: true, Error: "it is forbidden"}
 			for key, value := range map[string]string{"initialize": "7712020754714095450", "leader": "pg1",
 				"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3}`,
-				"lease":  `{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
+				"lease":  `{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
 				"members/pg1": fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","state":"running","pgregent":"1"}`,
 					api.URL+"/patroni")} {
 				s.Keys = append(s.Keys, rest.DCSKey{Key: key, Value: value, Version: 1, Session: "s"})

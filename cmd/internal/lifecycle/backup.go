@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,14 +15,14 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// backupFormat is the version of the file format: a Backup as JSON, compressed with gzip.
-const backupFormat = 1
+// backupFormat is the format of a backup file: a Backup as JSON, compressed with gzip.
+var backupFormat = versioned.Format{Name: "the backup", Version: 1}
 
 // Backup holds what a cluster needs besides PostgreSQL's data and the configuration files.
 type Backup struct {
-	Format  int       `json:"format"`
 	Cluster string    `json:"cluster"`
 	TakenAt time.Time `json:"taken_at"`
 	// Snapshot is an etcd snapshot. It is empty if the DCS is external.
@@ -34,7 +33,7 @@ type Backup struct {
 
 // TakeBackup reads the embedded DCS, which needs a quorum, and the secrets of the member that c describes.
 func TakeBackup(ctx context.Context, c *config.Config) (Backup, error) {
-	b := Backup{Format: backupFormat, Cluster: c.Scope, TakenAt: time.Now()}
+	b := Backup{Cluster: c.Scope, TakenAt: time.Now()}
 	switch {
 	case c.IsWitness():
 		return b, errors.New("a witness does not have the CA's key; take the backup on a member with PostgreSQL")
@@ -69,9 +68,14 @@ func TakeBackup(ctx context.Context, c *config.Config) (Backup, error) {
 
 // Write saves the backup atomically, in a file that only its owner can read.
 func (b Backup) Write(file string) error {
+	text, err := backupFormat.Marshal(b)
+	if err != nil {
+		return err
+	}
 	var buffer bytes.Buffer
 	w := gzip.NewWriter(&buffer)
-	if err := errors.Join(json.NewEncoder(w).Encode(b), w.Close()); err != nil {
+	_, err = w.Write(text)
+	if err := errors.Join(err, w.Close()); err != nil {
 		return err
 	}
 	return atomicfile.Write(file, buffer.Bytes(), 0o600)
@@ -92,13 +96,13 @@ func ReadBackup(file string) (b Backup, err error) {
 		data, err = io.ReadAll(r) // verifies the checksum
 	}
 	if err == nil {
-		err = json.Unmarshal(data, &b)
+		err = backupFormat.Unmarshal(data, &b)
 	}
 	switch {
+	case errors.Is(err, versioned.ErrUnsupported):
+		return b, fmt.Errorf("%s: %w", file, err)
 	case err != nil:
 		return b, fmt.Errorf("%s is damaged, or is neither a file from pgregent dcs backup nor an etcd snapshot: %w", file, err)
-	case b.Format != backupFormat:
-		return b, fmt.Errorf("%s has format %d, expected %d; use the version of pgregent that wrote it", file, b.Format, backupFormat)
 	}
 	return b, nil
 }

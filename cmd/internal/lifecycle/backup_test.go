@@ -1,6 +1,9 @@
 package lifecycle
 
 import (
+	"bytes"
+	"compress/gzip"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,13 +12,14 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 func TestBackupIsVerified(t *testing.T) {
 	secrets, err := pki.NewSecrets("main")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "backup")
-	require.NoError(t, Backup{Format: backupFormat, Cluster: "main", Secrets: &secrets}.Write(file))
+	require.NoError(t, Backup{Cluster: "main", Secrets: &secrets}.Write(file))
 	b, err := ReadBackup(file)
 	require.NoError(t, err)
 	require.Equal(t, secrets, *b.Secrets)
@@ -34,4 +38,15 @@ func TestBackupIsVerified(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, data[:len(data)-1], 0o600))
 	_, err = ReadBackup(file)
 	require.ErrorContains(t, err, "damaged")
+}
+
+func TestBackupOfLaterReleaseIsRefused(t *testing.T) {
+	var buffer bytes.Buffer
+	w := gzip.NewWriter(&buffer)
+	_, err := w.Write([]byte(`{"format":2,"cluster":{"name":"main"}}`))
+	require.NoError(t, errors.Join(err, w.Close()))
+	file := filepath.Join(t.TempDir(), "backup")
+	require.NoError(t, os.WriteFile(file, buffer.Bytes(), 0o600))
+	_, err = ReadBackup(file)
+	require.ErrorIs(t, err, versioned.ErrUnsupported)
 }

@@ -19,10 +19,14 @@ import (
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // KnownStateFile holds a knownState in the state directory.
 const KnownStateFile = "dcs-state.json"
+
+// KnownStateFormat is the format of KnownStateFile. Its version must also change with that of the lease record.
+var KnownStateFormat = versioned.Format{Name: KnownStateFile, Version: 1}
 
 // memberRetention is how long a member's key must be absent before the member is dropped from knownState.Members.
 const memberRetention = time.Hour
@@ -51,7 +55,7 @@ type knownState struct {
 // SavedSnapshot returns the keys in the contents of a KnownStateFile. It is empty if they are unreadable.
 func SavedSnapshot(contents []byte) dcs.Snapshot {
 	var state knownState
-	_ = json.Unmarshal(contents, &state)
+	_ = KnownStateFormat.Unmarshal(contents, &state)
 	return state.snapshot()
 }
 
@@ -100,7 +104,7 @@ func (t *Tracker) Load() {
 	}
 	var state knownState
 	if err == nil {
-		err = json.Unmarshal(b, &state)
+		err = KnownStateFormat.Unmarshal(b, &state)
 	}
 	if err != nil {
 		t.log.Warn("ignoring unreadable copy of the DCS state", "file", KnownStateFile, "error", err)
@@ -280,7 +284,7 @@ func (t *Tracker) Save(ctx context.Context) {
 		defer func() { t.saving = false }()
 		for t.dirty {
 			t.dirty = false
-			b, err := json.Marshal(t.knownState)
+			b, err := KnownStateFormat.Marshal(t.knownState)
 			if err == nil {
 				err = t.disk.Save(ctx, KnownStateFile, b)
 			}

@@ -144,6 +144,9 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	for {
 		snap, err := s.Client.Read(ctx)
+		if err == nil {
+			err = checkFormat(snap)
+		}
 		if err != nil || !s.Tracker.needsRepair(snap) {
 			return snap, err
 		}

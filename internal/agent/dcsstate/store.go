@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/versioned"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -133,7 +134,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		// Only passive decisions are based on the cache; see agent.Node.runCycle. If the lease is not renewed in time, the
 		// DCS is read.
 		shown, age, up := s.Client.Cached()
-		if isCurrent := up && age < fresh; isCurrent && !s.Tracker.needsRepair(shown) && !s.needsRoster(shown) {
+		if isCurrent := up && age < fresh; isCurrent && s.isUsableAsIs(shown) {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}
@@ -147,7 +148,10 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		err = s.refreshRoster(call, snap)
 	}
 	if err != nil {
-		if s.ReadErr == nil && ctx.Err() == nil {
+		switch isUnsupported := errors.Is(err, versioned.ErrUnsupported); {
+		case isUnsupported && !errors.Is(s.ReadErr, versioned.ErrUnsupported):
+			s.log.Error("DCS state has an unsupported format; treating the DCS as unreachable", "error", err)
+		case s.ReadErr == nil && ctx.Err() == nil:
 			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
@@ -162,6 +166,11 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	}
 	s.ReadErr, s.HasRead = nil, true
 	return snap, sent, true
+}
+
+// isUsableAsIs reports whether a snapshot from the watch cache needs none of the steps that follow a read.
+func (s *Store) isUsableAsIs(snap dcs.Snapshot) bool {
+	return checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
 
 // ReadErrorText returns the error of the last read on one line, or "".

@@ -3,7 +3,6 @@ package failsafe
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -90,7 +89,7 @@ func openRequestFilter(disk component.Disk, host sched.Host, log *slog.Logger, t
 	state := &filterState{knownPeers: knownPeers{MaxTTL: ttl}}
 	data, err := disk.Load(peersFileName)
 	if err == nil {
-		err = json.Unmarshal(data, &f.savedPeers)
+		err = PeersFormat.Unmarshal(data, &f.savedPeers)
 	}
 	switch {
 	case err == nil:
@@ -111,7 +110,7 @@ func (f *requestFilter) update(state *filterState) {
 	f.savedPeers = state.knownPeers
 	f.host.Go(func() {
 		defer f.saving.Store(false)
-		data, err := json.Marshal(state.knownPeers)
+		data, err := PeersFormat.Marshal(state.knownPeers)
 		if err == nil {
 			err = f.disk.Save(context.Background(), peersFileName, data)
 		}

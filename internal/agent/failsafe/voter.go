@@ -2,7 +2,6 @@ package failsafe
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/versioned"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -54,7 +54,6 @@ type Voter struct {
 
 // voterFile is the voter's persistent state.
 type voterFile struct {
-	Version  int              `json:"version"`
 	Scope    string           `json:"scope,omitempty"`
 	SystemID string           `json:"system_id,omitempty"`
 	State    lease.VoterState `json:"state"`
@@ -70,12 +69,19 @@ const voterFileName = "voter.json"
 // could not.
 const DisconnectFileName = "pgregent.disconnected.json"
 
+// Formats of the files that hold the voter's state, the known peers and the stamp of a disconnection.
+var (
+	VoterFormat      = versioned.Format{Name: voterFileName, Version: 1}
+	PeersFormat      = versioned.Format{Name: peersFileName, Version: 1}
+	DisconnectFormat = versioned.Format{Name: DisconnectFileName, Version: 1}
+)
+
 // openVoter loads the voter's state. If it is missing, corrupt or from another scope, the member gives no grants until
 // the leader has added it to the failsafe list again (R14).
 func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
 	v := &Voter{disk: d, dataDisk: dataDisk, scope: scope, host: host, log: log, voter: lease.NewVoter(boot, host.Now())}
 	if b, err := dataDisk.Load(DisconnectFileName); err == nil {
-		_ = json.Unmarshal(b, &v.disconnectedInDataDir) // The file is replaced atomically.
+		_ = DisconnectFormat.Unmarshal(b, &v.disconnectedInDataDir) // The file is replaced atomically.
 	}
 	v.patroniLeaderTTL.Store(int64(ttl))
 	v.failsafeEnabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
@@ -84,10 +90,7 @@ func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, 
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err == nil:
-		if err = json.Unmarshal(b, &f); err == nil && f.Version != 1 {
-			err = fmt.Errorf("unknown file version %d", f.Version)
-		}
-		if err == nil {
+		if err = VoterFormat.Unmarshal(b, &f); err == nil {
 			v.mayBeReplacement.Store(f.MayBeReplacement)
 		}
 		// The stamps of another scope belong to another lease, and say nothing about the grants given in this one.
@@ -108,7 +111,7 @@ func openVoter(d, dataDisk component.Disk, scope, boot string, host sched.Host, 
 // save writes the current state durably. It runs under the host, which keeps the writes in order.
 func (v *Voter) save(ctx context.Context) error {
 	v.mu.Lock()
-	b, err := json.Marshal(voterFile{Version: 1, Scope: v.scope, SystemID: v.systemID, State: v.voter.State(),
+	b, err := VoterFormat.Marshal(voterFile{Scope: v.scope, SystemID: v.systemID, State: v.voter.State(),
 		MayBeReplacement: v.mayBeReplacement.Load() && !v.voter.HasJoined()})
 	v.mu.Unlock()
 	if err == nil {
@@ -229,7 +232,7 @@ func (v *Voter) RecordDisconnect(ctx context.Context, stamp lease.Stamp, hasData
 	if err := v.save(ctx); err == nil || !hasData || ctx.Err() != nil {
 		return err
 	}
-	b, err := json.Marshal(stamp)
+	b, err := DisconnectFormat.Marshal(stamp)
 	if err != nil {
 		return err
 	}

@@ -2,12 +2,12 @@ package leaseholder
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // guardMemo is the content of fence.Term.Memo, with which a restarted agent resumes failsafe mode without the DCS.
@@ -15,6 +15,10 @@ type guardMemo struct {
 	lease.Memo
 	APIURLs map[string]string `json:"api_urls"`
 }
+
+// memoFormat is the format of a guardMemo. An agent ignores a memo in another format, which is safe: without a memo it requests
+// no grants until it has renewed the lease itself.
+var memoFormat = versioned.Format{Name: "the guard's memo", Version: 1}
 
 // APIURLs returns the addresses at which members are asked for grants and votes, by name. Until the DCS has been read, they
 // are those that the previous agent knew.
@@ -45,14 +49,14 @@ func (l *Holder) encodeMemo() string {
 	if !ok {
 		return ""
 	}
-	b, _ := json.Marshal(guardMemo{m, l.APIURLs()}) // Without a memo, the next agent only requests no grants.
+	b, _ := memoFormat.Marshal(guardMemo{m, l.APIURLs()}) // Without a memo, the next agent only requests no grants.
 	return string(b)
 }
 
 // resumeFromGuardMemo restores the previous agent's memo. An epoch without a deadline needs no grants.
 func (l *Holder) resumeFromGuardMemo() {
 	var m guardMemo
-	if !l.guardHasNoDeadline() && json.Unmarshal([]byte(l.guard.Memo), &m) == nil {
+	if !l.guardHasNoDeadline() && memoFormat.Unmarshal([]byte(l.guard.Memo), &m) == nil {
 		l.ResumeFromMemo(m.Memo, l.host.Now())
 		l.resumedAPIURLs = m.APIURLs
 	}

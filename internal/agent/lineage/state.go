@@ -2,13 +2,13 @@ package lineage
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/versioned"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -69,6 +69,9 @@ type remoteAddress struct {
 // stateFile holds the state in the state directory.
 const stateFile = "state.json"
 
+// StateFormat is the format of the file that holds the member's persistent state.
+var StateFormat = versioned.Format{Name: stateFile, Version: 1}
+
 func loadState(d component.Disk) (*persistentState, error) {
 	s := &persistentState{disk: d}
 	b, err := d.Load(stateFile)
@@ -78,7 +81,7 @@ func loadState(d component.Disk) (*persistentState, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ha: read member state: %w", err)
 	}
-	if err := json.Unmarshal(b, s); err != nil {
+	if err := StateFormat.Unmarshal(b, s); err != nil {
 		return nil, fmt.Errorf("ha: %s is corrupt: %w; move it away to start without it",
 			stateFile, err)
 	}
@@ -89,7 +92,7 @@ func loadState(d component.Disk) (*persistentState, error) {
 // start and promotion of PostgreSQL and every task that changes its data.
 func (s *persistentState) save() error {
 	s.saveFailed = true
-	b, err := json.Marshal(s)
+	b, err := StateFormat.Marshal(s)
 	if err == nil {
 		err = s.disk.Save(context.Background(), stateFile, append(b, '\n'))
 	}

@@ -20,7 +20,7 @@ func TestOutstandingGrant(t *testing.T) {
 		play := s.begin(t)
 		files := play.World().Node("b").stateFiles
 		var file struct {
-			Version  int              `json:"version"`
+			Format   int              `json:"format"`
 			Scope    string           `json:"scope"`
 			SystemID string           `json:"system_id"`
 			State    lease.VoterState `json:"state"`

@@ -35,6 +35,7 @@ func (d *Dir) WriteStateFile(name string, content []byte) error {
 		if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
 			return fmt.Errorf("create state directory: %w", err)
 		}
+		d.recordFormat()
 		_, err := fsutil.WriteFile(filepath.Join(d.StateDir, name), content, 0o600)
 		return err
 	})

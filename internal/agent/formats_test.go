@@ -1,0 +1,71 @@
+package agent_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/versioned"
+)
+
+// A member does not start with a file of a later release, and leaves all its files as they are.
+func TestUnsupportedStateFileIsKept(t *testing.T) {
+	const later = `{"format":2,"state":"of another type"}`
+	for _, name := range []string{"state.json", "dcs-state.json", "voter.json", "failsafe-peers.json"} {
+		t.Run(name, func(t *testing.T) {
+			inFailsafeCluster(t, func(t *testing.T, b *bubble) {
+				n := b.leader()
+				shutDown(t, n)
+				require.NoError(t, os.WriteFile(filepath.Join(n.stateDir, name), []byte(later), 0o600))
+				before := readFiles(t, n.stateDir)
+				b.startInScope(n, n.scope)
+				err := ended(t, n)
+				require.ErrorIs(t, err, versioned.ErrUnsupported)
+				require.ErrorContains(t, err, name+" has format version 2")
+				require.Equal(t, before, readFiles(t, n.stateDir))
+			})
+		})
+	}
+}
+
+func readFiles(t *testing.T, dir string) map[string]string {
+	entries, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	files := map[string]string{}
+	for _, entry := range entries {
+		content, err := os.ReadFile(filepath.Join(dir, entry.Name()))
+		require.NoError(t, err)
+		files[entry.Name()] = string(content)
+	}
+	return files
+}
+
+// A lease record of a later release is neither acquired nor repaired. Its previous holder stays the primary only
+// with failsafe grants.
+func TestUnsupportedLeaseRecordIsKept(t *testing.T) {
+	const later = `{"format":2,"epoch":"7-x"}`
+	for _, failsafe := range []bool{false, true} {
+		inBubble(t, map[string]any{"failsafe_mode": failsafe}, func(t *testing.T, b *bubble) {
+			b.until("the failsafe list is complete", time.Minute, func() bool { return !failsafe || len(b.listed()) == 3 })
+			<-time.After(10 * time.Second) // Each member reads the list in its next cycle.
+			store := b.leader().store
+			_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, []byte(later))}})
+			require.NoError(t, err)
+			<-time.After(2 * time.Minute)
+
+			snap, err := store.Read(t.Context())
+			require.NoError(t, err)
+			record, _ := snap.Item(lease.KeyLease)
+			require.Equal(t, later, string(record.Value))
+			for _, n := range b.nodes {
+				require.Contains(t, n.node.Report().StoreError, "format version 2")
+			}
+			require.Equal(t, failsafe, b.leader() != nil, "as in a DCS outage: %s", b.status())
+		})
+	}
+}
