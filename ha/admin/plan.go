@@ -26,3 +26,6 @@ func (f ProgressFunc) report(p Progress) {
 		f(p)
 	}
 }
+
+// reportStep reports a step that concerns the whole cluster.
+func (f ProgressFunc) reportStep(message string) { f.report(Progress{Message: message}) }

@@ -52,12 +52,15 @@ func SetPaused(ctx context.Context, c Cluster, paused bool, author string) error
 	return err
 }
 
+// maxConfigAttempts limits how often a change starts again while other clients keep writing the configuration.
+const maxConfigAttempts = 100
+
 // ChangeConfig applies a change to the current configuration within [DCSTimeout], and returns the result. After a
 // concurrent write, it starts again.
 func ChangeConfig(ctx context.Context, c Cluster, change ConfigChange) (map[string]any, error) {
 	ctx, cancel := context.WithTimeout(ctx, DCSTimeout)
 	defer cancel()
-	for {
+	for attempt := 1; ; attempt++ {
 		snapshot, err := c.ReadSnapshot(ctx)
 		if err != nil {
 			return nil, configWriteError(err)
@@ -67,7 +70,7 @@ func ChangeConfig(ctx context.Context, c Cluster, change ConfigChange) (map[stri
 			return nil, errUnreadableConfig // The caller has not seen the value that it would destroy.
 		}
 		next, err := WriteConfig(ctx, c, stored, change)
-		if !errors.Is(err, dcs.ErrConflict) || ctx.Err() != nil {
+		if !errors.Is(err, dcs.ErrConflict) || attempt == maxConfigAttempts {
 			return next, err
 		}
 	}

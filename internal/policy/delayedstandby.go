@@ -23,7 +23,7 @@ func HoldsBackReplay(m cluster.Member) bool { return m.ReplayPaused || m.ApplyDe
 // replay, and neither commits nor a failover rely on it.
 func MayStayDisconnected(c cluster.Cluster, name string) bool {
 	m, _ := c.Member(name)
-	mayAcknowledge := c.Config.SynchronousMode != "" && maySynchronize(c, m)
+	mayAcknowledge := c.Config.SynchronousMode != "" && MaySynchronize(c, m)
 	return m.ApplyDelay > 0 && m.Tags.NoFailover() && !mayAcknowledge
 }
 

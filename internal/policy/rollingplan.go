@@ -72,7 +72,7 @@ func directStandbys(c cluster.Cluster) []cluster.Member {
 func hasSwitchoverCandidate(c cluster.Cluster) bool {
 	return slices.ContainsFunc(directStandbys(c), func(m cluster.Member) bool {
 		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
-		return isCandidate && (c.Config.SynchronousMode == "" || maySynchronize(c, m))
+		return isCandidate && (c.Config.SynchronousMode == "" || MaySynchronize(c, m))
 	})
 }
 
@@ -81,7 +81,7 @@ func syncCandidates(c cluster.Cluster) []cluster.Member {
 	if c.Config.SynchronousMode == "" || c.Config.StandbyCluster {
 		return nil
 	}
-	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !maySynchronize(c, m) })
+	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !MaySynchronize(c, m) })
 }
 
 // DescribeDegradation returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""

@@ -30,8 +30,8 @@ func leaderPlacement(c cluster.Cluster) syncrep.Placement {
 	return syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: leader.Site}
 }
 
-// maySynchronize reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
-func maySynchronize(c cluster.Cluster, m cluster.Member) bool {
+// MaySynchronize reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
+func MaySynchronize(c cluster.Cluster, m cluster.Member) bool {
 	return !m.Tags.NoSync() && leaderPlacement(c).Allows(m.Site)
 }
 

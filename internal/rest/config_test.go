@@ -110,6 +110,7 @@ func TestConfigErrors(t *testing.T) {
 		{"PATCH", errors.New("no quorum"), 503}, {"PUT", errors.New("no quorum"), 502},
 	} {
 		n := primaryNode()
+		n.config = json.RawMessage(`{"ttl":30}`)
 		n.failWith = c.err
 		code, _, _ := call(n, Options{}, c.method, "/config", `{"ttl":20}`)
 		require.Equal(t, c.code, code)

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -31,9 +30,6 @@ type Node interface {
 	Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error)
 	// AppendWAL gives a standby the last WAL of the leader's crashed primary.
 	AppendWAL(ctx context.Context, q api.WALTransfer) error
-	// Upgrade writes a request about a major upgrade to the DCS, and returns the resulting record. The error is a
-	// *Refusal.
-	Upgrade(ctx context.Context, r api.UpgradeRequest) (cluster.Upgrade, error)
 	// OpenUpgradeStream returns the catalogs from which a standby is relinked. The error wraps fs.ErrNotExist if this
 	// node does not have them.
 	OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error)

@@ -45,6 +45,7 @@ type fakeNode struct {
 	reloadMessages []string        // returned by Reload
 	operated       []string        // calls to Operator methods
 	config         json.RawMessage // the `config` key; nil if absent
+	upgrade        []byte          // the `upgrade` key; nil if absent
 	failWith       error           // returned by every Operator method
 	had            bool            // returned by the Cancel methods
 }
@@ -109,6 +110,12 @@ func (n *fakeNode) ReadSnapshot(context.Context) (snapshot dcs.Snapshot, _ error
 	if n.config != nil {
 		add(cluster.KeyConfig, n.config, 1)
 	}
+	if n.upgrade != nil {
+		add(cluster.KeyUpgrade, n.upgrade, 1)
+	}
+	if c.Initialize.SystemID != "" {
+		add(cluster.KeyInitialize, []byte(c.Initialize.SystemID), 1)
+	}
 	add(cluster.KeyFailover, cluster.EncodeFailover(c.Failover), c.Failover.Version)
 	if c.Leader.Name != "" {
 		add(cluster.KeyLeader, []byte(c.Leader.Name), 1)
@@ -130,8 +137,11 @@ func (n *fakeNode) Commit(_ context.Context, txn dcs.Txn) error {
 	if err := n.did("commit %s", op.Key); err != nil {
 		return err
 	}
-	if op.Key == cluster.KeyConfig {
+	switch op.Key {
+	case cluster.KeyConfig:
 		n.config = op.Value
+	case cluster.KeyUpgrade:
+		n.upgrade = op.Value
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // upgradeView is the body of GET /upgrade.
@@ -56,7 +57,7 @@ func (a *API) deleteUpgrade(x *exchange) *textResponse {
 func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
 	defer cancel()
-	u, err := a.node.Upgrade(ctx, r)
+	u, err := ops.RequestUpgrade(ctx, a.node, r, x.author(), time.Now)
 	if err != nil {
 		return failoverErrorResponse(err)
 	}

@@ -17,13 +17,6 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-func (n *fakeNode) Upgrade(_ context.Context, r api.UpgradeRequest) (cluster.Upgrade, error) {
-	if err := r.Validate(); err != nil {
-		return cluster.Upgrade{}, err
-	}
-	return cluster.Upgrade{Operation: cluster.Operation{ID: "1"}, To: r.To}, n.did("upgrade %+v", r)
-}
-
 var testCatalogs = strings.Repeat("catalogs", 100_000)
 
 func (n *fakeNode) OpenUpgradeStream(_ context.Context, id string) (io.ReadCloser, error) {
@@ -38,7 +31,8 @@ func (n *fakeNode) OpenUpgradeStream(_ context.Context, id string) (io.ReadClose
 
 // upgradeServer serves a node with the users admin and operator, and returns a client for each user.
 func upgradeServer(t *testing.T) (node *fakeNode, url string, as func(user string) *Client) {
-	node = &fakeNode{}
+	node = &fakeNode{cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Initialize: cluster.Initialize{SystemID: "7"},
+		Members: []cluster.Member{{Name: "a", Role: cluster.RolePrimary, State: cluster.StateRunning, Pgregent: "0.1"}}}}
 	server := httptest.NewServer(NewHandler(node, Options{Username: "admin", Password: "secret",
 		Credentials: []Credential{{"operator", "secret", RoleOperator}}}))
 	t.Cleanup(server.Close)
@@ -79,7 +73,10 @@ func TestUpgradeRequests(t *testing.T) {
 		user, method, body string
 		code               int
 	}{
+		{"admin", "GET", ``, http.StatusNotFound},
+		{"operator", "DELETE", ``, http.StatusPreconditionFailed},
 		{"admin", "POST", `{"to": 18, "dry_run": true}`, http.StatusAccepted},
+		{"admin", "POST", `{"to": 18}`, http.StatusPreconditionFailed},
 		{"operator", "DELETE", ``, http.StatusAccepted},
 		{"operator", "POST", `{"to": 18}`, http.StatusForbidden},
 		{"admin", "POST", `{"to": 18, "dryrun": true}`, http.StatusBadRequest},
@@ -88,11 +85,11 @@ func TestUpgradeRequests(t *testing.T) {
 		{"admin", "POST", `{"to": 18, "cleanup": true}`, http.StatusBadRequest},
 		{"admin", "POST", `{"cleanup": true, "dry_run": true}`, http.StatusBadRequest},
 		{"admin", "POST", `{}`, http.StatusBadRequest},
-		{"admin", "GET", ``, http.StatusNotFound},
 	} {
 		text, code, err := as(c.user).Do(t.Context(), c.method, url+"/upgrade", []byte(c.body))
 		require.NoError(t, err)
 		require.Equal(t, c.code, code, "%+v: %s", c, text)
 	}
 	require.Len(t, node.operated, 2)
+	require.Contains(t, string(node.upgrade), `"author":"admin from `)
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
@@ -288,8 +288,8 @@ func (a *app) printConfigWarnings(before, after map[string]any) {
 // printOverrideWarnings prints a warning for each changed parameter that the local member's file overrides.
 func (s *session) printOverrideWarnings(before, after map[string]any) {
 	local := s.config.LocalSettings
-	for _, c := range settings.PlanChange(local, before, after, cluster.RolePrimary, nil).Changes {
-		if _, isLocal := local.Parameters[c.Name]; isLocal && c.Effect == settings.EffectNone {
+	for _, c := range pgsettings.PlanChange(local, before, after, cluster.RolePrimary, nil).Changes {
+		if _, isLocal := local.Parameters[c.Name]; isLocal && c.Effect == pgsettings.EffectNone {
 			fmt.Fprintf(s.app.Err, "warning: the change of %s has no effect on %s: %s\n", c.Name, s.config.Name, c.Explanation)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -41,7 +41,7 @@ func (a *app) configDiffCommand() *cobra.Command {
 type memberPlan struct {
 	Member string `json:"member"`
 	Role   string `json:"role"`
-	settings.Plan
+	pgsettings.Plan
 }
 
 func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
@@ -73,7 +73,7 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 		if m.Name == s.clusterState.Leader.Name {
 			role = cluster.RolePrimary
 		}
-		p := settings.PlanChange(local, before, after, role, server)
+		p := pgsettings.PlanChange(local, before, after, role, server)
 		plans = append(plans, memberPlan{m.Name, role, p})
 		for _, w := range p.Warnings {
 			if !warned[w] {
@@ -94,7 +94,7 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 	return nil
 }
 
-func summarizePlan(p settings.Plan) string {
+func summarizePlan(p pgsettings.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"
@@ -114,7 +114,7 @@ func orUnset(s string) string {
 }
 
 // fetchParameters queries a member's PostgreSQL server for its current settings.
-func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
+func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]pgsettings.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	leader, _ := s.status.Member(m.Name)
@@ -124,13 +124,13 @@ func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[st
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := queryStrings(call, conn, settings.ParametersQuery)
+	rows, err := queryStrings(call, conn, pgsettings.ParametersQuery)
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]settings.Parameter{}
+	out := map[string]pgsettings.Parameter{}
 	for _, r := range rows {
-		out[r[0]] = settings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4], Altered: r[5] == "true"}
+		out[r[0]] = pgsettings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4], Altered: r[5] == "true"}
 	}
 	return out, nil
 }

@@ -32,7 +32,7 @@ func (s *session) pollTasks(ctx context.Context, members ...admin.Member) (tasks
 // printProgress prints the progress of members that prepare a switchover or restart, or are being initialized, cloned,
 // rewound or recovered.
 func (s *session) printProgress(ctx context.Context) {
-	if text := describeUpgrade(s.clusterState); text != "" {
+	if text := s.status.DescribeUpgrade(); text != "" {
 		s.app.printNote(" Major upgrade: ", text)
 	}
 	for _, m := range s.status.Members {

@@ -2,235 +2,150 @@ package ctl
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/humanize"
-	"github.com/pgregent/pgregent/internal/policy"
 )
 
+// upgradeFlags holds the flags of the upgrade command, which select one of four requests.
+type upgradeFlags struct {
+	begin                  admin.UpgradeOptions
+	revert                 admin.RevertOptions
+	cancel, cleanup, force bool
+}
+
 func (a *app) upgradeCommand() *cobra.Command {
-	var r api.UpgradeRequest
-	var force bool
+	var o upgradeFlags
 	c := a.newClusterCommand("upgrade", "Upgrade the cluster to a later major version of PostgreSQL",
-		func(ctx context.Context, s *session) error { return s.upgrade(ctx, r, force) })
+		func(ctx context.Context, s *session) error { return s.upgrade(ctx, o) })
 	c.PreRunE = func(*cobra.Command, []string) error {
-		if err := r.Validate(); err != nil {
-			return usageError{errors.New(upgradeFlagNames.Replace(err.Error()))}
+		if err := o.validate(); err != nil {
+			return usageError{err}
 		}
 		return nil
 	}
 	f := c.Flags()
-	f.IntVar(&r.To, "to", 0, "the major `version` to upgrade to")
-	f.StringVar(&r.BinDir, "bin-dir", "", "`directory` of that version's programs on all members (default: search)")
-	f.BoolVar(&r.DryRun, "dry-run", false, "only run the preflight checks and predict the outage")
-	f.StringVar(&r.Keep, "keep", "", "leave this `member` stopped on the old version, as a last resort")
-	f.BoolVar(&r.Cancel, "cancel", false, "abandon the upgrade in progress, unless it has been committed")
-	f.BoolVar(&r.Cleanup, "cleanup", false, "remove the files of the old version, and clone a member that was kept")
-	f.StringVar(&r.RevertTo, "revert-to", "", "make this `member` of the old version the leader; loses every commit since the upgrade")
-	f.BoolVar(&r.AllowLag, "allow-lag", false, "with --revert-to, accept a member that also lacks commits from before the upgrade")
-	f.BoolVar(&force, "force", false, "do not ask for confirmation")
+	f.IntVar(&o.begin.To, "to", 0, "the major `version` to upgrade to")
+	f.StringVar(&o.begin.BinDir, "bin-dir", "", "`directory` of that version's programs on all members (default: search)")
+	f.BoolVar(&o.begin.DryRun, "dry-run", false, "only run the preflight checks and predict the outage")
+	f.StringVar(&o.begin.Keep, "keep", "", "leave this `member` stopped on the old version, as a last resort")
+	f.BoolVar(&o.cancel, "cancel", false, "abandon the upgrade in progress, unless it has been committed")
+	f.BoolVar(&o.cleanup, "cleanup", false, "remove the files of the old version, and clone a member that was kept")
+	f.StringVar(&o.revert.Member, "revert-to", "", "make this `member` of the old version the leader; loses every commit since the upgrade")
+	f.BoolVar(&o.revert.AllowLag, "allow-lag", false, "with --revert-to, accept a member that also lacks commits from before the upgrade")
+	f.BoolVar(&o.force, "force", false, "do not ask for confirmation")
 	return c
 }
 
-// upgradeFlagNames translates the fields in a message of api.UpgradeRequest.Validate to flags.
-var upgradeFlagNames = strings.NewReplacer("allow_lag", "--allow-lag", "bin_dir", "--bin-dir", "dry_run", "--dry-run", "revert_to", "--revert-to",
-	"keep", "--keep", "cancel", "--cancel", "cleanup", "--cleanup", "to:", "--to:", "to,", "--to,", "require to", "require --to")
-
-func (s *session) upgrade(ctx context.Context, r api.UpgradeRequest, force bool) error {
-	a := s.app
-	if r.To != 0 {
-		s.warnOfImpact(ctx, interruptAll(s.clusterState.Members, upgraded))
+func (o upgradeFlags) validate() error {
+	begins, reverts := o.begin.To != 0, o.revert.Member != ""
+	requests := slices.DeleteFunc([]bool{begins, reverts, o.cancel, o.cleanup}, func(given bool) bool { return !given })
+	hasBeginOptions := o.begin.BinDir != "" || o.begin.Keep != "" || o.begin.DryRun
+	switch {
+	case len(requests) != 1:
+		return errors.New("specify exactly one of --to, --cancel, --cleanup and --revert-to")
+	case hasBeginOptions && !begins:
+		return errors.New("--bin-dir, --dry-run and --keep require --to")
+	case o.revert.AllowLag && !reverts:
+		return errors.New("--allow-lag requires --revert-to")
+	case !begins:
+		return nil
 	}
-	if question := upgradeQuestion(r, s.config.Scope); question != "" && !force {
+	if err := o.begin.Validate(); err != nil {
+		return errors.New(strings.NewReplacer("to:", "--to:", "bin_dir:", "--bin-dir:").Replace(err.Error()))
+	}
+	return nil
+}
+
+// question returns the prompt for the request, or "" if it needs no confirmation.
+func (o upgradeFlags) question(scope string) string {
+	switch {
+	case o.cleanup:
+		return "Remove the files of the old version on all members? A member that was kept on it is cloned."
+	case o.revert.AllowLag:
+		return fmt.Sprintf("Return to the old version on %s? Every commit that it lacks is lost, even from before the upgrade.",
+			o.revert.Member)
+	case o.revert.Member != "":
+		return fmt.Sprintf("Return to the old version on %s? Every commit since the upgrade is lost.", o.revert.Member)
+	case o.cancel || o.begin.DryRun:
+		return ""
+	}
+	return fmt.Sprintf("Upgrade cluster %s to PostgreSQL %d? It accepts no writes while pg_upgrade runs.", scope, o.begin.To)
+}
+
+func (s *session) upgrade(ctx context.Context, o upgradeFlags) error {
+	a := s.app
+	if o.begin.To != 0 {
+		warnings, err := s.admin.UpgradeImpact(ctx)
+		if err != nil {
+			return err
+		}
+		for _, warning := range warnings {
+			a.printPlanWarning(warning)
+		}
+	}
+	if question := o.question(s.config.Scope); question != "" && !o.force {
 		if err := a.confirmOrAbort(question, "aborted; nothing was changed"); err != nil {
 			return err
 		}
 	}
-	u, err := s.requestUpgrade(ctx, r)
-	switch {
-	case err != nil:
-		return err
-	case r.Cancel:
-		a.printOutcome("The upgrade is canceled. The cluster stays on the old version.")
-		return nil
-	case r.Cleanup:
-		return s.awaitCleanup(ctx)
-	case r.RevertTo != "":
-		return s.awaitRevert(ctx, r.RevertTo)
-	}
-	return s.awaitUpgrade(ctx, u.ID)
-}
-
-// upgradeQuestion returns the prompt for a request, or "" if it needs no confirmation.
-func upgradeQuestion(r api.UpgradeRequest, scope string) string {
-	switch {
-	case r.Cleanup:
-		return "Remove the files of the old version on all members? A member that was kept on it is cloned."
-	case r.AllowLag:
-		return fmt.Sprintf("Return to the old version on %s? Every commit that it lacks is lost, even from before the upgrade.", r.RevertTo)
-	case r.RevertTo != "":
-		return fmt.Sprintf("Return to the old version on %s? Every commit since the upgrade is lost.", r.RevertTo)
-	case r.Cancel || r.DryRun:
-		return ""
-	}
-	return fmt.Sprintf("Upgrade cluster %s to PostgreSQL %d? It accepts no writes while pg_upgrade runs.", scope, r.To)
-}
-
-// requestUpgrade sends the request to the first member that responds.
-func (s *session) requestUpgrade(ctx context.Context, r api.UpgradeRequest) (u cluster.Upgrade, err error) {
-	method, body := http.MethodPost, any(r)
-	if r.Cancel {
-		method, body = http.MethodDelete, nil
-	}
-	err = errors.New("no member runs pgregent; members that run Patroni cannot take part in the upgrade")
-	for _, m := range s.membersLeaderFirst() {
-		if m.Pgregent == "" {
-			continue
-		}
-		code, text, callErr := s.callMember(ctx, m, method, "/upgrade", body, memberTimeout)
-		switch {
-		case callErr != nil:
-			err = callErr
-		case code != http.StatusAccepted:
-			return u, fmt.Errorf("%s refused the request: %s", m.Name, text)
-		default:
-			return u, json.Unmarshal([]byte(text), &u)
-		}
-	}
-	return u, err
-}
-
-// pollUpgrade reads the cluster until done returns true, and prints each new step. It outlasts a DCS outage, as the
-// members do.
-func (s *session) pollUpgrade(ctx context.Context, done func(c cluster.Cluster) bool) error {
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
-	for printed := ""; ; {
-		err := s.readCluster(ctx)
-		step := describeUpgrade(s.clusterState)
-		switch {
-		case err != nil:
-			step = "the DCS is unreachable; waiting for it"
-		case done(s.clusterState):
-			return nil
-		}
-		if step != printed && ctx.Err() == nil {
-			s.app.printLine("%s %s", time.Now().Format(time.TimeOnly), step)
-			printed = step
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("stopped waiting; the members continue, and `pgregent list` shows their progress: %w", ctx.Err())
-		case <-tick.C:
-		}
-	}
-}
-
-func (s *session) awaitUpgrade(ctx context.Context, id string) error {
-	if err := s.pollUpgrade(ctx, func(c cluster.Cluster) bool { return c.Upgrade.ID != id || !c.Upgrade.Active() }); err != nil {
-		return err
-	}
-	a, u := s.app, s.clusterState.Upgrade
-	if u.ID != id {
-		return errors.New("the record of the upgrade in the DCS was replaced; run `pgregent list`")
-	}
-	for _, warning := range u.Warnings {
-		a.printPlanWarning(warning)
-	}
-	switch u.State {
-	case cluster.UpgradeChecked:
-		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", u.To, humanize.Duration(u.PredictedOutage))
-	case cluster.OperationDone:
-		if old := membersInUpgradeState(s.clusterState, cluster.MemberOld); len(old) > 0 {
-			return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", u.To,
-				strings.Join(old, ", "))
-		}
-		a.printOutcome("The cluster runs PostgreSQL %d.", u.To)
-		a.printLine("Next, set postgresql.bin_dir in the configuration files, take a backup, and run `pgregent upgrade --cleanup`.")
-	case cluster.UpgradeReverted:
-		return fmt.Errorf("the upgrade was reverted to %s", u.RevertTo)
-	default:
-		return fmt.Errorf("the cluster stays on the old version:\n  %s", strings.Join(u.Errors, "\n  "))
-	}
-	return nil
-}
-
-func (s *session) awaitCleanup(ctx context.Context) error {
-	err := s.pollUpgrade(ctx, func(c cluster.Cluster) bool {
-		return len(membersInUpgradeState(c, cluster.MemberUpgraded, cluster.MemberKept, cluster.MemberOld)) == 0
-	})
-	if err == nil {
-		s.app.printOutcome("The files of the old version are removed on all running members.")
+	err := s.sendUpgradeRequest(ctx, o)
+	if refusal := (*admin.ResponseError)(nil); errors.As(err, &refusal) {
+		return fmt.Errorf("%s refused the request: %s", refusal.Member, refusal.Message)
 	}
 	return err
 }
 
-func (s *session) awaitRevert(ctx context.Context, member string) error {
-	err := s.pollUpgrade(ctx, func(c cluster.Cluster) bool {
-		leader, _ := c.Member(c.Leader.Name)
-		return leader.Role == cluster.RolePrimary && leader.State == cluster.StateRunning
-	})
+func (s *session) sendUpgradeRequest(ctx context.Context, o upgradeFlags) (err error) {
+	a := s.app
+	printStep := func(p admin.Progress) { a.printLine("%s %s", time.Now().Format(time.TimeOnly), p.Message) }
+	switch {
+	case o.cancel:
+		if err = s.admin.CancelUpgrade(ctx); err == nil {
+			a.printOutcome("The upgrade is canceled. The cluster stays on the old version.")
+		}
+	case o.cleanup:
+		if err = s.admin.CleanUpUpgrade(ctx, admin.CleanUpOptions{Progress: printStep}); err == nil {
+			a.printOutcome("The files of the old version are removed on all running members.")
+		}
+	case o.revert.Member != "":
+		o.revert.Progress = printStep
+		if err = s.admin.RevertUpgrade(ctx, o.revert); err == nil {
+			a.printOutcome("The cluster is back on the old version, with the data of %s.", o.revert.Member)
+			_ = s.readCluster(ctx) // This only adds the new leader to the JSON outcome.
+		}
+	default:
+		o.begin.Progress = printStep
+		err = s.runUpgrade(ctx, o.begin)
+	}
+	return err
+}
+
+func (s *session) runUpgrade(ctx context.Context, o admin.UpgradeOptions) error {
+	a := s.app
+	result, err := s.admin.Upgrade(ctx, o)
+	for _, warning := range result.Warnings {
+		a.printPlanWarning(warning)
+	}
 	switch {
 	case err != nil:
 		return err
-	case s.clusterState.Upgrade.State != cluster.UpgradeReverted:
-		return fmt.Errorf("nothing was reverted, because %s became the leader on the new version", s.clusterState.Leader.Name)
-	}
-	s.app.printOutcome("The cluster is back on the old version, with the data of %s.", member)
-	return nil
-}
-
-// membersInUpgradeState returns the names of the members that are in one of the states.
-func membersInUpgradeState(c cluster.Cluster, states ...cluster.MemberUpgradeState) (names []string) {
-	for _, m := range c.Members {
-		if slices.Contains(states, m.Upgrade.State) {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
-
-// describeUpgrade says what the major upgrade is doing or waiting for. It returns "" if nothing is left to do.
-func describeUpgrade(c cluster.Cluster) string {
-	u := c.Upgrade
-	var parts []string
-	add := func(format string, states ...cluster.MemberUpgradeState) {
-		if names := membersInUpgradeState(c, states...); len(names) > 0 {
-			parts = append(parts, fmt.Sprintf(format, strings.Join(names, ", ")))
-		}
-	}
-	old := membersInUpgradeState(c, cluster.MemberKept, cluster.MemberOld)
-	switch {
-	case u.State == cluster.UpgradePreflight:
-		parts = []string{fmt.Sprintf("preflight checks for PostgreSQL %d", u.To)}
-		add("waiting for %s", cluster.MemberChecking)
-	case u.State == cluster.UpgradeCutover:
-		return fmt.Sprintf("cutover to PostgreSQL %d: %s runs pg_upgrade (predicted outage: %s)", u.To, u.Leader,
-			humanize.Duration(u.PredictedOutage))
-	case u.Committed() && c.Leader.Name == "" && u.RevertTo != "":
-		return "returning to the old version on " + u.RevertTo + " once the lease has expired"
-	case u.Committed() && c.Leader.Name == "" && len(old) > 0:
-		return fmt.Sprintf("the upgrade to PostgreSQL %d is committed, so members of the old version (%s) cannot be promoted; %s",
-			u.To, strings.Join(old, ", "), policy.UpgradeOutageRemedy(c))
-	case u.State == cluster.UpgradeCommitted:
-		parts = []string{fmt.Sprintf("PostgreSQL %d is committed; starting the members and updating extensions and statistics", u.To)}
-		add("still on the old version: %s", cluster.MemberOld)
-	case u.Cleanup:
-		add("removing the files of the old version on %s", cluster.MemberUpgraded, cluster.MemberKept, cluster.MemberOld)
+	case o.DryRun:
+		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", o.To,
+			humanize.Duration(result.PredictedOutage))
+	case len(result.NotUpgraded) > 0:
+		return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", o.To,
+			strings.Join(result.NotUpgraded, ", "))
 	default:
-		add("still on the old version: %s", cluster.MemberOld)
-		add("%s is kept on the old version", cluster.MemberKept)
-		add("the files of the old version remain on %s until `pgregent upgrade --cleanup`", cluster.MemberUpgraded)
+		a.printOutcome("The cluster runs PostgreSQL %d.", o.To)
+		a.printLine("Next, set postgresql.bin_dir in the configuration files, take a backup, and run `pgregent upgrade --cleanup`.")
 	}
-	return strings.Join(parts, "; ")
+	return nil
 }

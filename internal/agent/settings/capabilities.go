@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -27,7 +28,7 @@ func (r requirement) String() string {
 
 // UnmetRequirements returns the settings of the merged configuration that need a missing capability.
 func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d dynconfig.Dynamic) (unmet []requirement) {
-	s := mergeSettings(local, d.PostgreSQL).For(cluster.RolePrimary)
+	s := pgsettings.Merge(local, d.PostgreSQL).For(cluster.RolePrimary)
 	if d.SynchronousMode != "" && caps.SyncReplication == nil {
 		unmet = append(unmet, requirement{"synchronous_mode", "SyncReplication", true})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -90,7 +91,7 @@ func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 		options:        options,
 		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
 		BootstrapError: describeInvalid(dynconfig.ValidateChange(nil, options.Bootstrap)),
-		Settings:       mergeSettings(options.Local, nil),
+		Settings:       pgsettings.Merge(options.Local, nil),
 	}
 }
 
@@ -137,7 +138,7 @@ func (c *Config) usableDynamic(stored cluster.Config) dynconfig.Dynamic {
 func (c *Config) RawDynamic() map[string]any { return c.rawDynamic }
 
 func (c *Config) applyDynamic(d dynconfig.Dynamic) {
-	c.Dynamic, c.Settings = d, mergeSettings(standbySettings(c.options.Local, d.Remote), d.PostgreSQL)
+	c.Dynamic, c.Settings = d, pgsettings.Merge(pgsettings.ForStandbyCluster(c.options.Local, d.Remote), d.PostgreSQL)
 	c.Settings.Slots = c.slotSettings
 	c.reportUnsupported()
 	c.disableUnsupported()

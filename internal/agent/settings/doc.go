@@ -1,5 +1,4 @@
 // Package settings merges the dynamic configuration in the DCS with a member's local settings.
 //
-// [Config] holds the result, and keeps the last valid value of a setting that becomes invalid. [PlanChange] predicts
-// the effect of a change without applying it.
+// [Config] holds the result, and keeps the last valid value of a setting that becomes invalid.
 package settings

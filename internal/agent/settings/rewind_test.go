@@ -5,12 +5,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestCanReplaceRewind(t *testing.T) {
 	allowed := func(local postgres.Settings, dynamic map[string]any) bool {
-		c := Config{Settings: mergeSettings(local, dynamic)}
+		c := Config{Settings: pgsettings.Merge(local, dynamic)}
 		return c.CanReplaceRewind()
 	}
 	require.True(t, allowed(postgres.Settings{}, nil))

@@ -10,6 +10,7 @@ import (
 
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -37,7 +38,7 @@ func (s *Scenario) upgradeCommand(a *arguments) {
 		}
 	}
 	n.runInAgent(func(ctx context.Context, m *ha.Node) {
-		if _, err := m.Upgrade(ctx, r); err != nil {
+		if _, err := ops.RequestUpgrade(ctx, m, r, "", func() time.Time { return wallClock(n.w.now) }); err != nil {
 			n.w.logf(n, "upgrade request refused%s", n.w.detailSuffix(err.Error()))
 		} else if r.RevertTo != "" {
 			n.w.acceptRevert(n.w.nodeOf(r.RevertTo))

@@ -1,4 +1,4 @@
-package settings
+package pgsettings
 
 import (
 	"fmt"
@@ -18,10 +18,10 @@ func isProtectedParameter(name string) bool {
 	return ok && !p.FileOnly
 }
 
-// mergeSettings merges the local settings over the postgresql section of the dynamic configuration, as Patroni does.
+// Merge merges the local settings over the postgresql section of the dynamic configuration, as Patroni does.
 // Local parameters take precedence unless they are protected, and a local list replaces the dynamic one. The same
 // applies to role-specific settings.
-func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Settings {
+func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 	s := local
 	s.Parameters = mergeParameters(local.Parameters, configSection(dynamic, "parameters"))
 	s.HBA, s.Ident = mergeList(local.HBA, dynamic["pg_hba"]), mergeList(local.Ident, dynamic["pg_ident"])
@@ -58,8 +58,8 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	return s
 }
 
-// standbySettings merges the recovery settings of standby_cluster over a member's own settings.
-func standbySettings(s postgres.Settings, r dynconfig.Remote) postgres.Settings {
+// ForStandbyCluster merges the recovery settings of standby_cluster over a member's own settings.
+func ForStandbyCluster(s postgres.Settings, r dynconfig.Remote) postgres.Settings {
 	with := func(base map[string]string, name, value string) map[string]string {
 		if value == "" {
 			return base

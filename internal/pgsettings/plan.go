@@ -1,4 +1,4 @@
-package settings
+package pgsettings
 
 import (
 	"fmt"
@@ -78,8 +78,8 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	new = dynconfig.Effective(new, old)
 	before, after := dynconfig.Parse(old), dynconfig.Parse(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
-	was := mergeSettings(local, before.PostgreSQL).For(role)
-	next := mergeSettings(local, after.PostgreSQL).For(role)
+	was := Merge(local, before.PostgreSQL).For(role)
+	next := Merge(local, after.PostgreSQL).For(role)
 	p.addParameterChanges(was, next, server)
 	p.addNonParameterChanges(was, next)
 	p.addOverriddenParameters(local, before, after)

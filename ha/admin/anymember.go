@@ -1,0 +1,51 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// ErrNoResponse is wrapped, along with a class, by the error of a request to which no member has responded.
+var ErrNoResponse = errors.New("no member responded")
+
+// callAny sends a request that any member can serve to one after the other, until one responds. It returns the body of a
+// successful response. It reports each member that does not respond as a warning.
+func (c *Client) callAny(ctx context.Context, members []cluster.Member, method, path string, body any,
+	progress ProgressFunc) (string, error) {
+	class, cause := ErrUnavailable, "no member has an api_url in the DCS"
+	for _, m := range members {
+		if ctx.Err() != nil {
+			break
+		}
+		r, err := c.call(ctx, m, method, path, body, memberTimeout)
+		switch {
+		case err != nil:
+		case r.err() == nil:
+			return r.text, nil
+		case errors.Is(class, ErrOutcomeUnknown):
+			// The member may refuse the request only because an earlier one has carried it out.
+			return "", r.errOfClass(ErrOutcomeUnknown)
+		default:
+			return "", r.err()
+		}
+		if errors.Is(err, ErrOutcomeUnknown) {
+			class = ErrOutcomeUnknown
+		}
+		cause = err.Error()
+		progress.report(Progress{Member: m.Name, Message: fmt.Sprintf("Member %s is not accessible: %v", m.Name, err), Warning: true})
+	}
+	if ctx.Err() != nil {
+		return "", newError(class, "%w", ctx.Err())
+	}
+	return "", &api.Refusal{Text: cause, Err: errors.Join(class, ErrNoResponse)}
+}
+
+// withoutPatroni removes the members that run Patroni from members.
+func withoutPatroni(members []cluster.Member) []cluster.Member {
+	return slices.DeleteFunc(members, func(m cluster.Member) bool { return m.Pgregent == "" })
+}

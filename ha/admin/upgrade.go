@@ -1,0 +1,222 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// UpgradeOptions configures [Client.Upgrade].
+type UpgradeOptions struct {
+	// To is the major version of PostgreSQL to upgrade to, such as 18. It is required.
+	To int
+	// BinDir is the absolute path of that version's programs on all members. If it is empty, each member looks for them.
+	BinDir string
+	// DryRun stops after the preflight checks.
+	DryRun bool
+	// Keep, if not empty, names a standby that stays stopped on the old version; see [Client.RevertUpgrade].
+	Keep string
+	// Progress receives each step of the upgrade.
+	Progress ProgressFunc
+}
+
+// Validate returns an error that wraps [ErrInvalid] if the options are invalid in any cluster.
+func (o UpgradeOptions) Validate() error {
+	if o.To == 0 {
+		return newError(ErrInvalid, "To is required")
+	}
+	return o.request().Validate()
+}
+
+func (o UpgradeOptions) request() api.UpgradeRequest {
+	return api.UpgradeRequest{To: o.To, BinDir: o.BinDir, DryRun: o.DryRun, Keep: o.Keep}
+}
+
+// UpgradeResult is the outcome of an upgrade or a dry run.
+type UpgradeResult struct {
+	// PredictedOutage is how long the preflight checks expected the cluster not to accept writes.
+	PredictedOutage time.Duration
+	// Warnings are the consequences that the operator should know, one sentence each.
+	Warnings []string
+	// NotUpgraded names the running members that have failed to follow the leader to the new version. It does not include
+	// [UpgradeOptions.Keep].
+	NotUpgraded []string
+}
+
+// UpgradePlan is the result of [Client.PlanUpgrade].
+type UpgradePlan struct {
+	Plan
+	// PredictedOutage is how long the cluster is expected not to accept writes.
+	PredictedOutage time.Duration
+}
+
+// Upgrade upgrades the whole cluster to a later major version of PostgreSQL with pg_upgrade, and returns when all running
+// members have followed or failed to. It needs the admin role. It outlasts a DCS outage, so only ctx limits the wait.
+//
+// The error wraps [ErrFailed] if the preflight checks or the cutover failed, or the upgrade was canceled. The cluster then
+// stays on the old version, and the result has the warnings so far.
+func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, error) {
+	if err := o.Validate(); err != nil {
+		return UpgradeResult{}, err
+	}
+	body, err := c.requestUpgrade(ctx, http.MethodPost, o.request())
+	if err != nil {
+		return UpgradeResult{}, err
+	}
+	var accepted cluster.Upgrade
+	if err := json.Unmarshal([]byte(body), &accepted); err != nil {
+		return UpgradeResult{}, newError(ErrOutcomeUnknown, "the upgrade was accepted, but the response is invalid: %w", err)
+	}
+	result, err := ops.AwaitUpgrade(ctx, access{c}, accepted.ID, o.Progress.reportStep)
+	return UpgradeResult(result), err
+}
+
+// PlanUpgrade is [Client.Upgrade] with DryRun set: the members run the preflight checks, which can take minutes, while the
+// primary accepts writes. Unlike other plans, it is recorded in the DCS and excludes other operations while it runs. Its
+// warnings include those of [Client.UpgradeImpact].
+func (c *Client) PlanUpgrade(ctx context.Context, o UpgradeOptions) (UpgradePlan, error) {
+	o.DryRun = true
+	result, err := c.Upgrade(ctx, o)
+	if err != nil {
+		return UpgradePlan{}, err
+	}
+	impact, err := c.UpgradeImpact(ctx)
+	if err != nil {
+		return UpgradePlan{}, err
+	}
+	plan := UpgradePlan{PredictedOutage: result.PredictedOutage}
+	plan.Warnings = slices.Concat(impact, result.Warnings)
+	plan.Steps = []string{fmt.Sprintf("stop the primary, upgrade it to PostgreSQL %d, and have the standbys follow", o.To)}
+	if o.Keep != "" {
+		plan.Steps = append(plan.Steps, fmt.Sprintf("keep %s stopped on the old version", o.Keep))
+	}
+	return plan, nil
+}
+
+// UpgradeImpact returns the replication slots, replication clients and long transactions that an upgrade would end, one
+// sentence each. It changes nothing, and takes a few seconds at most.
+func (c *Client) UpgradeImpact(ctx context.Context) ([]string, error) {
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.impactWarnings(ctx, s, interruptAll(s.Members, upgraded)), nil
+}
+
+// CancelUpgrade abandons the upgrade in progress, and returns when that is stored in the DCS. The error wraps
+// [ErrRejected] if there is none or it has passed its commit point.
+func (c *Client) CancelUpgrade(ctx context.Context) error {
+	_, err := c.requestUpgrade(ctx, http.MethodDelete, nil)
+	return err
+}
+
+// CleanUpOptions configures [Client.CleanUpUpgrade].
+type CleanUpOptions struct {
+	Progress ProgressFunc
+}
+
+// CleanUpUpgrade makes all members remove the files of the old version, which the next upgrade requires. A member that
+// was kept on the old version is cloned. It returns when the running members have done so; only ctx limits the wait. The
+// error wraps [ErrRejected] while the upgrade is in progress or the cluster has no leader.
+func (c *Client) CleanUpUpgrade(ctx context.Context, o CleanUpOptions) error {
+	if _, err := c.requestUpgrade(ctx, http.MethodPost, api.UpgradeRequest{Cleanup: true}); err != nil {
+		return err
+	}
+	return ops.AwaitUpgradeCleanup(ctx, access{c}, o.Progress.reportStep)
+}
+
+// PlanCleanUpUpgrade returns what [Client.CleanUpUpgrade] would do.
+func (c *Client) PlanCleanUpUpgrade(ctx context.Context) (Plan, error) {
+	s, err := c.checkUpgradeRequest(ctx, api.UpgradeRequest{Cleanup: true})
+	if err != nil {
+		return Plan{}, err
+	}
+	var plan Plan
+	for _, name := range ops.MembersWithOldFiles(s.Cluster) {
+		plan.Steps = append(plan.Steps, "remove the files of the old version on "+name)
+	}
+	return plan, nil
+}
+
+// RevertOptions configures [Client.RevertUpgrade].
+type RevertOptions struct {
+	// Member names a running member that still has the old version. It is required.
+	Member string
+	// AllowLag accepts a member that also lacks commits from before the upgrade.
+	AllowLag bool
+	Progress ProgressFunc
+}
+
+func (o RevertOptions) request() (api.UpgradeRequest, error) {
+	if o.Member == "" {
+		return api.UpgradeRequest{}, newError(ErrInvalid, "RevertOptions.Member is empty; name a member that has the old version")
+	}
+	return api.UpgradeRequest{RevertTo: o.Member, AllowLag: o.AllowLag}, nil
+}
+
+// RevertUpgrade makes a member that still has the old version the leader. Every commit since the upgrade is lost. It
+// returns when the cluster has a primary; only ctx limits the wait.
+//
+// The error wraps [ErrRejected] while the cluster has a leader, and [ErrFailed] if an upgraded member became the leader first.
+func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {
+	request, err := o.request()
+	if err != nil {
+		return err
+	}
+	if _, err := c.requestUpgrade(ctx, http.MethodPost, request); err != nil {
+		return err
+	}
+	return ops.AwaitUpgradeRevert(ctx, access{c}, o.Progress.reportStep)
+}
+
+// PlanRevertUpgrade returns what [Client.RevertUpgrade] would do.
+func (c *Client) PlanRevertUpgrade(ctx context.Context, o RevertOptions) (Plan, error) {
+	request, err := o.request()
+	if err != nil {
+		return Plan{}, err
+	}
+	s, err := c.checkUpgradeRequest(ctx, request)
+	if err != nil {
+		return Plan{}, err
+	}
+	plan := Plan{Steps: []string{"make " + o.Member + " the leader on the old version"},
+		Warnings: []string{"every commit since the upgrade is lost"}}
+	if m, _ := s.Member(o.Member); !m.Upgrade.Complete {
+		plan.Warnings = append(plan.Warnings, o.Member+" also lacks commits from before the upgrade")
+	}
+	return plan, nil
+}
+
+// DescribeUpgrade says what the latest major upgrade is doing or waiting for, in one line for people. It returns "" if
+// nothing is left to do.
+func (s Status) DescribeUpgrade() string { return ops.DescribeUpgrade(s.state().Cluster) }
+
+// checkUpgradeRequest reads the cluster, and returns the error with which a member would refuse the request.
+func (c *Client) checkUpgradeRequest(ctx context.Context, r api.UpgradeRequest) (ops.State, error) {
+	s, err := c.readForChange(ctx)
+	if err == nil {
+		_, err = ops.NextUpgrade(s, r, c.config.Author, time.Now())
+	}
+	return s, err
+}
+
+// requestUpgrade sends a request to a member and returns the body of the response. It goes through a member even with
+// access to the DCS, because an upgrade runs programs on all members, and so needs their authorization.
+func (c *Client) requestUpgrade(ctx context.Context, method string, request any) (string, error) {
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return "", err
+	}
+	members := withoutPatroni(leaderFirst(s.Cluster))
+	if len(members) == 0 {
+		return "", newError(ErrRejected, "no member runs pgregent; members that run Patroni cannot take part in the upgrade")
+	}
+	return c.callAny(ctx, members, method, "/upgrade", request, nil)
+}

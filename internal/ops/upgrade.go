@@ -1,0 +1,189 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// RequestUpgrade writes an operator's request about a major upgrade to the DCS, and returns the resulting record. The
+// members carry it out from there. now returns the wall clock time. The caller limits the wait for the DCS with ctx.
+func RequestUpgrade(ctx context.Context, c Cluster, r api.UpgradeRequest, author string, now func() time.Time) (cluster.Upgrade, error) {
+	if err := r.Validate(); err != nil {
+		return cluster.Upgrade{}, err
+	}
+	for {
+		u, err := tryUpgradeRequest(ctx, c, r, author, now)
+		var refusal *api.Refusal
+		switch {
+		case err == nil || errors.As(err, &refusal):
+			return u, err
+		case errors.Is(err, dcs.ErrConflict) && ctx.Err() == nil:
+			continue // The leader has advanced the record.
+		case errors.Is(err, dcs.ErrUnknown):
+			return u, &api.Refusal{Text: "the request may have been written to the DCS; check with `pgregent list`: " + err.Error(),
+				Err: errors.Join(api.ErrOutcomeUnknown, err)}
+		}
+		return u, &api.Refusal{Text: "cannot use the DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
+	}
+}
+
+func tryUpgradeRequest(ctx context.Context, c Cluster, r api.UpgradeRequest, author string, now func() time.Time) (cluster.Upgrade, error) {
+	snapshot, err := c.ReadSnapshot(ctx)
+	if err != nil {
+		return cluster.Upgrade{}, err
+	}
+	s := NewState(snapshot)
+	u, err := NextUpgrade(s, r, author, now())
+	if err != nil {
+		return cluster.Upgrade{}, err
+	}
+	// Without the second condition, an upgrade and a rolling restart that are requested at once could both begin.
+	txn := UpgradeTxn(u)
+	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyRollingRestart, Version: dcs.Version(s.RollingRestart.Version)})
+	return u, c.Commit(ctx, txn)
+}
+
+// UpgradeTxn returns a transaction that writes u, provided that the record is unchanged since u was derived from it.
+func UpgradeTxn(u cluster.Upgrade) dcs.Txn {
+	return dcs.Txn{
+		If:   []dcs.Cond{{Key: cluster.KeyUpgrade, Version: dcs.Version(u.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyUpgrade, cluster.EncodeOperation(u))},
+	}
+}
+
+// NextUpgrade returns the upgrade record that a valid request leads to, or why the state of the cluster does not allow it.
+func NextUpgrade(s State, r api.UpgradeRequest, author string, now time.Time) (u cluster.Upgrade, err error) {
+	switch {
+	case r.Cancel:
+		u, err = cancelUpgrade(s.Cluster)
+	case r.Cleanup:
+		u, err = cleanUpUpgrade(s.Cluster)
+	case r.RevertTo != "":
+		u, err = revertUpgrade(s.Cluster, r.RevertTo, r.AllowLag)
+	default:
+		u, err = beginUpgrade(s, r, author, now)
+	}
+	if err != nil {
+		return cluster.Upgrade{}, &api.Refusal{Text: err.Error()}
+	}
+	return u, nil
+}
+
+// beginUpgrade returns the record of a new upgrade.
+func beginUpgrade(s State, r api.UpgradeRequest, author string, now time.Time) (cluster.Upgrade, error) {
+	if err := checkUpgradable(s.Cluster, r.Keep, now); err != nil {
+		return cluster.Upgrade{}, err
+	}
+	item, _ := s.Snapshot.Item(lease.KeyLease)
+	record, _ := lease.ParseRecord(item.Value) // Without an epoch, the leader fails the upgrade.
+	u := cluster.Upgrade{
+		Operation:   cluster.NewOperation(cluster.KindUpgrade, s.Upgrade.Key, author, now),
+		To:          r.To,
+		BinDir:      r.BinDir,
+		DryRun:      r.DryRun,
+		Keep:        r.Keep,
+		Leader:      s.Leader.Name,
+		Epoch:       record.Epoch,
+		OldSystemID: s.Initialize.SystemID,
+	}
+	u.State = cluster.UpgradePreflight
+	for _, m := range s.Members {
+		u.Members = append(u.Members, m.Name)
+	}
+	return u, nil
+}
+
+// checkUpgradable returns why an upgrade that keeps the given member on the old version cannot begin, or nil.
+func checkUpgradable(c cluster.Cluster, keep string, now time.Time) error {
+	_, keptExists := c.Member(keep)
+	keepsStandby := keptExists && keep != c.Leader.Name
+	switch why := cmp.Or(policy.WhyExcluded(c, policy.OpUpgrade, now), policy.WhyNotUpgradable(c, c.Config.Dynamic)); {
+	case why != "":
+		return errors.New(why)
+	case !hasRunningPrimary(c) || !c.Initialize.Valid():
+		return errors.New("the cluster has no running primary")
+	case keep != "" && !keepsStandby:
+		return fmt.Errorf("keep: %q is not a standby of this cluster", keep)
+	}
+	withOldFiles := MembersWithOldFiles(c)
+	syncCandidates := 0
+	for _, m := range c.Members {
+		switch {
+		case slices.Contains(withOldFiles, m.Name):
+			return fmt.Errorf("%s still has the old files of the previous upgrade; run `pgregent upgrade --cleanup` first", m.Name)
+		case m.Name == c.Leader.Name:
+		case m.ApplyDelay > policy.MaxReplayLag:
+			return fmt.Errorf("%s has a recovery_min_apply_delay of %v, but every standby must replay all WAL at the cutover; "+
+				"remove the setting for the upgrade and reload, or stop its agent, and it is cloned when it returns", m.Name, m.ApplyDelay)
+		case m.ReplicationState != cluster.ReplicationStreaming:
+			return fmt.Errorf("%s is not streaming; wait until it is, or stop its agent, and it is cloned when it returns", m.Name)
+		case policy.MaySynchronize(c, m) && m.Name != keep:
+			syncCandidates++
+		}
+	}
+	isStrict := c.Config.SynchronousMode != "" && c.Config.SynchronousModeStrict
+	if isStrict && syncCandidates == 0 {
+		return errors.New("synchronous_mode_strict is on, and no upgraded standby could become synchronous, so commits would " +
+			"block; add a standby, or keep none on the old version")
+	}
+	return nil
+}
+
+func hasRunningPrimary(c cluster.Cluster) bool {
+	leader, _ := c.Member(c.Leader.Name)
+	return leader.Role == cluster.RolePrimary && leader.State == cluster.StateRunning
+}
+
+// cancelUpgrade fails an upgrade that has not reached its commit point.
+func cancelUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
+	switch u := c.Upgrade; {
+	case u.Cancelable():
+		return u.Fail("it was canceled"), nil
+	case u.Active():
+		return u, errors.New("the upgrade has been committed and can no longer be canceled")
+	}
+	return c.Upgrade, errors.New("no upgrade is in progress")
+}
+
+// cleanUpUpgrade tells the members to remove the files of the old version. A member that was kept on it is cloned.
+func cleanUpUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
+	u := c.Upgrade
+	switch {
+	case u.Active():
+		return u, errors.New("the upgrade is still in progress; `pgregent list` shows what it is waiting for")
+	case c.Leader.Name == "":
+		return u, errors.New("the cluster has no leader, so the old files may still be needed")
+	}
+	u.Cleanup = true
+	return u, nil
+}
+
+// revertUpgrade tells a member that still has the old version to become the leader, once the lease has expired. With
+// allowLag, the member may also lack commits from before the upgrade.
+func revertUpgrade(c cluster.Cluster, member string, allowLag bool) (cluster.Upgrade, error) {
+	u := c.Upgrade
+	m, _ := c.Member(member)
+	switch {
+	case !u.Committed():
+		return u, errors.New("no upgrade has been committed, so there is nothing to revert")
+	case c.Leader.Name != "":
+		return u, fmt.Errorf("%s is the leader on the new version; stop the agents of all upgraded members first", c.Leader.Name)
+	case m.Upgrade.State != cluster.MemberOld && m.Upgrade.State != cluster.MemberKept:
+		return u, fmt.Errorf("%q is not a running member that still has the old version", member)
+	case !m.Upgrade.Complete && !allowLag:
+		return u, fmt.Errorf("%s lacks commits from before the upgrade; choose another member, or accept that loss too with "+
+			"--allow-lag (allow_lag in the REST API)", member)
+	}
+	u.RevertTo = member
+	return u, nil
+}
