@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
@@ -185,10 +186,10 @@ func rememberNonce(dir, nonce string) (earlier []string, err error) {
 	}
 	earlier = earlier[max(0, len(earlier)-maxNonces):]
 	text := strings.Join(append(slices.Clone(earlier), nonce), "\n") + "\n"
-	if err := errors.Join(os.WriteFile(path+".tmp", []byte(text), 0o600), syncDir(path+".tmp")); err != nil {
+	if err := atomicfile.Replace(path, []byte(text)); err != nil {
 		return earlier, err
 	}
-	return earlier, errors.Join(os.Rename(path+".tmp", path), syncDir(dir))
+	return earlier, atomicfile.Sync(dir)
 }
 
 func bootID() string {

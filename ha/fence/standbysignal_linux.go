@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // A stopped data directory contains standby.signal (hazard A17). The file is written once the server is up as a
@@ -173,21 +175,12 @@ func writeStandbySignal(dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close(), syncDir(dir))
+	return errors.Join(f.Sync(), f.Close(), atomicfile.Sync(dir))
 }
 
 func removeStandbySignal(dir string) error {
 	if err := os.Remove(filepath.Join(dir, standbySignalName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return syncDir(dir)
-}
-
-// syncDir calls fsync on a directory or a file.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.Sync(dir)
 }

@@ -142,9 +142,9 @@ func TestRunWaitsForItsCopy(t *testing.T) {
 func TestLateCopyReplacesNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "patroni.dynamic.json")
 	ctx, cancel := context.WithCancel(t.Context())
-	require.NoError(t, agent.WriteAndRename(ctx, path, []byte("{}")))
+	require.NoError(t, agent.WriteConfigCopy(ctx, path, []byte("{}")))
 	cancel()
-	require.ErrorIs(t, agent.WriteAndRename(ctx, path, []byte(`{"ttl":8}`)), context.Canceled)
+	require.ErrorIs(t, agent.WriteConfigCopy(ctx, path, []byte(`{"ttl":8}`)), context.Canceled)
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.Equal(t, "{}", string(b))

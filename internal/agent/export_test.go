@@ -20,8 +20,8 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 // FenceOptions returns the options passed to the guard.
 func (n *Node) FenceOptions() fence.Options { return n.cfg.Fence }
 
-// WriteAndRename is the default function for that.
-var WriteAndRename = writeAndRename
+// WriteConfigCopy is the default function for that.
+var WriteConfigCopy = writeConfigCopy
 
 // hung is a disk on which event writes block.
 type hung struct {

@@ -1,15 +1,12 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -30,7 +28,7 @@ func newNode(c Config) *Node {
 	return NewOn(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts,
-		Disk: dirDisk{c.StateDir, writeAndRename}, DataDisk: dirDisk{dataDir, writeAndRename},
+		Disk: dirDisk{c.StateDir, writeConfigCopy}, DataDisk: dirDisk{dataDir, writeConfigCopy},
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 		ProbeDataDisk: func() { probeDataDisk(dataDir, c.StateDir) },
@@ -135,74 +133,21 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
 	if name == statedir.ProbeFileName {
-		return overwriteFile(f.path(name), b)
+		return atomicfile.Overwrite(f.path(name), b)
 	}
 	if journal.IsEventLogFile(name) { // No space is reserved for events.
-		tmp := f.path(name) + ".tmp"
-		if err := overwriteFile(tmp, b); err != nil {
-			return errors.Join(err, os.Remove(tmp))
-		}
-		return os.Rename(tmp, f.path(name))
+		return atomicfile.Replace(f.path(name), b)
 	}
-	return writeDurably(f.path(name), b)
+	// The state, votes and grants (lease rule R14) must be saved even if the disk is full.
+	return atomicfile.WriteReserved(f.path(name), b)
 }
 
-// writeAndRename replaces a file by renaming a temporary one over it. The file is group-readable if its directory is.
-// Nothing is replaced after ctx is done.
-func writeAndRename(ctx context.Context, path string, b []byte) error {
+// writeConfigCopy writes the copy of the dynamic configuration. The file is group-readable if its directory is. Nothing is
+// replaced after ctx is done.
+func writeConfigCopy(ctx context.Context, path string, b []byte) error {
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640
 	}
-	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, b) {
-		return nil
-	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+settings.DynamicConfigFileName)
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(b)
-	err = errors.Join(err, tmp.Chmod(mode), tmp.Close(), ctx.Err())
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(tmp.Name())
-	}
-	return err
-}
-
-// writeDurably atomically replaces a small file with a synced temporary one.
-//
-// The old file becomes the next temporary file, which reserves its space. The state, votes and grants (lease rule R14)
-// can therefore be saved even if the disk is full.
-func writeDurably(path string, b []byte) error {
-	tmp := path + ".tmp"
-	if err := overwriteFile(tmp, b); err != nil {
-		return err
-	}
-	if swapFiles(tmp, path) != nil { // The file does not exist yet, or the file system cannot swap.
-		if err := os.Rename(tmp, path); err != nil {
-			return err
-		}
-		_ = overwriteFile(tmp, b)
-	}
-	if runtime.GOOS == "windows" { // Windows cannot sync a directory; only tests run a node there.
-		return nil
-	}
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-// overwriteFile writes a file in place, without freeing its blocks first.
-func overwriteFile(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	return errors.Join(err, f.Truncate(int64(len(b))), f.Sync(), f.Close())
+	return atomicfile.UpdateUnsynced(ctx, path, b, mode)
 }

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // Action is what a Request asks for.
@@ -153,7 +155,7 @@ func submit(c Config, r Request, members Members) error {
 	if err := WriteRequest(c, r); err != nil {
 		return err
 	}
-	return removeFile(c.removedFile())
+	return atomicfile.Remove(c.removedFile())
 }
 
 // WriteRequest records a request without any checks. It is for the server.
@@ -169,4 +171,4 @@ func PendingRequest(c Config) (r Request, err error) {
 }
 
 // ClearRequest removes the pending request.
-func ClearRequest(c Config) error { return removeFile(c.requestFile()) }
+func ClearRequest(c Config) error { return atomicfile.Remove(c.requestFile()) }

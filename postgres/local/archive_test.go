@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -67,7 +68,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	// archives it again, which this archive rejects.
 	status := b.dir.Join("pg_wal", "archive_status", twice)
 	b.must(os.WriteFile(status+".ready", nil, 0o600))
-	b.must(fsutil.RemoveFile(status + ".done"))
+	b.must(atomicfile.Remove(status + ".done"))
 
 	b.must(b.Promote(t.Context(), ""))
 	b.must(b.Checkpoint(t.Context()))

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -36,7 +36,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if names != "" {
 		content += "synchronous_standby_names = '" + pgconf.Escape(names) + "'\n"
 	}
-	if _, err := fsutil.WriteFile(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
+	if _, err := atomicfile.Update(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
 		return 0, err
 	}
 	pid, err := s.dir.PostmasterPID()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
@@ -34,5 +35,5 @@ func PreserveEtcdData(e embedded.Config) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
-	return preserved, embedded.SyncDir(e.DataDir)
+	return preserved, atomicfile.Sync(e.DataDir)
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
@@ -105,5 +106,5 @@ func restore(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.L
 	if err := os.Rename(filepath.Join(staging, "member"), c.MemberDir()); err != nil {
 		return err
 	}
-	return errors.Join(os.Remove(staging), embedded.SyncDir(c.DataDir))
+	return errors.Join(os.Remove(staging), atomicfile.Sync(c.DataDir))
 }

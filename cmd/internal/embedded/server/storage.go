@@ -5,12 +5,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
@@ -115,7 +115,7 @@ func rotateSnapshots(dir string, now time.Time, save func(path string) error) er
 	for _, e := range entries {
 		taken, err := time.Parse(snapshotName, e.Name())
 		switch {
-		case strings.HasPrefix(e.Name(), ".tmp-"): // left by a crash
+		case atomicfile.IsTemporary(e.Name()): // left by a crash
 			_ = os.Remove(filepath.Join(dir, e.Name()))
 		case err != nil:
 		case now.Sub(taken).Abs() < snapshotInterval:

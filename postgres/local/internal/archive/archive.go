@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -268,7 +269,7 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 	status := a.dir.Join("pg_wal", "archive_status", file)
 	err := os.Rename(status+from, status+to)
 	if errors.Is(err, os.ErrNotExist) {
-		_, err = fsutil.WriteFile(status+to, nil, a.dir.FileMode())
+		_, err = atomicfile.Update(status+to, nil, a.dir.FileMode())
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -45,7 +46,7 @@ func (b *Bootstrapper) AbandonCluster(ctx context.Context) (kept string, err err
 		}
 	}
 	// Forget the abandoned cluster, so that another one can be bootstrapped here.
-	return kept, errors.Join(b.dir.RemoveMarker(datadir.SystemIDFile), fsutil.Sync(filepath.Dir(kept)))
+	return kept, errors.Join(b.dir.RemoveMarker(datadir.SystemIDFile), atomicfile.Sync(filepath.Dir(kept)))
 }
 
 // preserveExternalWALDir renames the external WAL directory, creates an empty one in its place, and points link to the

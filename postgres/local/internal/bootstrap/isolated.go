@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -42,12 +42,12 @@ func (b *Bootstrapper) recoverIsolated(ctx context.Context, c datadir.Control, r
 	for name, value := range c.Settings {
 		parameters[name] = strconv.Itoa(value)
 	}
-	if err := errors.Join(fsutil.RemoveFile(b.dir.Join("standby.signal")), fsutil.RemoveFile(b.dir.Join("recovery.signal"))); err != nil {
+	if err := errors.Join(atomicfile.Remove(b.dir.Join("standby.signal")), atomicfile.Remove(b.dir.Join("recovery.signal"))); err != nil {
 		return err
 	}
 	if recovery != nil {
 		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
-		if _, err := fsutil.WriteFile(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
+		if _, err := atomicfile.Update(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -109,7 +110,7 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 		return pgconf.IsRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
 	})
 	auto := b.dir.Join("postgresql.auto.conf")
-	if _, err := fsutil.WriteFile(auto, nil, b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.Update(auto, nil, b.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := b.recoverIsolated(ctx, c, recovery); err != nil {
@@ -123,12 +124,12 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 	if err := b.resetSuperuserPassword(ctx, other); err != nil {
 		return err
 	}
-	if _, err := fsutil.WriteFile(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.Update(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
 		return err
 	}
 	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
-		if err := fsutil.RemoveFile(b.dir.Join(name)); err != nil {
+		if err := atomicfile.Remove(b.dir.Join(name)); err != nil {
 			return err
 		}
 	}
@@ -150,7 +151,7 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 func (b *Bootstrapper) adoptAccessFiles() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(b.dir.ConfigDir, name)
-		err := errors.Join(fsutil.RemoveFile(path+datadir.OriginalSuffix), fsutil.RemoveFile(b.dir.Join(name+datadir.OriginalSuffix+".backup")))
+		err := errors.Join(atomicfile.Remove(path+datadir.OriginalSuffix), atomicfile.Remove(b.dir.Join(name+datadir.OriginalSuffix+".backup")))
 		if err != nil {
 			return err
 		}
@@ -161,7 +162,7 @@ func (b *Bootstrapper) adoptAccessFiles() error {
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
 			return strings.HasPrefix(line, "#")
 		})
-		if _, err := fsutil.WriteFile(path, []byte(strings.Join(lines, "")), b.dir.FileMode()); err != nil {
+		if _, err := atomicfile.Update(path, []byte(strings.Join(lines, "")), b.dir.FileMode()); err != nil {
 			return err
 		}
 	}
@@ -255,7 +256,7 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 	order.PutUint32(data[datadir.OffsetTimeline:], 1)
 	order.PutUint32(data[datadir.OffsetTimeline+4:], 1)
 	order.PutUint32(data[at.CRCOffset:], crc32.Checksum(data[:at.CRCOffset], crc32.MakeTable(crc32.Castagnoli)))
-	if _, err := fsutil.WriteFile(path, data, b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.Update(path, data, b.dir.FileMode()); err != nil {
 		return err
 	}
 	histories, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(b.dir.Join("pg_wal")), "*.history"))

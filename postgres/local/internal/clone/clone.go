@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -257,7 +258,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	if err := markSegmentsArchived(filepath.Join(dir, "pg_wal")); err != nil {
 		return external, err
 	}
-	if err := fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")); err != nil {
+	if err := atomicfile.Remove(filepath.Join(dir, "recovery.signal")); err != nil {
 		return external, err
 	}
 	return external, datadir.WriteStandbySignal(dir, datadir.CopiedSignalContent)
@@ -277,7 +278,7 @@ func markSegmentsArchived(walDir string) error {
 			return err
 		}
 		status := filepath.Join(walDir, "archive_status", filepath.Base(path)+".done")
-		if _, err := fsutil.WriteFile(status, nil, info.Mode().Perm()); err != nil {
+		if _, err := atomicfile.Update(status, nil, info.Mode().Perm()); err != nil {
 			return err
 		}
 	}
@@ -315,7 +316,7 @@ func (cl *Cloner) verifyBackup(ctx context.Context, dir string) error {
 // external directories must be swapped too, a marker records that the swap may be incomplete.
 func (cl *Cloner) installClone(w stagingDir, external ExternalDirs) error {
 	if w.inPlace {
-		return errors.Join(cl.SwapExternalDirs(external, w.Path), fsutil.Sync(w.Path))
+		return errors.Join(cl.SwapExternalDirs(external, w.Path), atomicfile.Sync(w.Path))
 	}
 	parent := filepath.Dir(cl.dir.Path)
 	if len(external) > 0 {
@@ -340,10 +341,10 @@ func (cl *Cloner) installClone(w stagingDir, external ExternalDirs) error {
 	if err := os.Rename(w.Path, cl.oldDataDir()); err != nil {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
-	if err := fsutil.Sync(parent); err != nil {
+	if err := atomicfile.Sync(parent); err != nil {
 		return err
 	}
-	err := fsutil.RenameExchange(cl.oldDataDir(), cl.dir.Path)
+	err := atomicfile.Exchange(cl.oldDataDir(), cl.dir.Path)
 	if err != nil {
 		err = cl.swapByRename()
 	}
@@ -351,7 +352,7 @@ func (cl *Cloner) installClone(w stagingDir, external ExternalDirs) error {
 		return fmt.Errorf("install the new data directory: %w", err)
 	}
 	cl.log.Info("replaced the data directory", "previous_copy", cl.oldDataDir())
-	return fsutil.Sync(parent)
+	return atomicfile.Sync(parent)
 }
 
 // swapByRename emulates RENAME_EXCHANGE with three renames, for file systems that lack it.

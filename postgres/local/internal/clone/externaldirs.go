@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -222,7 +223,7 @@ func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 // before anything moves. From then on, preservedPath exists only if it holds all of the original contents.
 func (cl *Cloner) preserveExternalDir(d externalDir, hasOldData bool) error {
 	if begun := cl.linkTargets()[d.preservedPath]; !begun && fsutil.Exists(d.preservedPath) {
-		if err := errors.Join(os.RemoveAll(d.preservedPath), fsutil.Sync(filepath.Dir(d.preservedPath))); err != nil {
+		if err := errors.Join(os.RemoveAll(d.preservedPath), atomicfile.Sync(filepath.Dir(d.preservedPath))); err != nil {
 			return err
 		}
 	}
@@ -241,7 +242,7 @@ func (cl *Cloner) preserveExternalDir(d externalDir, hasOldData bool) error {
 			return err
 		}
 	}
-	return errors.Join(os.Rename(original, d.preservedPath), fsutil.Sync(filepath.Dir(d.preservedPath)))
+	return errors.Join(os.Rename(original, d.preservedPath), atomicfile.Sync(filepath.Dir(d.preservedPath)))
 }
 
 // install moves the staged directory into place. It deletes what an interrupted clone has installed there.
@@ -249,5 +250,5 @@ func (d externalDir) install() error {
 	if isInnerStagingDir(d.stagingPath) {
 		return overwriteContents(d.path)
 	}
-	return errors.Join(os.RemoveAll(d.path), os.Rename(d.stagingPath, d.path), fsutil.Sync(filepath.Dir(d.path)))
+	return errors.Join(os.RemoveAll(d.path), os.Rename(d.stagingPath, d.path), atomicfile.Sync(filepath.Dir(d.path)))
 }

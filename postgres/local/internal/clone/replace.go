@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -71,7 +72,7 @@ func checkSelfContained(dir string) error {
 func (cl *Cloner) checkRenameExchange() error {
 	cl.CleanUpOnce() // It must not find these directories.
 	a, b := cl.newStagingPath(), cl.newStagingPath()
-	err := errors.Join(os.Mkdir(a, 0o700), os.Mkdir(b, 0o700), fsutil.RenameExchange(a, b), os.Remove(a), os.Remove(b))
+	err := errors.Join(os.Mkdir(a, 0o700), os.Mkdir(b, 0o700), atomicfile.Exchange(a, b), os.Remove(a), os.Remove(b))
 	if err != nil {
 		return fmt.Errorf("the file system cannot exchange directories: %w", err)
 	}
@@ -91,10 +92,10 @@ func (cl *Cloner) Replace(ctx context.Context, from postgres.Source, progress fu
 	if err := cl.stageReplacement(ctx, from, staging, progress); err != nil {
 		return errors.Join(err, os.RemoveAll(staging))
 	}
-	if err := fsutil.RenameExchange(staging, cl.dir.Path); err != nil {
+	if err := atomicfile.Exchange(staging, cl.dir.Path); err != nil {
 		return errors.Join(fmt.Errorf("install the new data directory: %w", err), os.RemoveAll(staging))
 	}
-	if err := fsutil.Sync(filepath.Dir(cl.dir.Path)); err != nil {
+	if err := atomicfile.Sync(filepath.Dir(cl.dir.Path)); err != nil {
 		return err
 	}
 	// The old data now has the name of a staging directory, so the next agent deletes it if this one exits first.

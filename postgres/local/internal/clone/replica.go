@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -50,7 +51,7 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 	if err := datadir.WriteStandbySignal(dir, string(content)+"\n"); err != nil {
 		return err
 	}
-	return errors.Join(fsutil.RemoveFile(filepath.Join(dir, "recovery.signal")), fsutil.Sync(dir), datadir.RestrictPermissions(dir))
+	return errors.Join(atomicfile.Remove(filepath.Join(dir, "recovery.signal")), atomicfile.Sync(dir), datadir.RestrictPermissions(dir))
 }
 
 // checkBackupHistory checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
@@ -100,6 +101,6 @@ func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.
 	if err != nil {
 		return err
 	}
-	_, err = fsutil.WriteFile(path, row[1], cl.dir.FileMode())
+	_, err = atomicfile.Update(path, row[1], cl.dir.FileMode())
 	return err
 }

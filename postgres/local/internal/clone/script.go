@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -89,7 +90,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 		return err
 	}
 	cl.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", cl.oldDataDir())
-	return fsutil.Sync(filepath.Dir(cl.dir.Path))
+	return atomicfile.Sync(filepath.Dir(cl.dir.Path))
 }
 
 // ValidateMethod validates the configuration of a method without running it.
@@ -151,7 +152,7 @@ func (cl *Cloner) MoveOldData() error {
 			return errors.Join(fmt.Errorf("cannot move the previous contents of %s aside: %w", link, err), cl.rollBackScript())
 		}
 	}
-	return fsutil.Sync(filepath.Dir(cl.dir.Path))
+	return atomicfile.Sync(filepath.Dir(cl.dir.Path))
 }
 
 // moveExternalDir renames the external directory at of dataDir. The link changes first, so that it tells
@@ -207,7 +208,7 @@ func (cl *Cloner) rollBackScript() error {
 		if err := fsutil.RemoveContent(cl.dir.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
+		return errors.Join(atomicfile.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
 	case markerScriptOldMoved:
 		return errors.Join(cl.restoreOldData(), cl.RemoveStagingLeftovers())
 	}
@@ -252,7 +253,7 @@ func (cl *Cloner) restoreOldData() error {
 		return err
 	}
 	cl.log.Info("restored the previous data directory after a replica creation script did not finish", "partial_output", half)
-	return errors.Join(fsutil.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
+	return errors.Join(atomicfile.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
 }
 
 // preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -55,13 +56,13 @@ func (w stagingDir) Remove() error {
 // MoveInto renames the finished directory to the data directory, which must be empty or missing.
 func (w stagingDir) MoveInto(dataDir string) error {
 	if w.inPlace {
-		return fsutil.Sync(w.Path)
+		return atomicfile.Sync(w.Path)
 	}
 	// The system call can replace an empty directory; os.Rename cannot.
 	if err := syscall.Rename(w.Path, dataDir); err != nil {
 		return errors.Join(fmt.Errorf("install the new data directory: %w", err), w.Remove())
 	}
-	return fsutil.Sync(filepath.Dir(dataDir))
+	return atomicfile.Sync(filepath.Dir(dataDir))
 }
 
 // RemoveStagingLeftovers deletes the staging directories and password files of an interrupted initdb or base backup

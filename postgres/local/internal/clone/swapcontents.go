@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -51,7 +52,7 @@ func moveContents(from, to string) error {
 			err = errors.Join(err, os.Rename(filepath.Join(from, name), filepath.Join(to, name)))
 		}
 	}
-	return errors.Join(err, fsutil.Sync(to), fsutil.Sync(from))
+	return errors.Join(err, atomicfile.Sync(to), atomicfile.Sync(from))
 }
 
 // swapContents replaces the contents of dir with those staged inside it. It calls between after moving the old ones out.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -23,7 +24,7 @@ func (d *Dir) BackUpConfigFiles() error {
 			continue
 		}
 		if err == nil {
-			_, err = fsutil.WriteFile(d.Join(name+".backup"), content, d.FileMode())
+			_, err = atomicfile.Update(d.Join(name+".backup"), content, d.FileMode())
 		}
 		if err != nil {
 			return err
@@ -48,7 +49,7 @@ func (d *Dir) RestoreConfigFiles() error {
 			if err != nil {
 				continue
 			}
-			if _, err := fsutil.WriteFile(path, content, d.FileMode()); err != nil {
+			if _, err := atomicfile.Update(path, content, d.FileMode()); err != nil {
 				return err
 			}
 			break

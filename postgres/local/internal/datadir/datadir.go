@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -131,14 +132,14 @@ func (d *Dir) Join(elem ...string) string {
 // SetStandbySignal durably creates or removes standby.signal, and always removes recovery.signal. It preserves the content of
 // an existing standby.signal; see PendingRecovery.
 func (d *Dir) SetStandbySignal(standby bool) error {
-	if err := fsutil.RemoveFile(d.Join("recovery.signal")); err != nil {
+	if err := atomicfile.Remove(d.Join("recovery.signal")); err != nil {
 		return err
 	}
 	if !standby {
-		return fsutil.RemoveFile(d.Join("standby.signal"))
+		return atomicfile.Remove(d.Join("standby.signal"))
 	}
 	if fsutil.Exists(d.Join("standby.signal")) {
-		return fsutil.Sync(d.Path)
+		return atomicfile.Sync(d.Path)
 	}
 	return WriteStandbySignal(d.Path, "")
 }
@@ -168,7 +169,7 @@ func WriteStandbySignal(dir, content string) error {
 	if err != nil {
 		return err
 	}
-	_, err = fsutil.WriteFile(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
+	_, err = atomicfile.Update(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
 	return err
 }
 

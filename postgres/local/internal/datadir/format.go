@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/versioned"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -33,6 +34,6 @@ func (d *Dir) CheckFormat() error {
 // recordFormat writes formatFile unless it is up to date. A failure is harmless, because a missing file means this version.
 func (d *Dir) recordFormat() {
 	if content, err := storedFormat.Marshal(struct{}{}); err == nil {
-		_, _ = fsutil.WriteFile(filepath.Join(d.StateDir, formatFile), append(content, '\n'), 0o600)
+		_, _ = atomicfile.Update(filepath.Join(d.StateDir, formatFile), append(content, '\n'), 0o600)
 	}
 }

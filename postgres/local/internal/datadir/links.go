@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -62,8 +63,8 @@ func RetargetLinks(dataDir, from, to string) error {
 			continue
 		}
 		temp := filepath.Join(filepath.Dir(link), ".relink.tmp")
-		if err := errors.Join(fsutil.RemoveFile(temp), os.Symlink(to, temp), os.Rename(temp, link),
-			fsutil.Sync(filepath.Dir(link))); err != nil {
+		if err := errors.Join(atomicfile.Remove(temp), os.Symlink(to, temp), os.Rename(temp, link),
+			atomicfile.Sync(filepath.Dir(link))); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -134,7 +135,7 @@ func (d *Dir) SavePendingRecovery(r PendingRecovery) error {
 	if err := WriteStandbySignal(d.Path, string(data)+"\n"); err != nil {
 		return err
 	}
-	return fsutil.RemoveFile(d.Join("recovery.signal"))
+	return atomicfile.Remove(d.Join("recovery.signal"))
 }
 
 // isLeftoverTarget reports whether the recovery target in postgresql.auto.conf of the stopped standby in dir is a

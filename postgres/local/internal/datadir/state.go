@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -26,7 +27,7 @@ func (d *Dir) WriteMarker(name, text string) error {
 	if err := d.WriteStateFile(name, []byte(text+"\n")); err != nil {
 		return fmt.Errorf("write marker file: %w", err)
 	}
-	return d.StateDisk.Do(func() error { return fsutil.Sync(filepath.Dir(d.StateDir)) })
+	return d.StateDisk.Do(func() error { return atomicfile.Sync(filepath.Dir(d.StateDir)) })
 }
 
 // WriteStateFile writes a file in StateDir.
@@ -36,14 +37,14 @@ func (d *Dir) WriteStateFile(name string, content []byte) error {
 			return fmt.Errorf("create state directory: %w", err)
 		}
 		d.recordFormat()
-		_, err := fsutil.WriteFile(filepath.Join(d.StateDir, name), content, 0o600)
+		_, err := atomicfile.Update(filepath.Join(d.StateDir, name), content, 0o600)
 		return err
 	})
 }
 
 // RemoveMarker durably removes a marker file. A missing one is not an error.
 func (d *Dir) RemoveMarker(name string) error {
-	return d.StateDisk.Do(func() error { return fsutil.RemoveFile(filepath.Join(d.StateDir, name)) })
+	return d.StateDisk.Do(func() error { return atomicfile.Remove(filepath.Join(d.StateDir, name)) })
 }
 
 // ReadMarker reads a marker file. An unreadable marker counts as found.

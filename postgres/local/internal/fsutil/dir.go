@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // LinkTarget returns the absolute target of a symbolic link, and false if path is not one.
@@ -65,12 +67,12 @@ func MoveAndLink(dir, target string) error {
 		if err != nil {
 			return err
 		}
-		return Sync(path)
+		return atomicfile.Sync(path)
 	})
 	if err := errors.Join(err, os.Chmod(target, 0o700)); err != nil {
 		return err
 	}
-	return errors.Join(os.RemoveAll(dir), os.Symlink(target, dir), Sync(filepath.Dir(dir)))
+	return errors.Join(os.RemoveAll(dir), os.Symlink(target, dir), atomicfile.Sync(filepath.Dir(dir)))
 }
 
 // NearestExistingDir returns dir or its nearest existing ancestor.

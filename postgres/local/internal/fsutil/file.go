@@ -1,47 +1,19 @@
-// Package fsutil provides durable writes and other file system operations. It knows nothing of PostgreSQL.
+// Package fsutil provides file system operations other than those of package atomicfile. It knows nothing of
+// PostgreSQL.
 package fsutil
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// WriteFile replaces a file atomically and durably: it writes and syncs a temporary file, renames it, and syncs the
-// directory. It does nothing if the file already has the content and mode.
-func WriteFile(path string, content []byte, mode fs.FileMode) (changed bool, err error) {
-	info, err := os.Lstat(path)
-	if err == nil && info.Mode().IsRegular() && info.Mode().Perm() == mode {
-		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, content) {
-			return false, nil
-		}
-	}
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".tmp")
-	if err != nil {
-		return false, fmt.Errorf("write %s: %w", path, StripPath(err))
-	}
-	temp := f.Name()
-	_, err = f.Write(content)
-	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(temp, path)
-	}
-	if err != nil {
-		_ = os.Remove(temp)
-		return false, fmt.Errorf("write %s: %w", path, StripPath(err))
-	}
-	return true, Sync(dir)
-}
-
-// StripPath strips the path from a file error. The random name of a temporary file would make one recurring problem
-// look like many.
+// StripPath strips the path from a file error.
 func StripPath(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError
@@ -52,31 +24,6 @@ func StripPath(err error) error {
 		return link.Err
 	}
 	return err
-}
-
-// Sync fsyncs a directory or a file.
-func Sync(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("sync: %w", err)
-	}
-	err = errors.Join(d.Sync(), d.Close())
-	if err != nil {
-		return fmt.Errorf("sync %s: %w", dir, err)
-	}
-	return nil
-}
-
-// RemoveFile durably removes a file. A missing file is not an error.
-func RemoveFile(path string) error {
-	err := os.Remove(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("remove file: %w", err)
-	}
-	return Sync(filepath.Dir(path))
 }
 
 // Exists reports whether path exists, without following a final symbolic link.
@@ -158,7 +105,7 @@ func AppendLines(path string, lines ...string) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	return errors.Join(AppendText(path, "\n"+strings.Join(lines, "\n")+"\n"), Sync(path))
+	return errors.Join(AppendText(path, "\n"+strings.Join(lines, "\n")+"\n"), atomicfile.Sync(path))
 }
 
 // SameFile reports whether two paths resolve to the same file or directory.

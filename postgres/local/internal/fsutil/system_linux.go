@@ -45,11 +45,6 @@ func OwnerOf(info os.FileInfo) int {
 	return -1
 }
 
-// RenameExchange swaps two paths atomically.
-func RenameExchange(a, b string) error {
-	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
-}
-
 // SyncFileSystem flushes the whole file system of dir. For thousands of small files, that is much faster than a sync of
 // each.
 func SyncFileSystem(dir string) error {

@@ -22,9 +22,6 @@ func IsWritable(string) bool { return false }
 // OwnerOf returns -1.
 func OwnerOf(os.FileInfo) int { return -1 }
 
-// RenameExchange is not supported.
-func RenameExchange(_, _ string) error { return osproc.ErrUnsupported }
-
 // SyncFileSystem is not supported.
 func SyncFileSystem(string) error { return osproc.ErrUnsupported }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -287,7 +287,7 @@ func (cl *Client) WriteReceiverPassFile() error {
 	if len(lines) == 0 {
 		return nil
 	}
-	if _, err := fsutil.WriteFile(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	if _, err := atomicfile.Update(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write password file: %w", err)
 	}
 	return nil

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // ReceiverService names the entry of libpq's connection service file that holds the WAL receiver's identity when
@@ -41,7 +41,7 @@ func (cl *Client) writeServiceFile() error {
 	}
 	text := fmt.Appendf(nil, "[%s]\napplication_name=%s\npassfile=%s\n", ReceiverService,
 		postgres.ApplicationName(cl.cfg.Name), cl.cfg.PGPass)
-	if _, err := fsutil.WriteFile(filepath.Join(cl.dir.StateDir, "pg_service.conf"), text, 0o600); err != nil {
+	if _, err := atomicfile.Update(filepath.Join(cl.dir.StateDir, "pg_service.conf"), text, 0o600); err != nil {
 		return fmt.Errorf("write connection service file: %w", err)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -134,7 +135,7 @@ func (w *Files) saveDiverged(ctx context.Context, root, name string, rep diverge
 			return err
 		}
 		to := filepath.Join(temp, file)
-		if err := errors.Join(fsutil.CopyFile(to, w.dir.WALFile(file)), fsutil.Sync(to)); err != nil {
+		if err := errors.Join(fsutil.CopyFile(to, w.dir.WALFile(file)), atomicfile.Sync(to)); err != nil {
 			return err
 		}
 	}
@@ -142,11 +143,11 @@ func (w *Files) saveDiverged(ctx context.Context, root, name string, rep diverge
 	if err != nil {
 		return err
 	}
-	if _, err := fsutil.WriteFile(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
+	if _, err := atomicfile.Update(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(root, name)); err != nil {
 		return err
 	}
-	return fsutil.Sync(root)
+	return atomicfile.Sync(root)
 }

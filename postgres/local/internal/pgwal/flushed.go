@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -62,7 +62,7 @@ func (w *Files) flushedPath() string { return filepath.Join(w.dir.StateDir, flus
 func (w *Files) saveFlushed(at wal.Position) error {
 	content, err := json.Marshal(at)
 	if err == nil {
-		_, err = fsutil.WriteFile(w.flushedPath(), content, 0o600)
+		_, err = atomicfile.Update(w.flushedPath(), content, 0o600)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
@@ -140,7 +141,7 @@ func duplicate(ctx context.Context, from, to string, mayLink bool) error {
 		return err
 	}
 	existing := fsutil.NearestExistingDir(filepath.Dir(to))
-	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), fsutil.RemoveFile(to)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), atomicfile.Remove(to)); err != nil {
 		return err
 	}
 	if !mayLink || os.Link(from, to) != nil {
@@ -149,13 +150,13 @@ func duplicate(ctx context.Context, from, to string, mayLink bool) error {
 		}
 		err := errors.Join(fsutil.CopyFile(to, from), os.Chmod(to, info.Mode()), os.Chtimes(to, time.Time{}, info.ModTime()))
 		if err != nil {
-			return errors.Join(err, fsutil.RemoveFile(to))
+			return errors.Join(err, atomicfile.Remove(to))
 		}
 	}
 	for path := to; path != existing; path = filepath.Dir(path) {
-		if err := fsutil.Sync(path); err != nil {
+		if err := atomicfile.Sync(path); err != nil {
 			return err
 		}
 	}
-	return fsutil.Sync(existing)
+	return atomicfile.Sync(existing)
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
@@ -96,7 +96,7 @@ func (m *Manager) writeAutoConf(wanted, usable map[string]string) (changed bool,
 			aside = append(aside, name)
 		}
 	}
-	if changed, err = fsutil.WriteFile(path, []byte(b.String()), m.dir.FileMode()); changed && len(aside) > 0 {
+	if changed, err = atomicfile.Update(path, []byte(b.String()), m.dir.FileMode()); changed && len(aside) > 0 {
 		m.log.Warn("commented out rejected settings in postgresql.auto.conf", "names", aside)
 	}
 	if changed && len(removed) > 0 {

@@ -15,9 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
@@ -61,7 +61,7 @@ func (m *Manager) newDryRun(c *configChange, name string) (*dryRun, error) {
 			return nil, err
 		}
 	}
-	if _, err := fsutil.WriteFile(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
+	if _, err := atomicfile.Update(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
 		return nil, err
 	}
 	return r, r.linkUserFiles()

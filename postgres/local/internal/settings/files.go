@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -135,7 +136,7 @@ func (m *Manager) ensureBaseConfig() error {
 	}
 	// Without this file, the server would log its absence at every reload.
 	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFile()); !fsutil.Exists(path) {
-		if _, err := fsutil.WriteFile(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
+		if _, err := atomicfile.Update(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
 			return err
 		}
 	}
@@ -147,9 +148,9 @@ func (m *Manager) ensureBaseConfig() error {
 		if err := os.Rename(m.dir.ConfigFile(), m.dir.BaseConfigFile()); err != nil {
 			return fmt.Errorf("preserve the original configuration file: %w", err)
 		}
-		return fsutil.Sync(m.dir.ConfigDir)
+		return atomicfile.Sync(m.dir.ConfigDir)
 	}
 	m.log.Warn("base configuration file is missing; creating an empty one", "file", m.dir.BaseConfigFile())
-	_, err = fsutil.WriteFile(m.dir.BaseConfigFile(), nil, m.dir.FileMode())
+	_, err = atomicfile.Update(m.dir.BaseConfigFile(), nil, m.dir.FileMode())
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -119,7 +120,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 		f.include = c.paths.includePath
 		if now, e := os.ReadFile(c.paths.baseConf); e != nil || string(now) != base {
 			f.include = m.dir.ConfigBaseName + ".base.last.conf"
-			note(fsutil.WriteFile(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
+			note(atomicfile.Update(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
 		}
 	}
 	note(m.installAutoConf(c, p.withPrefix(itemAlterSystem)))
@@ -135,7 +136,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 	if err := m.installTimelines(c, f); err != nil {
 		return changed, err
 	}
-	note(fsutil.WriteFile(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
+	note(atomicfile.Update(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
 	return changed, err
 }
 
@@ -153,7 +154,7 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 	if path != own {
 		instead := filepath.Join(m.dir.ConfigDir, "pg_"+parameter+".last.conf")
 		if !same || fsutil.Exists(instead) {
-			note(fsutil.WriteFile(instead, []byte(content), m.dir.FileMode()))
+			note(atomicfile.Update(instead, []byte(content), m.dir.FileMode()))
 		}
 		if !same {
 			return instead
@@ -168,12 +169,12 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 		if !pgconf.IsGenerated(content) { // the file is not being replaced by the settings, but reverted
 			suffix = datadir.RefusedSuffix
 		}
-		if _, err := fsutil.WriteFile(own+suffix, now, m.dir.FileMode()); err != nil {
+		if _, err := atomicfile.Update(own+suffix, now, m.dir.FileMode()); err != nil {
 			note(false, err)
 			return own
 		}
 	}
-	note(fsutil.WriteFile(own, []byte(content), m.dir.FileMode()))
+	note(atomicfile.Update(own, []byte(content), m.dir.FileMode()))
 	return own
 }
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -245,7 +245,7 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 	if err := os.Mkdir(temp, info.Mode().Perm()); err != nil {
 		return err
 	}
-	if _, err := fsutil.WriteFile(filepath.Join(temp, "state"), state, m.dir.FileMode()); err != nil {
+	if _, err := atomicfile.Update(filepath.Join(temp, "state"), state, m.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(final); err != nil {
@@ -254,7 +254,7 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 	if err := os.Rename(temp, final); err != nil {
 		return err
 	}
-	return fsutil.Sync(all)
+	return atomicfile.Sync(all)
 }
 
 // enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do

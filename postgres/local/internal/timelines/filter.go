@@ -15,9 +15,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // These names and values are shared with filter.sh.
@@ -49,7 +49,7 @@ var filterTemplate string
 func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
 	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quote(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
-	_, err := fsutil.WriteFile(dir.Join(FilterScript), []byte(script), dir.FileMode())
+	_, err := atomicfile.Update(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -30,7 +31,7 @@ func Newest(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
 
 // Reserve makes the next promotion skip a timeline number.
 func Reserve(dir *datadir.Dir, tl wal.Timeline) error {
-	_, err := fsutil.WriteFile(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
+	_, err := atomicfile.Update(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
 	return err
 }
 
@@ -58,7 +59,7 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 		if !isAncestor {
 			content = placeholder
 		}
-		changed, err := fsutil.WriteFile(historyPath(dir, tl), []byte(content), dir.FileMode())
+		changed, err := atomicfile.Update(historyPath(dir, tl), []byte(content), dir.FileMode())
 		if needsArchiving := archive && isAncestor; changed && needsArchiving {
 			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryName(tl)+".ready"), nil, dir.FileMode())
 		}
@@ -76,7 +77,7 @@ func writeMissing(dir *datadir.Dir, contents map[wal.Timeline]string, last wal.T
 		if isNeeded := tl <= last && content != ""; !isNeeded || fsutil.Exists(historyPath(dir, tl)) {
 			continue
 		}
-		if _, err := fsutil.WriteFile(historyPath(dir, tl), []byte(content), dir.FileMode()); err != nil {
+		if _, err := atomicfile.Update(historyPath(dir, tl), []byte(content), dir.FileMode()); err != nil {
 			return err
 		}
 	}
@@ -129,7 +130,7 @@ func removeAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(wal.HistoryF
 		if err != nil || !unwanted(wal.HistoryFile{Timeline: tl, Content: string(content)}) {
 			return err
 		}
-		if err := fsutil.RemoveFile(historyPath(dir, tl)); err != nil {
+		if err := atomicfile.Remove(historyPath(dir, tl)); err != nil {
 			return err
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -50,9 +50,9 @@ func labelFile(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	case string(old):
 		return nil
 	case "":
-		return fsutil.RemoveFile(path)
+		return atomicfile.Remove(path)
 	}
-	_, err = fsutil.WriteFile(path, []byte(content), dir.FileMode())
+	_, err = atomicfile.Update(path, []byte(content), dir.FileMode())
 	return err
 }
 

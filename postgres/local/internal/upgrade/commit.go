@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -144,7 +145,7 @@ func moveEntries(from, to string, except ...string) error {
 			return err
 		}
 	}
-	return errors.Join(fsutil.Sync(to), fsutil.Sync(from))
+	return errors.Join(atomicfile.Sync(to), atomicfile.Sync(from))
 }
 
 // externalWALDir returns the separate WAL directory of the old cluster, and the directory in which its content is
@@ -175,10 +176,10 @@ func vacateWALDir(l layout) error {
 	if err := moveEntries(dir, preserved, "lost+found", oldSuffix(l.from)); err != nil {
 		return err
 	}
-	if err := fsutil.Sync(filepath.Dir(preserved)); err != nil {
+	if err := atomicfile.Sync(filepath.Dir(preserved)); err != nil {
 		return err
 	}
-	_, err := fsutil.WriteFile(done, nil, 0o600)
+	_, err := atomicfile.Update(done, nil, 0o600)
 	return err
 }
 
@@ -197,7 +198,7 @@ func fillWALDir(l layout) error {
 			return err
 		}
 	}
-	return errors.Join(os.Symlink(dir, link), fsutil.Sync(l.newDir()))
+	return errors.Join(os.Symlink(dir, link), atomicfile.Sync(l.newDir()))
 }
 
 // copyTree durably copies the content of a directory to another one, with its permissions. It replaces existing files.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -95,7 +96,7 @@ func removeDir(dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	return fsutil.Sync(filepath.Dir(dir))
+	return atomicfile.Sync(filepath.Dir(dir))
 }
 
 // rename durably renames a file or directory. Unlike os.Rename, it replaces an empty directory.
@@ -103,7 +104,7 @@ func rename(from, to string) error {
 	if err := syscall.Rename(from, to); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
-	return errors.Join(fsutil.Sync(filepath.Dir(to)), fsutil.Sync(filepath.Dir(from)))
+	return errors.Join(atomicfile.Sync(filepath.Dir(to)), atomicfile.Sync(filepath.Dir(from)))
 }
 
 // syncCluster flushes the file systems of a data directory and its tablespaces.

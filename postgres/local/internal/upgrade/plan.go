@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -71,7 +71,7 @@ func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
 
 func (p plan) save(path string) error {
 	content, _ := json.Marshal(p) // it has only strings and numbers
-	_, err := fsutil.WriteFile(path, content, 0o600)
+	_, err := atomicfile.Update(path, content, 0o600)
 	return err
 }
 

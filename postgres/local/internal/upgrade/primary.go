@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -45,7 +46,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 		return record.Result, err
 	}
 	// With the guard's standby.signal, pg_upgrade's start of the old server would turn it into a standby.
-	if err := fsutil.RemoveFile(filepath.Join(l.old, "standby.signal")); err != nil {
+	if err := atomicfile.Remove(filepath.Join(l.old, "standby.signal")); err != nil {
 		return record.Result, err
 	}
 	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from, original: true}

@@ -15,9 +15,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -155,7 +155,7 @@ func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) e
 // ctx has ended.
 func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f func() error) error {
 	// The file of a killed server would pass for that of this one.
-	if err := fsutil.RemoveFile(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
+	if err := atomicfile.Remove(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
 		return err
 	}
 	serverCtx, kill := context.WithCancel(context.WithoutCancel(ctx))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -29,7 +30,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := fsutil.RemoveFile(l.planFile()); err != nil {
+	if err := atomicfile.Remove(l.planFile()); err != nil {
 		return err
 	}
 	if err := u.stopLeftoverProcesses(ctx); err != nil {

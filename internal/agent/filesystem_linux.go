@@ -2,11 +2,6 @@ package agent
 
 import "golang.org/x/sys/unix"
 
-// swapFiles swaps two files atomically.
-func swapFiles(a, b string) error {
-	return unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE)
-}
-
 // onDifferentFileSystems reports whether both paths exist and are on different file systems.
 func onDifferentFileSystems(a, b string) bool {
 	var one, other unix.Stat_t

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package atomicfile
+
+import "errors"
+
+// Exchange is not supported on this platform.
+func Exchange(_, _ string) error { return errors.ErrUnsupported }
