@@ -11,9 +11,10 @@ import (
 	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// Acquire returns the step of rules R4, R5 and R6. One transaction writes the record with the next epoch and this node's
-// nonce, and writes the leader key. The previous holder's key is replaced in that transaction, never earlier. fresh
-// indicates a new cluster: the initialize key is absent or is this node's claim (R4d).
+// Acquire returns the step that acquires the lease (rules R4 to R6). One transaction writes the record with the next epoch
+// and this node's nonce, and writes the leader key. If the previous holder's key were deleted earlier, a Patroni member
+// could take it while that holder renews once more. fresh indicates a new cluster: the initialize key is absent or is this
+// node's claim.
 func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Duration, fresh bool) (Step, error) {
 	if t := l.CheckAcquire(now, fresh); !t.Allowed {
 		return Step{}, fmt.Errorf("%w: %s", ErrMayNotAcquire, t.Why)
@@ -52,20 +53,21 @@ const (
 	// EvidenceUnanimous means that every member has read the record, and none has an open epoch or an active grant. No
 	// holder can be running, so no failsafe votes are needed.
 	EvidenceUnanimous
-	// EvidenceNone means that the record may come from a backup, so its acquisition begins a new incarnation.
+	// EvidenceNone means that the record may come from a backup. Its epoch may then have been used already, so an
+	// acquisition marks the record as a new line of history (see Revision).
 	EvidenceNone
 )
 
 // SetEvidence sets the Evidence for the last observed record.
 func (l *Lease) SetEvidence(e Evidence) { l.evidence = e }
 
-// AcquireCheck is the result of evaluating rule R4.
+// AcquireCheck says whether the lease is available to this node.
 type AcquireCheck struct {
 	Allowed bool
 	// In is the time until the acquisition is allowed if nothing changes. It is 0 if Allowed is set or waiting is not
 	// sufficient.
 	In time.Duration
-	// NeedVotes indicates that rule R4 is satisfied and only failsafe votes are missing (R13); see Ballot.
+	// NeedVotes indicates that the lease has expired and only failsafe votes are missing; see Ballot.
 	NeedVotes bool
 	// SoleCandidate indicates that no other node may acquire this record by waiting: it is paused, and was written under a
 	// previous guard of this node.
@@ -74,7 +76,8 @@ type AcquireCheck struct {
 	Why string
 }
 
-// CheckAcquire evaluates whether rule R4 allows an acquisition now. See Acquire for fresh.
+// CheckAcquire evaluates whether the previous holder has certainly stopped acknowledging commits, so that the lease may be
+// acquired now (rule R4). See Acquire for fresh.
 func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 	switch {
 	case !l.hasObserved:
@@ -133,9 +136,10 @@ func (l *Lease) checkTTLElapsed(now, ttl time.Duration, what string) AcquireChec
 	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s; waited the full %v ttl", what, ttl)}
 }
 
-// leaderKeyRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to
-// the session in that holder's record.
+// leaderKeyRemovable reports whether the leader key names the previous holder and is bound to the session in that holder's
+// record. A key that only has the same name may belong to a Patroni member that has replaced that holder, and removing it
+// would create a second primary (rule R5).
 func (l *Lease) leaderKeyRemovable() bool {
-	r := l.record
-	return r.Epoch != 0 && l.leaderItem.Session != "" && string(l.leaderItem.Value) == r.Holder && l.leaderItem.Session == r.Session
+	hasHolderSession := l.leaderItem.Session != "" && l.leaderItem.Session == l.record.Session
+	return l.record.Epoch != 0 && string(l.leaderItem.Value) == l.record.Holder && hasHolderSession
 }

@@ -46,7 +46,8 @@ type pendingRenewal struct {
 }
 
 // SetDesiredList sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
-// changes the list (R12). Until the first call, the list stays unchanged.
+// changes the list. After a larger change, the holder and a candidate could each find a quorum in a different list (rule
+// R12). Until the first call, the list stays unchanged.
 func (l *Lease) SetDesiredList(want FailsafeList) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
@@ -99,8 +100,9 @@ func (l *Lease) trackPendingRenewal(r Record) {
 	}
 }
 
-// possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. R12
-// requires a quorum of grants in both the old and the new list.
+// possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. After a
+// renewal with an unknown outcome, a candidate may be collecting votes in either the old or the new list, so the holder
+// needs a quorum of grants in both (rule R12).
 func (l *Lease) possibleLists() (lists []FailsafeList, ttl time.Duration) {
 	lists, ttl = []FailsafeList{l.record.FailsafeList()}, time.Duration(l.record.TTL)
 	for _, s := range l.pendingRenewals {
@@ -109,7 +111,7 @@ func (l *Lease) possibleLists() (lists []FailsafeList, ttl time.Duration) {
 	return lists, ttl
 }
 
-// GrantRequest asks a member for a failsafe grant (R12).
+// GrantRequest asks a member for a failsafe grant: its promise not to let another member acquire the lease for a while.
 type GrantRequest struct {
 	Holder string  // member name, for messages
 	Nonce  string  // identifies the holder's guard
@@ -117,11 +119,12 @@ type GrantRequest struct {
 	TTL    Seconds // duration of the grant, on the granting member's clock
 }
 
-// VoteRequest asks a member for a vote (R13).
+// VoteRequest asks a member for a vote: its confirmation that it has no active grant, and will give none to the holder
+// that the candidate is about to replace.
 type VoteRequest struct {
 	Candidate string
 	Stamp     Stamp   // the version of the record that will be replaced
-	TTL       Seconds // how long the candidate has to wait under R4b or R4d; 0 if unknown
+	TTL       Seconds // how long the candidate has to wait for the lease to expire; 0 if unknown
 }
 
 // GrantRound is one round of grant requests. The caller owns it until FinishGrantRound. It is not safe for concurrent
@@ -262,12 +265,13 @@ func (r *GrantRound) membersByConsent(yes bool) []string {
 // FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the
 // deadline. It returns the deadline to pass to the guard, or 0 if there is no extension.
 //
-// Safety (R12): Sent precedes the first request, so every grant lasts longer on its member's clock than the deadline
-// does on this one. A candidate needs votes from members without an active grant (R13). The quorum is required in the
-// lists from the start of the round and in the current ones, because a list sent meanwhile may already be in the
-// record.
+// Safety: Sent precedes the first request, so every grant lasts longer on its member's clock than the deadline does on
+// this one. A candidate needs votes from members without an active grant, so it cannot acquire the lease before that
+// deadline (rules R12, R13). The quorum is required in the lists from the start of the round and in the current ones,
+// because a list sent meanwhile may already be in the record.
 func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
-	if !l.epochOpen || !l.holdsRecord() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
+	isCurrentRound := r.Epoch == l.epoch && r.Request.Nonce == l.id.Nonce
+	if !l.epochOpen || !l.holdsRecord() || !isCurrentRound {
 		return 0
 	}
 	lists, ttl := l.possibleLists()
@@ -283,8 +287,8 @@ func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
 }
 
 // SetFailsafe records whether failsafe mode is on in the configuration. If it is off, a candidate needs no votes; that
-// is how an operator declares the holder dead. Members then stop giving grants, and the waiting time of R4 restarts, so
-// that those who see the change have stopped before any acquisition.
+// is how an operator declares the holder dead. Members then stop giving grants, and the wait for the lease to expire
+// starts again. Otherwise a candidate could acquire the lease while a grant from just before the change still lasts.
 func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	if l.failsafeEnabled && !on {
 		l.versionFirstSeenAt = now
@@ -298,7 +302,8 @@ func (l *Lease) SetListCopy(members []string) {
 	l.listCopy = slices.Sorted(slices.Values(members))
 }
 
-// Ballot describes the votes that rule R13 requires to replace the last read version of the record.
+// Ballot describes the votes that a candidate needs to replace the last read version of the record. Without them, the
+// holder could still be running on grants (rule R13).
 type Ballot struct {
 	Version dcs.Version
 	Request VoteRequest
@@ -319,8 +324,9 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	case !l.failsafeEnabled, !l.hasObserved, isNewCluster, l.evidence == EvidenceUnanimous:
 		return Ballot{}, false
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
-		// R4d with R13. The copy does not say whether the list is unanimous, so the larger quorum applies. The stamp closes
-		// every known epoch; a member that knows a later one refuses.
+		// Without a record, the members in the failsafe key vote. That key does not say whether the list is unanimous,
+		// so the larger quorum of votes applies. The holder is unknown too, so the voters promise to refuse grants for
+		// every epoch that this node knows. A member that knows a later epoch does not vote.
 		b.Request.Stamp = Stamp{l.highestEpoch(), math.MaxUint64}
 		b.Request.TTL = Seconds(l.configuredTTL)
 		list = FailsafeList{Members: l.listCopy}
@@ -365,7 +371,8 @@ func (l *Lease) AddVotes(version dcs.Version, members ...string) {
 	}
 }
 
-// applyVoteRule applies rule R13 to an acquisition that R4b or R4d allows.
+// applyVoteRule adds the need for votes to an acquisition that relies on the expiry of the lease. In failsafe mode, the
+// expiry does not prove that the holder has stopped (rule R13).
 func (l *Lease) applyVoteRule(t AcquireCheck, fresh bool) AcquireCheck {
 	b, needed := l.Ballot(fresh)
 	if !t.Allowed || !needed {

@@ -11,10 +11,10 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Lease is one node's state machine for rules R1 to R11 of the lease protocol. It performs no I/O and reads no clock.
-// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or
-// DropOrphanLeaderKey, commits the step's transaction, and reports the outcome to RecordOutcome. The simulator runs the
-// same code.
+// Lease is one node's state machine for acquiring, renewing and releasing the lease (rules R1 to R11). It performs no
+// I/O and reads no clock. The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire,
+// Release or DropOrphanLeaderKey, commits the step's transaction, and reports the outcome to RecordOutcome. The
+// simulator runs the same code.
 //
 // All times are on one monotonic clock of this process. Lease is not safe for concurrent use: the HA loop owns it, so
 // that a stalled loop stops renewing.
@@ -24,13 +24,14 @@ import (
 type Lease struct {
 	id Identity
 
-	// The epoch of this process's guard. open is false once a release has been sent, whatever its outcome (R8).
+	// The epoch of this process's guard. epochOpen is false once a release has been sent, because even a release
+	// without a response may be applied later (rule R8).
 	epoch         uint64
 	epochOpen     bool
 	deadline      time.Duration
 	lastRenewedAt time.Duration // start of the last successful renewal
 	// ownLeaderKeyVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that
-	// version counts as ours (R6).
+	// version counts as ours, because a delayed release of an earlier epoch can still delete any other (rule R6).
 	ownLeaderKeyVersion dcs.Version
 	ownLeaderKeySession string
 
@@ -40,7 +41,7 @@ type Lease struct {
 	record             Record
 	recordErr          error
 	versionFirstSeenAt time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
-	firstSeenVersion   dcs.Version   // the version that since refers to
+	firstSeenVersion   dcs.Version   // the version that versionFirstSeenAt refers to
 	epochFirstSeenAt   time.Duration // when the record's epoch was first observed
 	leaderItem         dcs.Item      // zero when absent
 
@@ -80,7 +81,9 @@ func NewLease(id Identity) *Lease { return &Lease{id: id} }
 // come from the guard, never from the record. open must be false if the deadline has passed.
 func (l *Lease) ResumeEpoch(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.epochOpen, l.deadline = epoch, open, deadline
-	l.ownLeaderKeyVersion, l.ownLeaderKeySession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
+	// The earlier process bound the leader key to a session that nothing renews any more, so the key must be written
+	// again.
+	l.ownLeaderKeyVersion, l.ownLeaderKeySession = dcs.Absent, ""
 }
 
 // SetConfiguredTTL records the configured ttl, for which a candidate waits if there is no record (R4d).
@@ -89,13 +92,13 @@ func (l *Lease) SetConfiguredTTL(ttl time.Duration) { l.configuredTTL = min(ttl,
 // SetPaused sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
 //
 // The record is marked before the guard drops its deadline, and the guard has a deadline again before the mark is
-// removed (Step.Shorten, as for a lower ttl in R10). So whenever a guard may have no deadline, the newest record is
+// removed (see Step.Shorten). So whenever a guard may have no deadline, the newest record is
 // marked. Such a record does not expire (but see AllowAcquirePaused), because the holder's agent may be dead and never
 // see the pause end.
 func (l *Lease) SetPaused(on bool) { l.paused = on }
 
-// AllowAcquirePaused sets whether a paused record expires like any other. The caller enables it when an operator, who knows
-// that the holder is gone, has named this node.
+// AllowAcquirePaused sets whether a paused record expires like any other. The caller enables it when an operator, who
+// knows that the holder is gone, has named this node.
 func (l *Lease) AllowAcquirePaused(on bool) { l.mayAcquirePaused = on }
 
 // SetPredecessor records the newest revision that this member knows from its own disk. The next acquisition has a higher
@@ -161,9 +164,11 @@ type Step struct {
 	// Sent is the time just before the first request of the sequence, including the session renewal. The deadline
 	// counts from it, so that a slow response cannot extend the lease.
 	Sent time.Duration
-	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent (R10).
+	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent. If the response
+	// to a write with a lower ttl were lost, the holder would otherwise serve longer than candidates wait (rule R10).
 	Shorten time.Duration
-	// ChangesList indicates that the guard must have the new Memo before the transaction is sent (R11).
+	// ChangesList indicates that the guard must have the new Memo before the transaction is sent. The next agent would
+	// otherwise request grants from a failsafe list that is no longer in effect (rule R11).
 	ChangesList bool
 
 	kind            stepKind
@@ -172,8 +177,9 @@ type Step struct {
 	writesLeaderKey bool
 }
 
-// Renew returns the step of rule R1. The caller has just renewed session, whose ttl must not be shorter than ttl, and
-// sent is the time just before that. note replaces the record's metadata unless it is nil.
+// Renew returns the step that renews the lease (rule R1). The caller has just renewed session, and sent is the time just
+// before that. The session's ttl must not be shorter than ttl, or the leader key could expire first and let a Patroni
+// member take over. meta replaces the record's metadata unless it is nil.
 //
 // The transaction is conditional on both keys, so success proves that the leader key is ours. Either it has the version
 // that this process wrote in this epoch, or the step writes it because it was absent or left from an earlier epoch or
@@ -215,8 +221,9 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
 
-// checkMayAdvance returns an error unless this node may write the next record of its epoch. A record that was written back
-// may hide a successor. Advancing it would bring back the standbys that have disconnected for that successor (R15, R17).
+// checkMayAdvance returns an error unless this node may write the next record of its epoch. If the record was written back
+// after the DCS had lost it, the synchronous standbys may have replaced this node in the meantime. A new write would make
+// them reconnect to it, and two primaries could acknowledge commits (rules R15, R17).
 func (l *Lease) checkMayAdvance() error {
 	switch {
 	case !l.epochOpen || !l.holdsRecord():
@@ -286,8 +293,9 @@ func (s *Step) MarkBootstrapFailed() error {
 // MarkEpochClosed records that the guard has closed the epoch: none of its processes is running, and it never reopens.
 func (l *Lease) MarkEpochClosed() { l.epochOpen = false }
 
-// Release returns the step of rule R8. MarkEpochClosed must have been called. Once the step is sent the epoch is over,
-// whatever the outcome; the caller can only release again or acquire a new epoch.
+// Release returns the step that releases the lease (rule R8). MarkEpochClosed must have been called, because another
+// member may be promoted as soon as the step is applied. That can happen even after a timeout, so once the step is
+// sent, the caller can only release again or acquire a new epoch.
 func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if l.epochOpen {
 		return Step{}, ErrEpochNotClosed
@@ -304,7 +312,7 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if meta != nil {
 		r.Metadata = meta
 	}
-	if l.record.IsRestored() { // The end of this epoch does not show that it was the last one.
+	if l.record.IsRestored() { // The DCS may still have forgotten a later holder, so the record stays marked as restored.
 		r.RestoredAt = r.Stamp()
 	}
 	step := Step{kind: stepRelease, record: r}
@@ -321,8 +329,9 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	return step, nil
 }
 
-// DropOrphanLeaderKey returns the step of rule R9, which deletes a leader key that is bound to this node's session
-// although the node does not hold the record.
+// DropOrphanLeaderKey returns the step that deletes a leader key that is bound to this node's session although the node
+// does not hold the record. A delayed write can leave such a key. No other member may remove it, so the cluster would stay
+// without a leader (rule R9).
 func (l *Lease) DropOrphanLeaderKey(session string) (Step, error) {
 	if !l.HasOrphanLeaderKey(session) {
 		return Step{}, ErrForeignLeaderKey

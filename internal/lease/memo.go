@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Memo is what a holder must know to request grants (R12). The guard keeps it for the next agent, which may start while
-// the DCS is unreachable (R11).
+// Memo is what a holder must know to request failsafe grants. The guard keeps it for the next agent. Without it, an agent
+// that restarts while the DCS is unreachable could not request any, and its primary would be fenced (rules R11, R12).
 //
 // Safety: the guard has the memo before a renewal is sent that changes the list or lowers the ttl. So the memo covers
 // every list and ttl that can be in effect, even through a request that outlives its sender. Its record may be outdated
@@ -42,8 +42,9 @@ func (l *Lease) ResumeFromMemo(m Memo, now time.Duration) {
 	l.resumedFromMemo = true
 }
 
-// knowsPendingRenewals reports whether no unknown renewal of an earlier process can take effect. This process's first
-// renewal, which also rewrites the leader key (R6), invalidates them all.
+// knowsPendingRenewals reports whether this process knows every renewal that may still take effect. One that an earlier
+// process sent could change the failsafe list unnoticed. That is ruled out by the memo, or by this process's first
+// renewal, after which the earlier ones fail their compare-and-swap.
 func (l *Lease) knowsPendingRenewals() bool {
 	return l.resumedFromMemo || l.ownLeaderKeyVersion != dcs.Absent
 }

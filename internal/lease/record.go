@@ -91,9 +91,10 @@ type Record struct {
 // recordFormat is the format of a Record, including its metadata.
 var recordFormat = versioned.Format{Name: `the DCS key "lease"`, Version: 1}
 
-// ParseRecord parses and validates a lease record. If the error matches versioned.ErrUnsupported, another release of pgregent
-// has written the record, and the caller must never replace it. After any other error the record is damaged: the caller must
-// treat the lease as held by an unknown member, so the waiting time of rule R4d applies.
+// ParseRecord parses and validates a lease record. If the error matches versioned.ErrUnsupported, another release of
+// pgregent has written the record, and the caller must never replace it. After any other error the record is damaged:
+// the caller must treat the lease as held by an unknown member, and wait for the configured ttl before acquiring it
+// (rule R4d).
 func ParseRecord(b []byte) (Record, error) {
 	r, err := parseRecordFields(b)
 	var unsupported *versioned.UnsupportedError

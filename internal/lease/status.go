@@ -33,8 +33,13 @@ func (l *Lease) Status(session string) Status {
 
 // holdsRecord reports whether the record is held by this node's guard in its current or most recent epoch.
 func (l *Lease) holdsRecord() bool {
-	return l.recordErr == nil && l.recordItem.Version != dcs.Absent && l.record.State == StateHeld &&
-		l.record.Nonce == l.id.Nonce && l.record.Epoch == l.epoch
+	return l.recordNamesGuard() && l.record.Epoch == l.epoch
+}
+
+// recordNamesGuard reports whether the record is held under the nonce of this node's guard, in any epoch.
+func (l *Lease) recordNamesGuard() bool {
+	isReadable := l.recordErr == nil && l.recordItem.Version != dcs.Absent
+	return isReadable && l.record.State == StateHeld && l.record.Nonce == l.id.Nonce
 }
 
 // leaderKeyCurrent reports whether the leader key has the version that this process wrote in this epoch, and is bound
@@ -47,25 +52,21 @@ func (l *Lease) leaderKeyCurrent(session string) bool {
 // and is bound to session or to the session in this node's record. The name alone is not enough, because another
 // process may use it (R5).
 func (l *Lease) leaderKeyRewritable(session string) bool {
-	return string(l.leaderItem.Value) == l.id.Name && l.leaderItem.Session != "" &&
-		(l.leaderItem.Session == session || (l.recordErr == nil && l.record.Nonce == l.id.Nonce &&
-			l.leaderItem.Session == l.record.Session))
+	key := l.leaderItem
+	hasRecordedSession := l.recordErr == nil && l.record.Nonce == l.id.Nonce && key.Session == l.record.Session
+	hasOwnSession := key.Session != "" && (key.Session == session || hasRecordedSession)
+	return string(key.Value) == l.id.Name && hasOwnSession
 }
 
 // NeedsRelease reports whether the record is held under our guard's nonce while the epoch is closed.
-func (l *Lease) NeedsRelease() bool {
-	return !l.epochOpen && l.hasObserved && l.recordItem.Version != dcs.Absent && l.recordErr == nil &&
-		l.record.State == StateHeld && l.record.Nonce == l.id.Nonce
-}
+func (l *Lease) NeedsRelease() bool { return !l.epochOpen && l.hasObserved && l.recordNamesGuard() }
 
 // HasOrphanLeaderKey reports whether the leader key is bound to session although this node does not hold the record
 // (R9).
 func (l *Lease) HasOrphanLeaderKey(session string) bool {
-	if !l.hasObserved || session == "" || l.leaderItem.Version == dcs.Absent || l.leaderItem.Session != session {
-		return false
-	}
-	isOwn := l.recordErr == nil && l.recordItem.Version != dcs.Absent && l.record.State == StateHeld && l.record.Nonce == l.id.Nonce
-	return !isOwn
+	hasKey := l.hasObserved && l.leaderItem.Version != dcs.Absent
+	hasOwnSession := session != "" && l.leaderItem.Session == session
+	return hasKey && hasOwnSession && !l.recordNamesGuard()
 }
 
 // LatestEpoch returns this node's most recent epoch and whether it is still open.

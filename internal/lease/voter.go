@@ -18,10 +18,11 @@ type Voter struct {
 // that Boot identifies.
 type VoterState struct {
 	Boot string `json:"boot"`
-	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
-	// no longer matter. Until it is set, the member gives no grants.
+	// Joined indicates that this state covers every grant and vote that can still matter, because it has been kept since a
+	// time when the member was not in the failsafe list. Until it is set, the member gives no grants, because one could
+	// contradict a vote that it has forgotten.
 	Joined bool  `json:"joined"`
-	Closed Stamp `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
+	Closed Stamp `json:"closed,omitzero"` // the newest write whose holder this member voted to replace; it gets no grant
 	Known  Stamp `json:"known,omitzero"`  // the newest stamp for which a grant was given
 	Grant  Grant `json:"grant,omitzero"`
 	// Disconnected is the stamp of a record from whose holder this member must not stream until the record changes (R15).
@@ -45,7 +46,8 @@ type VoterResponse struct {
 }
 
 // NewVoter returns a voter without state, for a new member or one that lost its state; the two are indistinguishable.
-// It gives no grants before Join. It may have forgotten a grant, so it gives no votes until such a grant would have expired.
+// It gives no grants before Join. It may have forgotten a grant, so it gives no votes until such a grant would have
+// expired.
 func NewVoter(boot string, now time.Duration) *Voter {
 	return &Voter{state: VoterState{Boot: boot}, startedAt: now}
 }
@@ -80,8 +82,8 @@ func (v *Voter) HasJoined() bool { return v.state.Joined }
 // Join activates a voter without state, after a record was read whose list does not contain this member (R14). It
 // reports whether the state changed and must be persisted.
 //
-// Safety: a list that contains this member again is committed by a later write. A holder or candidate that uses an
-// earlier list has a stamp that is not above this one, so it gets no grant and its compare-and-swap fails.
+// Safety: forgotten grants and votes belong to earlier lists. A holder that still uses such a list has a stamp that is not
+// above this one, and gets no grant. A candidate that does fails its compare-and-swap, because the record has changed.
 func (v *Voter) Join(stamp Stamp) bool {
 	if v.state.Joined {
 		return false
@@ -121,14 +123,15 @@ const (
 	// GrantDelay is how long a voter gives no grants after its start, because it may have forgotten a vote (R14). It
 	// outlasts VoteWindow on clocks that run up to 10% fast or slow.
 	//
-	// Safety: each voter had no active grant when it voted, and gives none until the window has ended. At the last vote,
-	// the holder therefore has neither a valid renewal nor a quorum of grants. Its deadline has passed, and its guard
-	// never extends such a deadline, so a later grant is harmless.
+	// Safety: a grant after this delay cannot keep the old holder running alongside the candidate. When the last vote
+	// was given, the lease had expired and none of the voters had an active grant, so the holder's deadline had passed.
+	// Its guard never extends a deadline that has passed.
 	GrantDelay = time.Second
 )
 
-// Grant handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
-// indicates that this member's own guard has no open epoch.
+// Grant handles a holder's request for a grant. It refuses a holder that this member has voted to replace, because the
+// candidate may already be accepting writes (rules R12, R13). closed indicates that this member's own guard has no open
+// epoch.
 func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterResponse {
 	switch to, left := v.ActiveGrant(now); {
 	case q.TTL <= 0 || q.Nonce == "":
@@ -172,9 +175,9 @@ func (v *Voter) recordGrant(now time.Duration, to, nonce string, ttl time.Durati
 	v.state.Grant = p
 }
 
-// GrantToPatroni handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant lasts, this
-// member gives no votes and no other grants. The caller must refuse the request itself while an acquisition is in
-// progress (R13).
+// GrantToPatroni handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant
+// lasts, this member gives no votes and no other grants. The caller must refuse the request itself while an acquisition
+// is in progress (R13).
 func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, ttl time.Duration) VoterResponse {
 	nonce := patroniNoncePrefix + leader
 	switch to, left := v.ActiveGrant(now); {
@@ -191,8 +194,9 @@ func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, tt
 // not above the stamp gets no grant. A stamp below VoterState.Known is refused, because that version of the record is
 // gone.
 //
-// Safety (R14): a voter votes only once it has run for the candidate's waiting time. A grant that was lost or never saved
-// is older than that, and lets the holder serve no longer than a renewal of the same age (R4b, R4d).
+// Safety: a restart can lose a grant that was not saved yet, and the holder would still rely on it. A voter therefore
+// votes only once it has run for as long as the candidate must wait for the lease to expire. A forgotten grant has
+// expired by then (rule R14).
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
 	forgottenGrantLeft := v.startedAt + time.Duration(q.TTL) - now
 	switch to, left := v.ActiveGrant(now); {
@@ -214,8 +218,8 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 // NewestStamp returns the newest stamp for which this voter has given a vote or a grant.
 func (v *Voter) NewestStamp() Stamp { return maxStamp(v.state.Closed, v.state.Known) }
 
-// ForgetAfter forgets the stamps above that of the current record. They were forged or belong to an abandoned incarnation,
-// and this voter would refuse the current holder because of them. An active grant stays in effect.
+// ForgetAfter forgets the stamps above that of the current record. They were forged or date from before the DCS was
+// restored, and this voter would refuse the current holder because of them. An active grant stays in effect.
 //
 // Safety: the caller has seen a holder write the current record after those votes were given, so the DCS rejects every
 // acquisition that they were given for.

@@ -50,8 +50,9 @@ func (p *planner) fail(format string, args ...any) {
 	}
 }
 
-// planSyncKeyChange plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an
-// election must involve more voters; if pending is true, the shortfall is added to quorum.
+// planSyncKeyChange plans a change of the `sync` key. A standby that was just made synchronous may lack earlier commits.
+// While too few standbys are confirmed to have them all, an election must involve more voters, or its winner could lack
+// one. If pending is true, the shortfall is therefore added to quorum.
 func (p *planner) planSyncKeyChange(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):
@@ -109,14 +110,15 @@ func (p *planner) run() {
 	if p.Votes.Leader != p.Leader {
 		p.makeOldLeaderVoter()
 		if p.CheckSafe(p.Leader) == nil && len(p.Acks.Members.intersect(p.Active)) == 0 {
-			return // the standbys are about to connect; do not drop them yet
+			return // The standbys are about to connect to the new leader. Without them, its commits would not be replicated.
 		}
 	}
 	if p.CheckSafe(p.Leader) != nil {
 		p.planSyncKeyChange(len(p.Acks.Members)-p.Acks.Count, p.Acks.Members, true)
 	}
 	if connected := p.Acks.Members.intersect(p.Active); p.confirmedStandbys == 0 && len(connected) > 0 {
-		p.confirmedStandbys = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
+		// The quorum in the sync key already relies on this many standbys having every commit.
+		p.confirmedStandbys = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum)
 	}
 	for _, phase := range []func(){p.finishInterruptedChange, p.finishCountChange,
 		p.removeInactiveStandbys, p.addActiveStandbys, p.adjustAckCount} {
@@ -160,8 +162,9 @@ func (p *planner) finishInterruptedChange() {
 // finishAddingVoters completes an interrupted change in which the voters are a proper subset of Acks.Members.
 func (p *planner) finishAddingVoters() {
 	inactive := p.Acks.Members.without(p.Active)
-	if left := p.Acks.Members.without(inactive); len(inactive) > 0 && len(left) > 0 &&
-		(len(p.Votes.Voters) == 0 || len(left.intersect(p.Votes.Voters)) > 0) {
+	left := p.Acks.Members.without(inactive)
+	keepsVoter := len(p.Votes.Voters) == 0 || len(left.intersect(p.Votes.Voters)) > 0
+	if len(inactive) > 0 && len(left) > 0 && keepsVoter {
 		p.planStandbyNamesChange(min(p.Acks.Count, len(left)), left)
 	}
 	if add := p.Acks.Members.without(p.Votes.Voters).intersect(p.Active); len(add) > 0 {

@@ -47,7 +47,8 @@ func (p Placement) Excluded(members []cluster.Member) Names {
 func (p Placement) Select(standbys []Standby, count int, all bool) Names {
 	var names []string
 	for _, s := range p.order(standbys) {
-		if len(names) < count || !all && !s.NoFailover && !p.IsFallback(s) {
+		joinsQuorum := !all && !s.NoFailover && !p.IsFallback(s)
+		if len(names) < count || joinsQuorum {
 			names = append(names, s.Name)
 		}
 	}
@@ -71,7 +72,8 @@ func (p Placement) prefers(site string) bool {
 // preferred, or it would block commits that a standby in another site could acknowledge.
 func (p Placement) IsFallback(s Standby) bool {
 	hasFallback := p.Mode == dynconfig.CrossSitePreferLocal || p.Mode == dynconfig.CrossSitePreferRemote
-	return hasFallback && p.applies() && (s.Stalled || !p.prefers(s.Site))
+	isPreferred := !s.Stalled && p.prefers(s.Site)
+	return hasFallback && p.applies() && !isPreferred
 }
 
 // order returns the allowed standbys in the order in which they are chosen.

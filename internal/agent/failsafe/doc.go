@@ -2,5 +2,5 @@
 // grant it more time (lease rules R12 to R14).
 //
 // [Mode] requests grants and votes for the HA loop. [Voter] answers the requests of other members without waiting for
-// the loop, and saves each answer before it is sent.
+// the loop, and saves its answers in the background.
 package failsafe

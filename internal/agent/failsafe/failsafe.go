@@ -55,8 +55,8 @@ type Mode struct {
 	software memberSoftware
 	audit    grantAudit
 
-	// stampAhead is a stamp of the voter that is above the lease record's. recordBehind is the record of the first read that
-	// was sent after stampAheadSince, or zero until then.
+	// stampAhead is a stamp of the voter that is above the lease record's. recordBehind is the record of the first read
+	// that was sent after stampAheadSince, or zero until then.
 	stampAhead, recordBehind lease.Stamp
 	stampAheadSince          time.Duration
 
@@ -190,8 +190,9 @@ func (f *Mode) UpdateFromDCS() {
 	}
 }
 
-// forgetUnreachableStamp makes the voter forget a stamp that the lease record has not reached, once a holder has written
-// the record after the voter learned of that stamp.
+// forgetUnreachableStamp makes the voter forget a stamp that is ahead of the lease record. Such a stamp was forged, or
+// dates from before a restore of the DCS, and the voter would keep refusing the real holder because of it. It is
+// forgotten only after a holder has written the record again, which makes any acquisition fail that relies on the vote.
 func (f *Mode) forgetUnreachableStamp(record lease.Record) {
 	newest := f.Voter().Snapshot().NewestStamp()
 	switch isUsable := record.Epoch != 0 && !record.IsRestored(); {
@@ -216,13 +217,15 @@ func (f *Mode) UpdateVoter(restored bool) {
 	v := f.Voter()
 	st := f.guard.State
 	v.epochClosed.Store(f.guard.Err == nil && !st.Open)
-	v.isPrimary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
-		st.Postmaster.Running && st.Postmaster.Primary)
+	reportsPrimary := f.server.Responding && f.server.Role == postgres.RolePrimary
+	startedAsPrimary := st.Postmaster.Running && st.Postmaster.Primary
+	v.isPrimary.Store(reportsPrimary || startedAsPrimary)
 	v.hasOwnData.Store(f.server.Data == postgres.DataReady && !restored)
 	record, _, _, _ := f.lease.Record()
 	_, inKey := f.store.Failsafe.Members[f.self.Name]
 	isListed := inKey || record.FailsafeList().Has(f.self.Name)
-	if isListed && (restored || f.server.Data == postgres.DataEmpty || f.server.Data == postgres.DataInterrupted) {
+	lacksOwnData := restored || f.server.Data == postgres.DataEmpty || f.server.Data == postgres.DataInterrupted
+	if isListed && lacksOwnData {
 		v.markPossibleReplacement()
 	}
 	v.lsn.Store(uint64(f.server.Position().LSN))
@@ -375,8 +378,8 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	if f.lease.HasNoDeadline() {
 		return
 	}
-	// The last record that was read may still be paused although a renewal with an unknown outcome has ended the pause. Grants
-	// must therefore never remove the deadline (R10).
+	// The last record that was read may still be paused although a renewal with an unknown outcome has ended the pause. A
+	// candidate could then acquire the lease when it expires, so grants must never remove the guard's deadline (rule R10).
 	if err := f.lease.SetGuardDeadline(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 		return

@@ -175,7 +175,8 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 		return err
 	}
 	fromHolder := q.Holder == s.LeaseHolder && q.Nonce == s.LeaseNonce
-	// For one ttl a replaced holder may still ask, and the voter decides by R13.
+	// A holder that was replaced may not know that yet, and may ask for one ttl. Its request is not forged, so it is
+	// left to the voter.
 	epochEstablished := s.recordTTL > 0 && now-s.epochSince > s.MaxTTL
 	switch ttl := time.Duration(q.TTL); {
 	case ttl > s.MaxTTL+ttlTolerance:
@@ -190,9 +191,10 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 	return nil
 }
 
-// checkVote relies on R4b and R4d: a candidate requests votes only after the record has been unchanged for a ttl. So
-// no read that was sent less than a ttl ago can have returned an older record than the one that is voted on. Three
-// quarters of the ttl leave room for different clock rates.
+// checkVote refuses a request that comes too early. A forged vote would make this member refuse the grants of a healthy
+// leader. A real candidate requests votes only after the record has been unchanged for a ttl, so no read that was sent
+// less than a ttl ago can have returned an older record than the one that is voted on. Three quarters of the ttl leave
+// room for different clock rates.
 func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
 	if err := s.checkSenderAndEpoch(q.Candidate, q.Stamp.Epoch); err != nil {
 		return err

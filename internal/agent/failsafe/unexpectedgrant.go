@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// A leader requests grants whenever a renewal is late, as it can be on any loaded machine. Such a grant outlasts a change
-// of leader, and a grant to a new leader can precede the read that shows that leader. Neither is a sign of a forged request.
-// Nothing in this file affects which grants and votes the voter gives.
+// A leader requests grants whenever a renewal is late, as it can be on any loaded machine. Such a grant outlasts a
+// change of leader, and a grant to a new leader can precede the read that shows that leader. Neither is a sign of a
+// forged request. Nothing in this file affects which grants and votes the voter gives.
 
 // grantee identifies a process that can request grants. The nonce is empty for Patroni's request, which has none.
 type grantee struct{ name, nonce string }
@@ -41,8 +41,8 @@ func (f *Mode) recordLeader() {
 	maps.DeleteFunc(a.leaders, func(_ grantee, at time.Duration) bool { return now-at > retention })
 }
 
-// isStranger reports whether the holder of the outstanding grant is neither the leader nor a recent one. That is known only
-// once the DCS has been read after the grant, or has failed to respond.
+// isStranger reports whether the holder of the outstanding grant is neither the leader nor a recent one. That is known
+// only once the DCS has been read after the grant, or has failed to respond.
 func (f *Mode) isStranger(g grantee) bool {
 	a := &f.audit
 	if _, wasLeader := a.leaders[g]; wasLeader {
@@ -58,7 +58,7 @@ func (f *Mode) isStranger(g grantee) bool {
 }
 
 // ReportUnexpectedGrant reports an outstanding grant that no leader can have requested. The grant stays in effect until it
-// expires (R14).
+// expires, because a real leader may rely on it if this judgment is wrong (rule R14).
 func (f *Mode) ReportUnexpectedGrant() {
 	voter := f.Voter().Snapshot()
 	now := f.host.Now() // It is read last, or a grant that arrives in between would seem too long.

@@ -22,7 +22,9 @@ import (
 // independent of the loop, which may be blocked on the DCS. The loop passes its state in atomic flags, which err on the
 // side of refusing.
 //
-// Grants and votes do not wait for the disk (invariant I21, rule R14), and mu is never held during a write.
+// Grants and votes do not wait for the disk, and mu is never held during a write. A hung disk on a standby could otherwise
+// get a healthy leader fenced (invariant I21). A restarted voter makes up for that by waiting out what it may have
+// forgotten (rule R14).
 type Voter struct {
 	disk     component.Disk
 	dataDisk component.Disk
@@ -155,7 +157,7 @@ func (v *Voter) respond(f func(now time.Duration) lease.VoterResponse) lease.Vot
 	return a
 }
 
-// HandleGrantRequest implements rule R12.
+// HandleGrantRequest answers a leader that asks for a promise not to be replaced while it cannot reach the DCS (rule R12).
 func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		return v.voter.Grant(now, v.epochClosed.Load() && !v.isPrimary.Load(), q)
@@ -165,8 +167,9 @@ func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 var errMayBeReplacement = errors.New("this member has neither failsafe voter state nor data of its own, and must be added " +
 	"to the failsafe member list again")
 
-// HandleVoteRequest implements rule R13. A member without state and data may be the replacement of a machine that is
-// only partitioned, and that still gives grants under the same name. It does not vote (R14).
+// HandleVoteRequest answers a candidate that asks whether it may replace the leader (rule R13). A member without state
+// and data does not vote. It may be the replacement of a machine that is only partitioned and still gives grants under
+// the same name, so that name would count for both the leader and the candidate (rule R14).
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
 		if !v.voter.HasJoined() && !v.votesWithoutState() {
@@ -179,10 +182,11 @@ func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	})
 }
 
-// votesWithoutState reports whether this member may vote before it has joined.
+// votesWithoutState reports whether this member may vote although it has no record of its earlier grants.
 func (v *Voter) votesWithoutState() bool { return v.hasOwnData.Load() && !v.mayBeReplacement.Load() }
 
-// markPossibleReplacement keeps this member from voting until it has joined, even after it has been cloned.
+// markPossibleReplacement records that this member may be a new machine under an old name. It then does not vote until it
+// has been added to the failsafe list again, even after it has been cloned.
 func (v *Voter) markPossibleReplacement() {
 	if !v.Snapshot().HasJoined() && !v.mayBeReplacement.Swap(true) {
 		v.saveInBackground()
@@ -255,7 +259,8 @@ func (v *Voter) forgetAfter(current, newest lease.Stamp) {
 	v.saveInBackground()
 }
 
-// BeginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
+// BeginAcquire marks an acquisition as in progress. It fails while this member's consent to a Patroni leader lasts, and no
+// consent is given until EndAcquire. That leader would otherwise keep running alongside this member (rule R13).
 func (v *Voter) BeginAcquire() error {
 	v.acquiring.Store(true)
 	if v.patroniRequestsInFlight.Load() > 0 || v.Snapshot().GrantedToPatroni(v.host.Now()) {

@@ -63,8 +63,9 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
 	to := f.lineage.FollowedRemote
-	if _, isLeader := f.lease.LatestEpoch(); !isLeader || f.config.StandbyCluster || to.Host == "" ||
-		f.server.Role != postgres.RolePrimary {
+	_, isLeader := f.lease.LatestEpoch()
+	isPromoted := isLeader && !f.config.StandbyCluster && f.server.Role == postgres.RolePrimary
+	if !isPromoted || to.Host == "" {
 		f.problems.Clear(problem.RemotePrimaryWritable)
 		return
 	}

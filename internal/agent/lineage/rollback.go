@@ -108,10 +108,12 @@ func (r *Rollback) Observe() {
 	recorded := metadata.Flushed.ForSystemID(s.Control.SystemID).Members[r.self.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
-		// Also in a pause and without the lease, when the policy does not fence it.
+		// This primary writes WAL at positions that it has used before. That is recorded here because the policy does not
+		// notice it during a pause or without the lease, and the node could later be elected with that WAL.
 		r.lineage.markOverwritten(at.Timeline)
 	}
-	if s.Role == postgres.RoleReplica && known && r.store.ReadErr == nil && at.LSN >= recorded.LSN {
+	isRecordCurrent := known && r.store.ReadErr == nil
+	if s.Role == postgres.RoleReplica && isRecordCurrent && at.LSN >= recorded.LSN {
 		r.verifiedPostmasterStart = s.PostmasterStart
 	}
 	r.lineage.clearRollbackMarks(s.Timeline)
@@ -193,13 +195,14 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		return cluster.FlushedWAL{}
 	}
 	if announce.ID != "" {
-		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
+		// The promotion abandons the WAL that this node lacks. If the recorded positions still covered that WAL,
+		// members that follow the new primary would seem to be rolled back.
 		branch := r.lineage.LocalBranch()
 		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
 		f.Primary, f.CommitsWait = r.self.Name, false
 		r.waitStart = commitWaitStart{}
 		r.trackCommitWait(branch.End.LSN) // Observe withdraws this if the new primary does not wait.
-		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
+		if branch.End.LSN.IsRecordEnd() { // Otherwise a rollback before the promotion would go unnoticed.
 			f = f.AdvanceMember(r.self.Name, branch.End)
 		}
 		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
@@ -210,7 +213,8 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 		}
 		return f
 	}
-	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
+	runsPrimary := s.Responding && s.Role == postgres.RolePrimary
+	if !runsPrimary || !s.History.Known() || s.Control.SystemID == "" {
 		return metadata.Flushed
 	}
 	if id := r.store.Initialize; id.Valid() && id.SystemID != s.Control.SystemID {
@@ -218,7 +222,8 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	}
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
 	f.Major = s.Control.CatalogMajor
-	// Commits that did not wait must have reached the standbys before their lag stops mattering.
+	// CommitsWait exempts the synchronous standbys from maximum_lag_on_failover. It is set only once they have the commits
+	// from before synchronous replication began, which a failover could otherwise lose without limit.
 	waits := r.trackCommitWait(s.Current)
 	isEstablished := f.CommitsWait && f.Primary == r.self.Name
 	f.CommitsWait = waits && (isEstablished || r.votersHaveReached(r.waitStart.lsn))
@@ -241,7 +246,8 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	return f.FilterMembers(func(name string) bool {
 		_, present := r.store.Member(name)
 		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
-		return name == r.self.Name || present || voter || r.server.IsStreamingTo(name)
+		isMember := name == r.self.Name || present
+		return isMember || voter || r.server.IsStreamingTo(name)
 	})
 }
 
@@ -370,7 +376,9 @@ func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, stand
 		r.knownFlushedPosition = expected
 		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)
 	}
-	// A snapshot of a running server never shows a clean shutdown, and every start is published at once.
+	// A standby that did not report may have WAL that a rollback has removed here. A clean shutdown rules that out: a
+	// snapshot of a running server never shows one, and an older one ends before the position that the next start
+	// published.
 	if len(unconfirmed) > 0 && r.server.Control.State != postgres.ControlShutDown {
 		r.walEndUnconfirmed = true
 		return fmt.Errorf("%w: the WAL position of %s is unknown", ErrStartDeclined,

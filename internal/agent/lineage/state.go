@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// persistentState is the node's persistent state, which must outlive both the process and the data directory (hazard D2).
+// persistentState is the node's persistent state, which must outlive both the process and the data directory.
 type persistentState struct {
 	disk       component.Disk
 	saveFailed bool // the last save failed

@@ -200,7 +200,9 @@ func (p *Tracker) endBootstrapIfPromoted() bool {
 // been the leader or has streamed from one.
 func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	s, prepared := p.server, p.server.Control.Restore
-	finished := s.Responding && !prepared.Prepared && (s.Streaming || isLeader && s.Role == postgres.RolePrimary)
+	runsAsLeader := isLeader && s.Role == postgres.RolePrimary
+	hasJoinedCluster := s.Streaming || runsAsLeader
+	finished := s.Responding && !prepared.Prepared && hasJoinedCluster
 	switch {
 	case prepared.Prepared && !p.RestoredFromBackup:
 		p.log.Warn("data directory was restored from a backup",
@@ -297,7 +299,8 @@ func (p *Tracker) markOverwritten(timeline wal.Timeline) {
 	}
 }
 
-// clearRollbackMarks clears both marks once the local server has left the timeline that they refer to.
+// clearRollbackMarks forgets that the local WAL was ahead of the primary's, or was written on rolled-back data, once the
+// server has left the timeline on which that happened.
 func (p *Tracker) clearRollbackMarks(timeline wal.Timeline) {
 	if timeline > p.AheadOfPrimaryTimeline {
 		p.markAheadOfPrimary(0)
