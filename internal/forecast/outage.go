@@ -74,8 +74,8 @@ func (w *simulation) whyWaitsForLease() string {
 		}
 	}
 	switch why := policy.WhyNoEarlyFailover(key, w.policyConfig, leader.Name); {
-	case why != "":
-		return why
+	case why.Applies():
+		return why.String()
 	case !w.commitsWaitForStandbys() || leader.AsyncCommit:
 		return "the synchronous_commit setting does not wait for standbys"
 	case leader.Pgregent == "":

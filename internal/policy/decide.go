@@ -246,7 +246,8 @@ func whyCancelTask(v View) Cause {
 	return noCause
 }
 
-// startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
+// startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow. It may
+// then wait forever for WAL that only the new leader has.
 func startsWithOldUpstream(v View) bool {
 	name := v.Cluster.Leader.Name
 	return v.hasOtherLeader() && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)

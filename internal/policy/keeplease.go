@@ -45,7 +45,7 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		// The synchronous standbys may have replaced this node before its lease has expired (rule R15). Its commits
 		// then hang, and a client that gives up waiting is told that they succeeded. The other members can tell it what
 		// the DCS cannot.
-		isReplaceable := !v.Store.Known || WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name) == ""
+		isReplaceable := !v.Store.Known || !WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name).Applies()
 		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
 		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
 		return requestGrants(v, c, d)
@@ -110,9 +110,9 @@ func promotionUnpublished(v View) bool {
 	return !ancestry.SameLineage(v.Lease.Metadata, ancestry.ForPrimary(v.Lease.Metadata, v.Server.Branch))
 }
 
-// lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other
-// promotions than its WAL contains. Members compare their WAL with the record. So it is updated before the server
-// starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
+// lineageUnpublished reports whether this node is a standby leader, and the lease record does not yet say so or lists
+// other promotions than its WAL contains. Members compare their WAL with that record. If this node replaced its WAL
+// with the remote cluster's first, the record could describe WAL that no member has, and would disqualify all of them.
 func lineageUnpublished(v View) bool {
 	meta := v.Lease.Metadata
 	streamsFromRemote := v.Server.Streaming && v.Server.Upstream == RemoteUpstream

@@ -27,7 +27,8 @@ func decideAsLeader(v View, c Config) Decision {
 			"remaining processes",
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: leaderlessCycleInterval}
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding",
+			Wake: leaderlessCycleInterval}
 	case s.Incomplete.Applies() && s.Process == ProcessNone:
 		return decideLeaderWithIncompleteData(v, c)
 	case c.Dynamic.StandbyCluster:
@@ -88,7 +89,8 @@ func decideIneligibleLeader(v View, c Config) Decision {
 	return d
 }
 
-// stepDownWithoutData gives up the lease because the leader has no usable data directory.
+// stepDownWithoutData gives up the lease because the leader has no usable data directory. It must not create a new one,
+// because its standbys, which still have the data, would then be replaced with copies of an empty database.
 func stepDownWithoutData(v View) Decision {
 	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
 		Wake: leaderlessCycleInterval}
@@ -214,7 +216,9 @@ func abandonPromotion(v View, c Config, d Decision, why string) Decision {
 // connections. Existing sessions may continue meanwhile, and their commits may not have been replicated.
 const unresponsiveTimeout = 10 * time.Second
 
-// decideUnresponsiveLeader waits up to primary_start_timeout for a server that runs but does not respond.
+// decideUnresponsiveLeader waits up to primary_start_timeout for a server that runs but does not respond. It may be in
+// crash recovery, after which it has every commit, whereas a failover can lose some. After the timeout it is fenced, but
+// only if another member can take over.
 func decideUnresponsiveLeader(v View, c Config) Decision {
 	limit := primaryStartTimeout(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not responded for %v (timeout %v)",

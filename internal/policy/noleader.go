@@ -117,7 +117,8 @@ func waitForReleaseConditions(v View, c Config) (Decision, bool) {
 		} else {
 			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, leaderlessCycleInterval))
 		}
-		d.Detail = fmt.Sprintf("waiting for the designated candidate %s to acquire the lease (%v left)", n.Target, roundForDisplay(left))
+		d.Detail = fmt.Sprintf("waiting for the designated candidate %s to acquire the lease (%v left)", n.Target,
+			roundForDisplay(left))
 		return d, true
 	case n.End.LSN > v.Server.Branch.End.LSN:
 		d.Detail = fmt.Sprintf("waiting for a member that has all of the previous leader's WAL (it ends at %v, the "+

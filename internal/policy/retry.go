@@ -96,8 +96,8 @@ func (t Retries) withFailure(e Attempt, o Outcome, at time.Duration) Retries {
 	if e.SucceededAt != 0 && at-e.SucceededAt >= minUptime {
 		e.Failures = 0 // The server ran long enough in between.
 	}
-	return t.withAttempt(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged, Failures: e.Failures + 1,
-		At: at})
+	return t.withAttempt(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged,
+		Failures: e.Failures + 1, At: at})
 }
 
 // maxBackoff caps the retry delay, and so the time until a node notices that a problem is fixed.

@@ -56,9 +56,9 @@ func holderIsGone(v View) bool {
 	return v.Lease.Acquirable || lacksOnlyVotes
 }
 
-// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if
+// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. If no cause applies, an
 // early failover is possible, provided that enough synchronous standbys are available.
-func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
+func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) Cause {
 	switch {
 	case c.Dynamic.Pause:
 		return "the cluster is paused"
@@ -71,7 +71,7 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	case !isSyncLeader(s, leader):
 		return "the leader has not published its synchronous standbys yet"
 	}
-	return ""
+	return noCause
 }
 
 // mayJoinEarlyFailover reports whether this node may take part in an early failover. It may not while the leader's member
@@ -85,7 +85,7 @@ func mayJoinEarlyFailover(v View, c Config) bool {
 	}
 	m, _ := v.Cluster.Member(holder)
 	isSynchronousPrimary := m.Role != cluster.RoleReplica && !m.AsyncCommit
-	return isSynchronousPrimary && WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
+	return isSynchronousPrimary && !WhyNoEarlyFailover(s, c, holder).Applies() && s.IsVoter(v.Self.Name)
 }
 
 // MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
@@ -158,8 +158,8 @@ const (
 const minQuorumPollInterval = 10 * time.Millisecond
 
 // revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
-// is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
-// acquire the lease.
+// is too early for another attempt. Each attempt stalls the leader's commits. The intervals grow, because a healthy
+// leader may stay unreachable from here for a long time.
 func revokeBackingOff(v View) bool {
 	triedRecently := v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4
 	return triedRecently && !slices.ContainsFunc(v.Peers, isDisconnected)

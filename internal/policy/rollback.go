@@ -16,11 +16,12 @@ import (
 type Rollback struct {
 	// Flushed is the highest position that this node is known to have flushed as the primary of its current epoch.
 	Flushed wal.Position
-	// Verified reports whether the running standby has reached its recorded position since it started. The recorded
-	// position may then be newer than Branch.End, but no WAL is lost.
+	// Verified reports whether the running standby has, since it started, reached the flush position that the lease
+	// record has for it. The leader may later record a position beyond Branch.End, which then only means that
+	// Branch.End is older.
 	Verified bool
-	// Unconfirmed reports whether the stopped primary could not be compared with all of its standbys. It must not
-	// continue its timeline.
+	// Unconfirmed reports whether the stopped primary could not be compared with all of its standbys. One of them may
+	// have WAL that it has lost, so it must not continue its timeline.
 	Unconfirmed bool
 	// Overwrote reports whether this node ran as primary on rolled-back data, on the timeline that it is on.
 	Overwrote bool
@@ -129,7 +130,8 @@ func whyPrimaryLostWAL(v View) Cause {
 	return whyRolledBack(v)
 }
 
-// releaseIfRolledBack releases the lease of a leader that has lost WAL and does not run as primary.
+// releaseIfRolledBack releases the lease of a leader that has lost WAL and does not run as primary. Starting or promoting
+// it would discard commits that another member may still have.
 func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 	why := whyRolledBack(v)
 	if !why.Applies() {

@@ -20,7 +20,8 @@ func decideShutdown(v View, c Config) Decision {
 	case v.Lease.Open && running && v.Server.mayAcceptWrites():
 		return decideLeaderShutdown(v, c)
 	case v.Server.Process == ProcessUnknown: // A server may still be running. The agent's stop timeout ends this wait.
-		d := Decision{Reason: ReasonStopping, Detail: "shutting down; the guard process is not responding", Wake: leaderlessCycleInterval}
+		d := Decision{Reason: ReasonStopping, Detail: "shutting down; the guard process is not responding",
+			Wake: leaderlessCycleInterval}
 		if v.Server.isResponsiveReplica() {
 			d = detachFromUpstream(v, d, "") // The old upstream may return with different WAL meanwhile.
 		}

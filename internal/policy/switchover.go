@@ -43,7 +43,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested"}, true
 	}
 	waited := failoverRequestDueFor(v)
-	if preparation.Done { // The preparation holds only for its candidate.
+	if preparation.Done { // Another candidate may not have caught up, so the prepared one is kept.
 		r.Candidate, waited = preparation.Member, preparation.Ago
 	}
 	if !peersFresh(v) {

@@ -276,7 +276,8 @@ func needsCleanShutdown(v View) bool {
 	return isCrashedStandby && involved && !tried
 }
 
-// stopOldVersion stops a running standby once it has replayed the WAL that it has.
+// stopOldVersion stops a running standby once it has replayed the WAL that it has. If it stopped before the old primary's
+// shutdown checkpoint, its files would differ from those that were upgraded, and it would have to be cloned.
 func stopOldVersion(v View) Decision {
 	s := v.Server
 	pending := s.Replayed <= v.Cluster.Upgrade.Checkpoint.LSN && (s.ReplayingLocalWAL || s.Branch.End.LSN > s.Replayed)

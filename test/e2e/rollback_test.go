@@ -54,7 +54,7 @@ func TestRollback(t *testing.T) {
 	})
 	require.False(t, primary.IsPrimary())
 	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see
-	// policy.failoverRequestedAfterRestore), and this agent first read the release when it started. An earlier request
+	// policy.operatorForcedThisNode), and this agent first read the release when it started. An earlier request
 	// has no effect and times out. Only then is the command repeated; a refusal fails the test.
 	rig.Eventually(t, wait, "the failover takes effect", func() bool {
 		if primary.IsPrimary() {
