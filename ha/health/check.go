@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/pgregent/pgregent/internal/bytesize"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -165,7 +165,7 @@ func (r CheckResult) describeFailover() string {
 	}
 	loss := "no acknowledged commit would be lost"
 	if f.MayLoseCommits {
-		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", bytesize.Format(uint64(f.LagBytes)))
+		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", humanize.Bytes(uint64(f.LagBytes)))
 	}
 	predicted := Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
 		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys}
@@ -183,7 +183,7 @@ func (r CheckResult) describeFailover() string {
 func (r CheckResult) describeVerifications() string {
 	var parts []string
 	for _, name := range r.Members {
-		parts = append(parts, bytesize.Format(uint64(r.Verifications[name].Bytes))+" on "+name)
+		parts = append(parts, humanize.Bytes(uint64(r.Verifications[name].Bytes))+" on "+name)
 	}
 	return "read " + strings.Join(parts, ", ")
 }

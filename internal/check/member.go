@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/bytesize"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -133,11 +133,11 @@ func (e *evaluation) checkLag(m Member) {
 		case !streams:
 		case lag.FlushBytes > e.options.MaxLag:
 			e.addFinding(Warning, codeReplicaLagging, m.Name,
-				fmt.Sprintf("the replica has not received %s of WAL from %s", bytesize.Format(lag.FlushBytes), upstream.Name),
+				fmt.Sprintf("the replica has not received %s of WAL from %s", humanize.Bytes(lag.FlushBytes), upstream.Name),
 				"check the network to "+upstream.Name+" and the replica's disk throughput")
 		case lag.ReplayBytes > e.options.MaxLag && !m.Status.Tags.NoFailover(): // a delayed replica lags on purpose
 			cause, remedy := m.blameReplayBlockers(
-				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", bytesize.Format(lag.ReplayBytes)),
+				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", humanize.Bytes(lag.ReplayBytes)),
 				"look for paused replay, queries that block replay, recovery_min_apply_delay, or an overloaded disk")
 			e.addFinding(Warning, codeReplicaLagging, m.Name, cause, remedy)
 		}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/bytesize"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/problem"
@@ -62,15 +62,15 @@ func (e *evaluation) checkSlots(m Member) {
 		case isCopy:
 			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
 				fmt.Sprintf("the copy of replication slot %q is behind the leader's and retains %s of WAL", slot.Name,
-					bytesize.Format(slot.RetainedBytes)),
+					humanize.Bytes(slot.RetainedBytes)),
 				"if this persists, look for errors about the slot in the logs of the agent and of PostgreSQL")
 		case slot.Active:
 			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
-				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, bytesize.Format(slot.RetainedBytes)),
+				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, humanize.Bytes(slot.RetainedBytes)),
 				"find out why the consumer is slow; max_slot_wal_keep_size limits what a slot retains")
 		default:
 			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
-				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, bytesize.Format(slot.RetainedBytes)),
+				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, humanize.Bytes(slot.RetainedBytes)),
 				e.inactiveSlotRemedy(slot.Name))
 		}
 	}
@@ -114,7 +114,7 @@ func (e *evaluation) checkDisks(m Member) {
 	for _, disk := range m.Diagnostics.Disks {
 		if disk.Free < disk.Size/100*e.options.MinFreePercent && disk.Free < e.options.MinFreeBytes {
 			e.addFinding(Warning, codeDiskLow, m.Name,
-				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, bytesize.Format(disk.Free), bytesize.Format(disk.Size)),
+				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, humanize.Bytes(disk.Free), humanize.Bytes(disk.Size)),
 				"free or add space; never delete files from pg_wal by hand")
 		}
 	}

@@ -20,3 +20,13 @@ func Duration(d time.Duration) string {
 	}
 	return fmt.Sprintf("%.0f days", d.Hours()/24)
 }
+
+// Bytes formats a size in PostgreSQL's units, which are powers of 1024.
+func Bytes(n uint64) string {
+	units := []string{"bytes", "kB", "MB", "GB", "TB"}
+	for n >= 10<<10 && len(units) > 1 {
+		n >>= 10
+		units = units[1:]
+	}
+	return fmt.Sprintf("%d %s", n, units[0])
+}
