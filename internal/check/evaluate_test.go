@@ -218,7 +218,10 @@ var evaluateTests = []struct {
 		f.pg2.Status.Pgregent.DCSReadError = "timeout"
 	}, Critical, "dcs_unreachable"},
 	{"wrong cluster name", func(f *fixture) { f.keys, f.Members = nil, nil }, Unknown, "cluster_not_found"},
-	{"no member responds", func(f *fixture) { f.Facts = Facts{ThroughMembers: true, DCSErr: errRefused} }, Unknown, "check_failed"},
+	{"no member responds", func(f *fixture) {
+		f.ThroughMembers = true
+		f.DCSErr, f.keys, f.Members = errRefused, nil, nil
+	}, Unknown, "check_failed"},
 	{"slow DCS", func(f *fixture) { f.DCSLatency = 2 * time.Second }, Warning, "dcs_slow"},
 	{"a replica is cut off from the DCS", func(f *fixture) {
 		f.pg3.Status.Pgregent.DCSReadError = "timeout"
