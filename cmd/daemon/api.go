@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/join"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -142,8 +143,8 @@ func openAuditLog(name string) (io.Writer, error) {
 }
 
 // peerOptions returns the options with which members and commands call the REST API, as the ctl section specifies them.
-func peerOptions(c config.Ctl) (rest.ClientOptions, error) {
-	t, err := clientTLS(c)
+func peerOptions(c configfile.Ctl) (rest.ClientOptions, error) {
+	t, err := c.TLS()
 	if err != nil {
 		return rest.ClientOptions{}, err
 	}
@@ -151,26 +152,6 @@ func peerOptions(c config.Ctl) (rest.ClientOptions, error) {
 }
 
 func adminConfig(c *config.Config) (admin.Config, error) {
-	t, err := clientTLS(c.Ctl)
+	t, err := c.Ctl.TLS()
 	return admin.Config{Username: c.Ctl.Username, Password: c.Ctl.Password, TLS: t, RequireTLS: c.Ctl.RequireTLS}, err
-}
-
-func clientTLS(c config.Ctl) (*tls.Config, error) {
-	// As in Patroni, certificates are not verified without a CA.
-	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
-	if c.CACert != "" {
-		pool, err := internalrest.LoadCertPool("ctl.cacert", c.CACert)
-		if err != nil {
-			return nil, err
-		}
-		t.RootCAs = pool
-	}
-	if c.CertFile != "" {
-		pair, err := internalrest.LoadKeyPair("ctl", c.CertFile, c.KeyFile, c.KeyPassword)
-		if err != nil {
-			return nil, err
-		}
-		t.Certificates = []tls.Certificate{pair}
-	}
-	return t, nil
 }

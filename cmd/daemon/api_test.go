@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testserver/certs"
@@ -94,15 +95,15 @@ func TestPeerClientVerifiesOnlyWithCACert(t *testing.T) {
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
 	server.StartTLS()
 	defer server.Close()
-	connect := func(c config.Ctl) error {
+	connect := func(c configfile.Ctl) error {
 		options, err := peerOptions(c)
 		require.NoError(t, err)
 		_, _, err = rest.NewClient(options).Post(t.Context(), server.URL, nil)
 		return err
 	}
-	require.NoError(t, connect(config.Ctl{}))
-	require.NoError(t, connect(config.Ctl{CACert: issuer.File("ca.crt")}))
-	require.NoError(t, connect(config.Ctl{CACert: other.File("ca.crt"), Insecure: true}))
+	require.NoError(t, connect(configfile.Ctl{}))
+	require.NoError(t, connect(configfile.Ctl{CACert: issuer.File("ca.crt")}))
+	require.NoError(t, connect(configfile.Ctl{CACert: other.File("ca.crt"), Insecure: true}))
 	var untrusted *tls.CertificateVerificationError
-	require.ErrorAs(t, connect(config.Ctl{CACert: other.File("ca.crt")}), &untrusted)
+	require.ErrorAs(t, connect(configfile.Ctl{CACert: other.File("ca.crt")}), &untrusted)
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -30,7 +31,7 @@ func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err
 	m := &machineCheck{config: c}
 	if c.Embedded != nil {
 		_, err := embedded.FindProgram(*c.Embedded)
-		m.addError(config.EmbeddedSection, err)
+		m.addError(configfile.EmbeddedSection, err)
 	}
 	if !c.IsWitness() {
 		m.checkPrograms(ctx)
@@ -91,18 +92,18 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 func (m *machineCheck) checkFiles() {
 	check := func(section string, names ...string) {
 		for _, name := range names {
-			m.checkFile(section+"."+name, config.Section(m.config.Section(section)).Text(name))
+			m.checkFile(section+"."+name, configfile.Section(m.config.Section(section)).Text(name))
 		}
 	}
 	check("restapi", "certfile", "keyfile", "cafile")
 	check("ctl", "cacert", "certfile", "keyfile")
-	if store := m.config.DCSSectionName(); slices.Contains(config.DCSSectionNames(), store) { // a custom backend defines its own keys
+	if store := m.config.DCSSectionName(); slices.Contains(configfile.DCSSectionNames(), store) { // a custom backend defines its own keys
 		check(store, "cacert", "cert", "key")
 	}
 	for _, account := range []string{"superuser", "replication", "rewind"} {
 		for _, name := range []string{"sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir"} {
 			setting := "authentication." + account + "." + name
-			path := config.Section(m.config.Section("postgresql")).Text(setting)
+			path := configfile.Section(m.config.Section("postgresql")).Text(setting)
 			if name != "sslrootcert" || path != "system" { // libpq's name for the system's certificates
 				m.checkFile("postgresql."+setting, path)
 			}
@@ -116,7 +117,7 @@ func (m *machineCheck) checkFiles() {
 // checkServerCertificates checks PostgreSQL's own certificate files. A relative path is in the data directory, which
 // may not exist yet.
 func (m *machineCheck) checkServerCertificates() {
-	parameters := config.Section{}
+	parameters := configfile.Section{}
 	for _, pg := range []map[string]any{m.bootstrapPostgreSQLSection(), m.config.Section("postgresql")} {
 		section, _ := pg["parameters"].(map[string]any)
 		maps.Copy(parameters, section)

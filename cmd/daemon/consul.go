@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
@@ -48,7 +49,7 @@ func openConsulWith(ctx context.Context, c *config.Config, k consul.Config, pref
 }
 
 // consulConfig parses the consul section. The consistency setting is ignored: reads are always consistent.
-func consulConfig(s config.Section) (consul.Config, error) {
+func consulConfig(s configfile.Section) (consul.Config, error) {
 	port, err := s.Int("port")
 	return consul.Config{
 		Host: s.Text("host"), URL: s.Text("url"), Port: port, Scheme: s.Text("scheme"), Token: s.Text("token"),
@@ -59,7 +60,7 @@ func consulConfig(s config.Section) (consul.Config, error) {
 }
 
 // consulService parses the service catalog settings of the consul section.
-func consulService(s config.Section) (consul.Service, error) {
+func consulService(s configfile.Section) (consul.Service, error) {
 	v := consul.Service{Tags: s.List("service_tags"), TLSServerName: s.Text("service_check_tls_server_name")}
 	if s["service_check_interval"] != nil {
 		text := strings.TrimSpace(s.Text("service_check_interval"))

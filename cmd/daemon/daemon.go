@@ -30,6 +30,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/binding"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -58,7 +59,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	}
 	if o.dcsOnly && c.Embedded == nil {
 		return fmt.Errorf("--dcs-only: %s has no %s section; an external DCS runs without the agents", path,
-			config.EmbeddedSection)
+			configfile.EmbeddedSection)
 	}
 	unsetPatroniEnv(environ)
 	fence.Prioritize()

@@ -14,9 +14,9 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
-	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/fileowner"
 )
 
 // detachTimeout is how long `pgregent detach` waits for the daemon, which first finishes any action in progress.
@@ -66,7 +66,7 @@ func detachAgent(ctx context.Context, c *config.Config) (pid int, err error) {
 		return 0, nil
 	}
 	// The guard accepts only its own user. The signal is sent as that user too, because the guard chooses the process.
-	err = lifecycle.AsOwner(c.StateDir(), func() (err error) {
+	err = fileowner.Run(c.StateDir(), func() (err error) {
 		if pid, err = fence.AgentPID(ctx, c.StateDir()); err != nil || pid == 0 {
 			return err
 		}

@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"path"
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // An Extension adds a callback or a DCS backend to the program. Create one with [Callback] or [DCS].
@@ -28,7 +28,7 @@ import (
 // it is called after decoding. Decoding and Validate run whenever the file is loaded, also by the validate command, so
 // they must have no side effects.
 type Extension struct {
-	section     config.CustomSection
+	section     configfile.CustomSection
 	newCallback func(settings map[string]any, env Env) (callbacks.Callback, error)
 	openStore   func(ctx context.Context, settings map[string]any, env Env) (dcs.Store, error)
 }
@@ -49,7 +49,7 @@ type Env struct {
 // startup and exits if it returns an error. See package [callbacks] for how events are delivered.
 func Callback[Settings any](section string, create func(Settings, Env) (callbacks.Callback, error)) Extension {
 	return Extension{
-		section: config.CustomSection{Name: section, Check: checkSettings[Settings]},
+		section: configfile.CustomSection{Name: section, Check: checkSettings[Settings]},
 		newCallback: func(raw map[string]any, env Env) (callbacks.Callback, error) {
 			settings, err := decodeSettings[Settings](raw)
 			if err != nil {
@@ -67,7 +67,7 @@ func Callback[Settings any](section string, create func(Settings, Env) (callback
 // [dcs.ErrUnavailable], the daemon retries. Any other error is a configuration error and aborts startup.
 func DCS[Settings any](section string, open func(context.Context, Settings, Env) (dcs.Store, error)) Extension {
 	return Extension{
-		section: config.CustomSection{Name: section, IsDCS: true, Check: checkSettings[Settings]},
+		section: configfile.CustomSection{Name: section, IsDCS: true, Check: checkSettings[Settings]},
 		openStore: func(ctx context.Context, raw map[string]any, env Env) (dcs.Store, error) {
 			settings, err := decodeSettings[Settings](raw)
 			if err != nil {
@@ -104,7 +104,7 @@ func decodeSettings[Settings any](raw map[string]any) (Settings, error) {
 }
 
 func newEnv(c *config.Config, log *slog.Logger) Env {
-	return Env{Name: c.Name, Scope: c.Scope, Prefix: path.Join("/", c.Namespace, c.Scope), Log: log}
+	return Env{Name: c.Name, Scope: c.Scope, Prefix: c.Prefix(), Log: log}
 }
 
 // checkExtensions returns an error unless each extension has a section name of its own.
@@ -115,7 +115,7 @@ func (o Options) checkExtensions() error {
 		switch {
 		case name == "" || strings.Contains(name, "."):
 			return fmt.Errorf("invalid extension section name %q", name)
-		case seen[name] || config.IsReservedKey(name):
+		case seen[name] || configfile.IsReservedKey(name):
 			return fmt.Errorf("extension section name %q is already in use", name)
 		}
 		seen[name] = true
@@ -124,8 +124,8 @@ func (o Options) checkExtensions() error {
 }
 
 // extensionSections returns the configuration sections of the extensions.
-func (o Options) extensionSections() []config.CustomSection {
-	var sections []config.CustomSection
+func (o Options) extensionSections() []configfile.CustomSection {
+	var sections []configfile.CustomSection
 	for _, e := range o.Extensions {
 		sections = append(sections, e.section)
 	}
@@ -156,5 +156,5 @@ func (o Options) openCustomStore(ctx context.Context, c *config.Config, log *slo
 			return e.openStore(ctx, c.Section(e.section.Name), newEnv(c, log))
 		}
 	}
-	return nil, fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(config.DCSSectionNames(), ", "))
+	return nil, fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(configfile.DCSSectionNames(), ", "))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 type testSettings struct {
@@ -101,7 +102,7 @@ func TestCustomCallbackNeedsItsSection(t *testing.T) {
 	require.Empty(t, created)
 	_, err = o.customCallbacks(with, log)
 	require.EqualError(t, err, "hook: created k for pg1")
-	require.Equal(t, config.Changes{config.ChangeAgentRestart: {"hook"}}, config.Compare(without, with))
+	require.Equal(t, config.Changes{configfile.ChangeAgentRestart: {"hook"}}, config.Compare(without, with))
 }
 
 func TestExtensionSectionNames(t *testing.T) {

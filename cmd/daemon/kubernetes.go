@@ -14,13 +14,14 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // openKubernetes opens the Kubernetes backend, using the Pod's service account or a kubeconfig file. For a member, the
 // store also points the Service at the leader and labels the member's Pod.
 func openKubernetes(ctx context.Context, c *config.Config, prefix string, member bool, log *slog.Logger) (dcs.Store,
 	error) {
-	section := config.Section(c.Section("kubernetes"))
+	section := configfile.Section(c.Section("kubernetes"))
 	k, err := kubernetesConfig(section)
 	if err != nil {
 		return nil, err
@@ -41,14 +42,14 @@ func openKubernetes(ctx context.Context, c *config.Config, prefix string, member
 }
 
 // kubernetesConfig parses the settings of the kubernetes section that describe the API objects.
-func kubernetesConfig(s config.Section) (kubernetes.Config, error) {
+func kubernetesConfig(s configfile.Section) (kubernetes.Config, error) {
 	labels, err := stringMap(s, "labels")
 	return kubernetes.Config{Labels: labels, ScopeLabel: s.Text("scope_label"), UseEndpoints: s.Bool("use_endpoints"),
 		CACert: s.Text("cacert")}, err
 }
 
 // stringMap returns the named mapping with its values converted to strings.
-func stringMap(s config.Section, name string) (map[string]string, error) {
+func stringMap(s configfile.Section, name string) (map[string]string, error) {
 	given, ok := s[name].(map[string]any)
 	if s[name] != nil && !ok {
 		return nil, fmt.Errorf("%s is %v, expected a mapping", name, s[name])
@@ -61,7 +62,7 @@ func stringMap(s config.Section, name string) (map[string]string, error) {
 }
 
 // podService returns the endpoint at which clients reach this member, from Patroni's pod_ip and ports settings.
-func podService(s config.Section, c *config.Config) (*kubernetes.Service, error) {
+func podService(s configfile.Section, c *config.Config) (*kubernetes.Service, error) {
 	host, _, _ := net.SplitHostPort(c.PostgreSQL.Connect) // empty if connect_address is not set
 	v := &kubernetes.Service{Pod: c.Name, IP: cmp.Or(s.Text("pod_ip"), host), Name: s.Text("service")}
 	switch {
@@ -80,7 +81,7 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 		if !ok {
 			return nil, fmt.Errorf("ports has %v, expected a mapping with name, port and protocol", p)
 		}
-		port := config.Section(m)
+		port := configfile.Section(m)
 		number, err := port.Int("port")
 		if err != nil {
 			return nil, fmt.Errorf("ports: %w", err)
@@ -92,7 +93,7 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 }
 
 // podLabels returns a function that computes the Pod's labels as Patroni does. Services select Pods by these labels.
-func podLabels(s config.Section) func(member []byte, isLeader bool) map[string]string {
+func podLabels(s configfile.Section) func(member []byte, isLeader bool) map[string]string {
 	role, tmpRoleLabel := cmp.Or(s.Text("role_label"), "role"), s.Text("tmp_role_label")
 	bootstrap, _ := stringMap(s, "bootstrap_labels") // the type was checked when the file was loaded
 	return func(member []byte, isLeader bool) map[string]string {

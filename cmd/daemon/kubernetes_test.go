@@ -11,21 +11,22 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/testserver/certs"
 )
 
 func TestKubernetesConfig(t *testing.T) {
-	s := config.Section{"labels": map[string]any{"application": "spilo", "n": 1}, "scope_label": "c",
+	s := configfile.Section{"labels": map[string]any{"application": "spilo", "n": 1}, "scope_label": "c",
 		"use_endpoints": true, "cacert": "ca", "pod_ip": "10.0.0.7",
 		"ports": []any{map[string]any{"name": "postgresql", "port": 6432}, map[string]any{}}}
 	got, err := kubernetesConfig(s)
 	require.NoError(t, err)
 	require.Equal(t, kubernetes.Config{Labels: map[string]string{"application": "spilo", "n": "1"}, ScopeLabel: "c",
 		UseEndpoints: true, CACert: "ca"}, got)
-	_, err = kubernetesConfig(config.Section{"labels": "x"})
+	_, err = kubernetesConfig(configfile.Section{"labels": "x"})
 	require.ErrorContains(t, err, "expected a mapping")
 
-	c := &config.Config{Name: "demo-0"}
+	c := &config.Config{File: configfile.File{Name: "demo-0"}}
 	v, err := podService(s, c)
 	require.NoError(t, err)
 	require.Equal(t, &kubernetes.Service{Pod: "demo-0", IP: "10.0.0.7", Ports: []kubernetes.Port{
@@ -49,7 +50,7 @@ func TestKubernetesConfig(t *testing.T) {
 
 // The labels match Patroni's.
 func TestPodLabels(t *testing.T) {
-	label := podLabels(config.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
+	label := podLabels(configfile.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
 		"bootstrap_labels": map[string]any{"booting": true}})
 	for _, c := range []struct {
 		member          string

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -19,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/demo"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -79,9 +77,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		},
 		AdminConfig: adminConfig,
 		DetachAgent: detachAgent,
-		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
-			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
-		},
+		OpenDCS:     o.openClientStore,
 	}
 	if f, ok := out.(*os.File); ok {
 		env.IsTerminal = term.IsTerminal(int(f.Fd()))

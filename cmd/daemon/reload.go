@@ -10,15 +10,16 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// reloadableSettings holds everything that a reload applies. Every setting marked config.ChangeReload must be
+// reloadableSettings holds everything that a reload applies. Every setting marked configfile.ChangeReload must be
 // represented here.
 type reloadableSettings struct {
 	log              logging.Config
-	ctl              config.Ctl
+	ctl              configfile.Ctl
 	api              config.RestAPI
 	scripts          config.Scripts
 	tags             ha.Tags

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // settingsFile writes a minimal configuration overlaid with settings, keyed by dotted path, and returns its path.
@@ -52,9 +53,9 @@ func settingsFile(t *testing.T, settings map[string]any) string {
 }
 
 // values returns two configurations that differ in s. Where possible, before omits the setting.
-func values(t *testing.T, s config.Setting) (before, after map[string]any) {
+func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 	if secret, ok := strings.CutSuffix(s.Path, "_file"); ok && s.Path != "dns.key_file" {
-		before, after = values(t, config.Setting{Path: secret, Type: s.Type})
+		before, after = values(t, configfile.Setting{Path: secret, Type: s.Type})
 		after[secret] = nil
 		after[s.Path] = filepath.Join(t.TempDir(), "secret")
 		require.NoError(t, os.WriteFile(after[s.Path].(string), []byte("from-a-file\n"), 0o600))
@@ -77,7 +78,7 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 			delete(after, "consul.hosts")
 			before["consul.host"], after["consul.host"] = "a", "a"
 		}
-	case store == config.EmbeddedSection:
+	case store == configfile.EmbeddedSection:
 		before["etcd3.host"] = nil
 		before[store+".listen"] = "127.0.0.1:2379"
 		for _, file := range []string{"data_dir", "cacert", "cert", "key"} {
@@ -166,16 +167,16 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 // TestEverySettingIsReloadedOrNamed checks that no change is silently ignored. A setting documented as reloadable is
 // applied by a reload; any other is reported until it is reverted.
 func TestEverySettingIsReloadedOrNamed(t *testing.T) {
-	all := config.Settings()
+	all := configfile.Settings()
 	for _, s := range all {
-		if s.Type == "a mapping" && slices.ContainsFunc(all, func(o config.Setting) bool {
+		if s.Type == "a mapping" && slices.ContainsFunc(all, func(o configfile.Setting) bool {
 			return strings.HasPrefix(o.Path, s.Path+".")
 		}) {
 			continue // its nested settings are tested
 		}
 		before, after := values(t, s)
 		old, _, err := config.Load(settingsFile(t, before), nil)
-		if s.Change == config.ChangeRefused {
+		if s.Change == configfile.ChangeRefused {
 			_, _, err = config.Load(settingsFile(t, after), nil)
 			require.ErrorContains(t, err, s.Path)
 			continue
@@ -185,14 +186,14 @@ func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 		require.NoError(t, err, s.Path)
 		differs := config.Compare(old, changed)
 		switch s.Change {
-		case config.ChangeReload:
+		case configfile.ChangeReload:
 			was, err := reloadableSettingsOf(old, old)
 			require.NoError(t, err)
 			is, err := reloadableSettingsOf(old, changed)
 			require.NoError(t, err)
 			require.False(t, reflect.DeepEqual(was, is), "a reload ignores %s", s.Path)
 			require.Empty(t, differs.PendingRestartMessage(), s.Path)
-		case config.ChangeAgentRestart:
+		case configfile.ChangeAgentRestart:
 			require.Contains(t, differs.PendingRestartMessage(), s.Path)
 		default:
 			require.Contains(t, strings.Join(differs.Warnings(), "\n"), s.Path)

@@ -6,14 +6,31 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
-	"strconv"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/configfile/etcdsection"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
+
+// Backends returns all DCS backends of the program, including those of o.Extensions, for [admin.LoadOptions]. A client
+// then has direct access to the DCS of any file that the program accepts.
+func (o Options) Backends() []admin.Backend {
+	return config.Backends(o.extensionSections(), o.openClientStore)
+}
+
+// openClientStore opens the configured DCS for a client.
+func (o Options) openClientStore(ctx context.Context, c *config.Config) (dcs.Store, error) {
+	store, err := o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
 
 // openStore opens the configured DCS at the cluster's prefix, /<namespace>/<scope>. member is set for a daemon, which
 // needs a complete member configuration, and unset for other commands.
@@ -23,8 +40,8 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	var err error
 	switch name := c.DCSSectionName(); name {
 	case "etcd3":
-		store, err = openEtcd(ctx, c.Section(name), prefix, log)
-	case config.EmbeddedSection:
+		store, err = etcdsection.OpenExternal(ctx, c.Section(name), prefix, log)
+	case configfile.EmbeddedSection:
 		if member {
 			err = embedded.CheckMembership(ctx, *c.Embedded)
 		}
@@ -55,7 +72,7 @@ func reloadableStoreSettings(started, next *config.Config) (settings any, err er
 	}
 	switch name {
 	case "etcd3":
-		settings, err = etcdConfig(next.Section(name))
+		settings, err = etcdsection.External(next.Section(name))
 	case "consul":
 		s := maps.Clone(started.Section(name))
 		for _, key := range []string{"token", "cacert", "cert", "key", "verify"} {
@@ -113,32 +130,4 @@ func (d *daemon) storeOpener(settings any) openFunc {
 		}
 		return dcs.NewClient(store, nil), nil
 	}
-}
-
-func openEtcd(ctx context.Context, s config.Section, prefix string, log *slog.Logger) (dcs.Store, error) {
-	e, err := etcdConfig(s)
-	if err != nil {
-		return nil, err
-	}
-	e.Prefix, e.Logger = prefix, log
-	return etcd.Open(ctx, e)
-}
-
-// etcdConfig parses the etcd3 section.
-func etcdConfig(s config.Section) (etcd.Config, error) {
-	e := etcd.Config{
-		Host: s.Text("host"), Hosts: s.List("hosts"), URL: s.Text("url"), Proxy: s.Text("proxy"), SRV: s.Text("srv"),
-		SRVSuffix: s.Text("srv_suffix"),
-		Protocol:  s.Text("protocol"), Username: s.Text("username"), Password: s.Text("password"),
-		CACert: s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"),
-		UseProxies: s.Bool("use_proxies"),
-	}
-	if p := s.Text("port"); p != "" {
-		port, err := strconv.Atoi(p)
-		if err != nil || port < 1 || port > 65535 {
-			return etcd.Config{}, fmt.Errorf("port is %q, expected a number from 1 to 65535", p)
-		}
-		e.Port = port
-	}
-	return e, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
@@ -21,7 +22,7 @@ func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *sl
 }
 
 // zookeeperConfig parses the zookeeper section, or the exhibitor section that replaces it.
-func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
+func zookeeperConfig(s, exhibitor configfile.Section) (zookeeper.Config, error) {
 	z := zookeeper.Config{
 		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),
 		Key:         s.Text("key"),

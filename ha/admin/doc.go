@@ -6,6 +6,12 @@
 // member, from which it learns the others. With [Config.OpenDCS] it also uses the DCS directly, and then works while
 // members are down or run Patroni. The package imports no DCS backend, and builds on Linux, macOS and Windows.
 //
+// [LoadConfig] returns the Config that a configuration file describes, with the meaning that the file has for the command
+// line. [LoadOptions.Backends] adds direct access to the file's DCS.
+//
+// Operations on the files of the member on this machine, such as a restore of the embedded DCS, are in package
+// [github.com/pgregent/pgregent/ha/admin/embeddeddcs].
+//
 // # Operations
 //
 // An operation that changes the cluster has a method that carries it out, such as [Client.Switchover], and a method that

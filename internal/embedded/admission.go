@@ -22,6 +22,9 @@ const AdmissionPrefix = "/pgregent-etcd/admissions/"
 // ErrNameInUse is returned by AdmitSelf if the cluster has a member with the local member's name.
 var ErrNameInUse = errors.New("the DCS still has a member of this name")
 
+// ErrCannotAdmit is wrapped by the error of AdmitSelf and DialAsAdministrator for a witness, which lacks the CA's key.
+var ErrCannotAdmit = errors.New("cannot admit itself")
+
 // Admission says which certificate may use the client API under a member's name, and for how long. It refers to the raft
 // membership, so a removal, a forced recovery and a restore all revoke it without a second write that could be missed.
 type Admission struct {
@@ -86,20 +89,9 @@ func AdmitSelf(ctx context.Context, c Config, dir pki.Dir, urls []string) error 
 	if !needsAdmission {
 		return nil
 	}
-	if id.Witness {
-		return fmt.Errorf("a witness cannot admit itself; move its configuration file and the directories %s* away, and "+
-			"run pgregent join --witness with a new token", c.DataDir)
-	}
-	ca, err := dir.LoadAuthority()
-	if err != nil {
-		return fmt.Errorf("pki.dir: %w", err)
-	}
-	if c.clientCertificate, err = ca.IssueAdministrator(); err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	client, err := DialURLs(ctx, c, urls)
+	client, err := DialAsAdministrator(ctx, c, dir, urls)
 	if err != nil {
 		return err
 	}
@@ -113,4 +105,25 @@ func AdmitSelf(ctx context.Context, c Config, dir pki.Dir, urls []string) error 
 			ErrNameInUse, id.Name)
 	}
 	return client.Admit(ctx, id)
+}
+
+// DialAsAdministrator is like DialURLs for a member that may have lost its admission. If the member's certificate needs
+// one, it presents an administrator's certificate, which it issues with the CA's key.
+func DialAsAdministrator(ctx context.Context, c Config, dir pki.Dir, urls []string) (*Client, error) {
+	id, needsAdmission := c.Identity()
+	if !needsAdmission {
+		return DialURLs(ctx, c, urls)
+	}
+	if id.Witness {
+		return nil, fmt.Errorf("a witness %w; move its configuration file and the directories %s* away, and "+
+			"run pgregent join --witness with a new token", ErrCannotAdmit, c.DataDir)
+	}
+	ca, err := dir.LoadAuthority()
+	if err != nil {
+		return nil, fmt.Errorf("pki.dir: %w", err)
+	}
+	if c.clientCertificate, err = ca.IssueAdministrator(); err != nil {
+		return nil, err
+	}
+	return DialURLs(ctx, c, urls)
 }

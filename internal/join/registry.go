@@ -166,12 +166,20 @@ func Tokens(snap dcs.Snapshot) []TokenRecord {
 	return slices.DeleteFunc(decodeRegistry(snap).Tokens, func(t TokenRecord) bool { return !time.Now().Before(t.Expires) })
 }
 
+// ErrUnknownToken is the error of RevokeToken if the registry has no such token.
+var ErrUnknownToken = errors.New("no token has this ID; see pgregent token list")
+
+// HasToken reports whether snap holds a token with the given ID, even an expired one.
+func HasToken(snap dcs.Snapshot, id string) bool {
+	return slices.ContainsFunc(decodeRegistry(snap).Tokens, func(t TokenRecord) bool { return t.ID == id })
+}
+
 // RevokeToken deletes the token with the given ID. Members that have joined with it are not affected.
 func RevokeToken(ctx context.Context, store dcs.Store, id string) error {
 	return updateRegistry(ctx, store, func(r *registry, _ dcs.Snapshot) error {
 		i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id })
 		if i < 0 {
-			return errors.New("no token has this ID; see pgregent token list")
+			return ErrUnknownToken
 		}
 		r.Tokens = slices.Delete(r.Tokens, i, i+1)
 		return nil

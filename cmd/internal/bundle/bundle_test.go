@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // Every secret in these tests contains the word "canary".
@@ -106,7 +107,8 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	write("ops", "canary-ops-file\n")
 	write("etcd", "canary-etcd-file\n")
 	environ := []string{"PATRONI_REPLICATION_PASSWORD=canary-environment", "PGPASSWORD=canary-libpq"}
-	c, _, err := config.LoadForCLI(write("pg1.yml", strings.ReplaceAll(localConfig, "DIR", dir)), "", environ)
+	c, err := config.LoadForCLI(write("pg1.yml", strings.ReplaceAll(localConfig, "DIR", dir)),
+		configfile.ClientOptions{Environ: environ})
 	require.NoError(t, err)
 
 	sources := localConfig + fmt.Sprint(dcsKeys, environ) + " canary-ops-file canary-etcd-file"

@@ -6,36 +6,38 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // Changes lists the sorted paths of the settings that differ between two configurations, grouped by when they take
 // effect.
-type Changes map[ChangeMode][]string
+type Changes map[configfile.ChangeMode][]string
 
 // Compare returns the settings that differ in next. It does not resolve defaults, so setting a default explicitly
 // counts as a change.
 func Compare(running, next *Config) Changes {
 	out := Changes{}
-	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		a, b := running.tree.valueAt(path), next.tree.valueAt(path)
-		if isMapping(a) && isMapping(b) && hasChildren(path) {
+	for _, path := range slices.Sorted(maps.Keys(configfile.Schema())) {
+		a, b := running.Settings.Value(path), next.Settings.Value(path)
+		if isMapping(a) && isMapping(b) && configfile.HasChildren(path) {
 			continue // its nested settings are compared individually
 		}
 		if !equal(a, b) {
-			c := schema()[path].Change
+			c := configfile.Schema()[path].Change
 			if path == "restapi.certfile" && (a == nil) != (b == nil) {
-				c = ChangeAgentRestart // TLS can only be enabled or disabled at startup
+				c = configfile.ChangeAgentRestart // TLS can only be enabled or disabled at startup
 			}
 			out[c] = append(out[c], path)
 		}
 	}
-	for _, s := range next.customSections {
-		if !reflect.DeepEqual(running.tree[s.Name], next.tree[s.Name]) {
-			out[ChangeAgentRestart] = append(out[ChangeAgentRestart], s.Name)
+	for _, s := range next.CustomSections {
+		if !reflect.DeepEqual(running.Settings[s.Name], next.Settings[s.Name]) {
+			out[configfile.ChangeAgentRestart] = append(out[configfile.ChangeAgentRestart], s.Name)
 		}
 	}
 	if running.DCSSectionName() != next.DCSSectionName() {
-		out[ChangeAgentRestart] = append(out[ChangeAgentRestart], next.DCSSectionName())
+		out[configfile.ChangeAgentRestart] = append(out[configfile.ChangeAgentRestart], next.DCSSectionName())
 	}
 	return out
 }
@@ -43,25 +45,25 @@ func Compare(running, next *Config) Changes {
 // PendingRestartMessage returns a message that lists the changes pending an agent restart and how to restart, or "" if there are
 // none.
 func (c Changes) PendingRestartMessage() string {
-	if len(c[ChangeAgentRestart]) == 0 {
+	if len(c[configfile.ChangeAgentRestart]) == 0 {
 		return ""
 	}
 	return "changes to the local configuration take effect when the agent is restarted (run pgregent detach and start it " +
 		"again; PostgreSQL keeps running): " +
-		strings.Join(c[ChangeAgentRestart], ", ")
+		strings.Join(c[configfile.ChangeAgentRestart], ", ")
 }
 
 // Warnings returns warnings about changes that have no effect on a running cluster.
 func (c Changes) Warnings() []string {
 	var out []string
-	if paths := c[ChangeBootstrap]; len(paths) > 0 {
+	if paths := c[configfile.ChangeBootstrap]; len(paths) > 0 {
 		text := "used only when a cluster is bootstrapped: " + strings.Join(paths, ", ")
 		if slices.Contains(paths, "bootstrap.dcs") {
 			text += "; use pgregent edit-config to change the dynamic configuration"
 		}
 		out = append(out, text)
 	}
-	if paths := c[ChangeIgnored]; len(paths) > 0 {
+	if paths := c[configfile.ChangeIgnored]; len(paths) > 0 {
 		out = append(out, "has no effect in pgregent: "+strings.Join(paths, ", "))
 	}
 	return out

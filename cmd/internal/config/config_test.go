@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 const full = `
@@ -95,19 +96,6 @@ func TestCitusVariablesAreRefused(t *testing.T) {
 	for _, variable := range []string{"PATRONI_CITUS_GROUP=1", "PATRONI_CITUS_DATABASE=citus"} {
 		_, _, err := load(t, full, variable)
 		require.ErrorContains(t, err, "citus is not supported")
-	}
-}
-
-func TestLogVariables(t *testing.T) {
-	for variables, want := range map[string]map[string]any{
-		"PATRONI_LOGFORMAT=%(message)s PATRONI_LOG_DATEFMT=%H": {"format": "%(message)s", "dateformat": "%H"},
-		"PATRONI_LOG_DATEFORMAT=%M PATRONI_LOG_DATEFMT=%H":     {"dateformat": "%M"},
-		"PATRONI_LOG_FORMAT=levelname,message":                 {"format": []any{"levelname", "message"}},
-	} {
-		tree, warnings, errs := treeFromEnv(strings.Fields(variables))
-		require.Empty(t, warnings)
-		require.Empty(t, errs)
-		require.Equal(t, want, tree["log"], variables)
 	}
 }
 
@@ -331,10 +319,10 @@ func TestTagsThatContradict(t *testing.T) {
 func TestLoadToolMinimalConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ctl.yml")
 	require.NoError(t, os.WriteFile(path, []byte("scope: demo\netcd3: {host: localhost:2379}"), 0o600))
-	c, _, err := LoadForCLI(path, "", nil)
+	c, err := LoadForCLI(path, configfile.ClientOptions{})
 	require.NoError(t, err)
 	require.Equal(t, "demo", c.Scope)
-	_, _, err = LoadForCLI("/no/such/file", "", nil)
+	_, err = LoadForCLI("/no/such/file", configfile.ClientOptions{})
 	require.ErrorContains(t, err, "/no/such/file")
 }
 

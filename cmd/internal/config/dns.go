@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks/dns"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // buildDNS returns the options of the dns section, if present. The target defaults to the host of
 // postgresql.connect_address.
-func buildDNS(r *reader) []dns.Options {
-	if r.valueAt("dns") == nil {
+func buildDNS(r *configfile.Reader) []dns.Options {
+	if r.Value("dns") == nil {
 		return nil
 	}
 	o := dns.Options{Servers: r.List("dns.servers"), Zone: r.Text("dns.zone"), Name: r.Text("dns.name"),
@@ -18,24 +19,24 @@ func buildDNS(r *reader) []dns.Options {
 	if host, _, err := net.SplitHostPort(r.Text("postgresql.connect_address")); err == nil && len(o.Targets) == 0 {
 		o.Targets = []string{host}
 	}
-	if r.valueAt("dns.ttl") != nil {
-		o.TTL = r.seconds("dns.ttl", time.Second)
+	if r.Value("dns.ttl") != nil {
+		o.TTL = r.Seconds("dns.ttl", time.Second)
 	}
 	var err error
 	if o.Port, err = r.Int("dns.port"); err != nil {
-		r.errorf("%w", err)
+		r.Errorf("%w", err)
 	}
 	if file := r.Text("dns.key_file"); file != "" {
 		if o.Key != "" {
-			r.errorf("dns.key and dns.key_file are both set; remove one")
+			r.Errorf("dns.key and dns.key_file are both set; remove one")
 		}
 		if o.Key, err = dns.ReadKey(file); err != nil {
-			r.errorf("dns.key_file: %w", err)
+			r.Errorf("dns.key_file: %w", err)
 			return nil
 		}
 	}
 	if _, err := dns.New(o); err != nil {
-		r.errorf("section %w", err)
+		r.Errorf("section %w", err)
 	}
 	return []dns.Options{o}
 }

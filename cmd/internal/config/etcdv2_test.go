@@ -5,13 +5,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 func TestEtcdV2IsRefusedWithItsReplacement(t *testing.T) {
 	v2 := strings.Replace(minimalFile, "etcd3:", "etcd:", 1)
 	for _, text := range []string{v2, minimalFile + "etcd: {host: h}"} {
 		_, _, err := Validate("file", []byte(text), nil)
-		require.EqualError(t, err, errEtcdV2Section.Error())
+		require.EqualError(t, err, configfile.ErrEtcdV2Section.Error())
 	}
 
 	variables := []string{"PATRONI_ETCD_HOSTS=a:2379", "PATRONI_ETCD_PASSWORD=canary"}

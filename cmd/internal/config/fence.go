@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -25,20 +26,20 @@ type Fence struct {
 const defaultAwaitAgent = time.Second
 
 // buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.
-func buildFence(r *reader) Fence {
+func buildFence(r *configfile.Reader) Fence {
 	choice := func(path, fallback string, allowed ...string) string {
-		v := lowerScalar(r.valueAt(path))
+		v := lowerScalar(r.Value(path))
 		if v == "" || slices.Contains(allowed, v) {
 			return cmp.Or(v, fallback)
 		}
-		r.errorf("%s is %q, expected one of %s", path, v, strings.Join(allowed, ", "))
+		r.Errorf("%s is %q, expected one of %s", path, v, strings.Join(allowed, ", "))
 		return fallback
 	}
 	f := Fence{Options: fence.Options{AwaitAgent: defaultAwaitAgent}}
-	if section, ok := r.valueAt("fence").(map[string]any); ok {
+	if section, ok := r.Value("fence").(map[string]any); ok {
 		for _, key := range slices.Sorted(maps.Keys(section)) {
-			if _, known := schema()["fence."+key]; !known {
-				r.errorf("fence.%s is not a known setting; expected mode, cgroup, admission, pid_namespace or await_agent", key)
+			if _, known := configfile.Schema()["fence."+key]; !known {
+				r.Errorf("fence.%s is not a known setting; expected mode, cgroup, admission, pid_namespace or await_agent", key)
 			}
 		}
 		f.Required = choice("fence.mode", "automatic", "automatic", "required") == "required"
@@ -50,7 +51,7 @@ func buildFence(r *reader) Fence {
 		if r.Text("fence.await_agent") == "0" {
 			f.Options.AwaitAgent = 0
 		} else {
-			f.Options.AwaitAgent = r.seconds("fence.await_agent", defaultAwaitAgent)
+			f.Options.AwaitAgent = r.Seconds("fence.await_agent", defaultAwaitAgent)
 		}
 	} else {
 		f.Required = choice("fence", "automatic", "automatic", "required") == "required"
@@ -61,9 +62,9 @@ func buildFence(r *reader) Fence {
 }
 
 // buildWatchdog reads Patroni's watchdog section, including the aliases of its modes.
-func buildWatchdog(r *reader) fence.Watchdog {
+func buildWatchdog(r *configfile.Reader) fence.Watchdog {
 	w := fence.Watchdog{Device: r.Text("watchdog.device"), Margin: 5 * time.Second}
-	switch m := lowerScalar(r.valueAt("watchdog.mode")); m {
+	switch m := lowerScalar(r.Value("watchdog.mode")); m {
 	case "", "automatic", "auto":
 		w.Mode = fence.WatchdogAutomatic
 	case "off", "disable", "disabled":
@@ -71,25 +72,25 @@ func buildWatchdog(r *reader) fence.Watchdog {
 	case "required", "require":
 		w.Mode = fence.WatchdogRequired
 	default:
-		r.errorf("watchdog.mode is %q, expected one of off, automatic, required", m)
+		r.Errorf("watchdog.mode is %q, expected one of off, automatic, required", m)
 	}
-	if r.valueAt("watchdog.safety_margin") != nil {
+	if r.Value("watchdog.safety_margin") != nil {
 		n, err := strconv.Atoi(r.Text("watchdog.safety_margin"))
 		if err != nil || n < -1 {
-			r.errorf("watchdog.safety_margin is %v, expected a number of seconds, or -1 for half of ttl",
-				r.valueAt("watchdog.safety_margin"))
+			r.Errorf("watchdog.safety_margin is %v, expected a number of seconds, or -1 for half of ttl",
+				r.Value("watchdog.safety_margin"))
 		}
 		w.Margin = time.Duration(n) * time.Second
 	}
-	switch d := lowerScalar(r.valueAt("watchdog.driver")); d {
+	switch d := lowerScalar(r.Value("watchdog.driver")); d {
 	case "", "default":
 	case "testing":
 		w.Testing = true
 	default:
-		r.errorf("watchdog.driver is %q, expected default or testing", d)
+		r.Errorf("watchdog.driver is %q, expected default or testing", d)
 	}
 	return w
 }
 
 // lowerScalar returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
-func lowerScalar(v any) string { return strings.ToLower(scalarText(v)) }
+func lowerScalar(v any) string { return strings.ToLower(configfile.ScalarText(v)) }

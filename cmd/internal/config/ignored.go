@@ -5,18 +5,19 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 // warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
-func warnIgnored(r *reader) {
-	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		setting := schema()[path]
-		if setting.Change != ChangeIgnored {
+func warnIgnored(r *configfile.Reader) {
+	for _, path := range slices.Sorted(maps.Keys(configfile.Schema())) {
+		setting := configfile.Schema()[path]
+		if setting.Change != configfile.ChangeIgnored {
 			checkStrings(r, setting)
-		} else if r.valueAt(path) != nil {
-			r.warnf("%s is ignored. %s", path, setting.Description)
+		} else if r.Value(path) != nil {
+			r.Warnf("%s is ignored. %s", path, setting.Description)
 		}
 	}
 	for _, pair := range [][2]string{
@@ -26,27 +27,27 @@ func warnIgnored(r *reader) {
 	} {
 		used, ignored := r.Text(pair[0]), r.Text(pair[1])
 		if used != "" && ignored != "" && strings.Trim(used, "/") != ignored {
-			r.warnf("%s is ignored because %s is set", pair[1], pair[0])
+			r.Warnf("%s is ignored because %s is set", pair[1], pair[0])
 		}
 	}
 	for _, path := range []string{
 		"postgresql.remove_data_directory_on_diverged_timelines",
 		"postgresql.remove_data_directory_on_rewind_failure",
 	} {
-		if r.valueAt(path) != nil {
-			r.warnf("%s is ignored for a data directory that cannot be rewound: it is always preserved and cloned again", path)
+		if r.Value(path) != nil {
+			r.Warnf("%s is ignored for a data directory that cannot be rewound: it is always preserved and cloned again", path)
 		}
 	}
 	if r.Text("ctl.authentication.password") != "" && r.Text("ctl.authentication.username") == "" {
-		r.warnf("ctl.authentication.password is ignored because ctl.authentication.username is not set")
+		r.Warnf("ctl.authentication.password is ignored because ctl.authentication.username is not set")
 	}
 	if mode := r.Text("consul.consistency"); mode != "" && mode != "consistent" {
-		r.warnf("consul.consistency is ignored: reads are always consistent")
+		r.Warnf("consul.consistency is ignored: reads are always consistent")
 	}
 	if r.Text("restapi.certfile") == "" {
 		for _, name := range []string{"keyfile", "ciphers"} {
-			if r.valueAt("restapi."+name) != nil {
-				r.warnf("restapi.%s is ignored because restapi.certfile is not set: the API does not use TLS", name)
+			if r.Value("restapi."+name) != nil {
+				r.Warnf("restapi.%s is ignored because restapi.certfile is not set: the API does not use TLS", name)
 			}
 		}
 	}
@@ -55,35 +56,35 @@ func warnIgnored(r *reader) {
 }
 
 // checkSiteName warns about a name that is ambiguous on the command line. It is no error, because Patroni accepts it.
-func checkSiteName(r *reader) {
+func checkSiteName(r *configfile.Reader) {
 	switch site := r.Text("site"); {
 	case site == "dcs":
-		r.warnf("site is %q, which whatif --lost-site also uses for an outage of the DCS; choose another name", site)
+		r.Warnf("site is %q, which whatif --lost-site also uses for an outage of the DCS; choose another name", site)
 	case strings.Contains(site, ","):
-		r.warnf("site %q contains a comma, which separates sites in whatif --lost-site; choose another name", site)
+		r.Warnf("site %q contains a comma, which separates sites in whatif --lost-site; choose another name", site)
 	case site != strings.TrimSpace(site):
-		r.warnf("site %q begins or ends with white space, which is part of the name; remove it", site)
+		r.Warnf("site %q begins or ends with white space, which is part of the name; remove it", site)
 	}
 }
 
 // checkParameters checks the PostgreSQL parameters of the local file.
-func checkParameters(r *reader) {
-	r.warnings = append(r.warnings, dynconfig.IgnoredParameterWarnings(r.mapping("postgresql"))...)
+func checkParameters(r *configfile.Reader) {
+	r.Warnings = append(r.Warnings, dynconfig.IgnoredParameterWarnings(r.Mapping("postgresql"))...)
 	for _, section := range dynconfig.ParameterSections() {
-		parameters := r.mapping("postgresql." + section)
+		parameters := r.Mapping("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name
 			switch parameters[name].(type) {
 			case nil:
-				r.warnf("%s has no value, which is read as an empty string; write '' for that, or remove it", path)
+				r.Warnf("%s has no value, which is read as an empty string; write '' for that, or remove it", path)
 			case []any, map[string]any:
-				r.errorf("%s is a list or a mapping, expected a single value; separate the items of a list with commas", path)
+				r.Errorf("%s is a list or a mapping, expected a single value; separate the items of a list with commas", path)
 			}
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
-				r.warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
+				r.Warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
-			if held, ok := postgres.ForcedParameter(name); ok && scalarText(parameters[name]) != held.Value {
-				r.warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
+			if held, ok := postgres.ForcedParameter(name); ok && configfile.ScalarText(parameters[name]) != held.Value {
+				r.Warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}
 	}

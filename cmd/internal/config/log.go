@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/logging"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 var logLevels = map[string]slog.Level{
@@ -24,38 +25,38 @@ var logLevels = map[string]slog.Level{
 
 // logConfig parses the log section. As in Patroni, an invalid setting falls back to its default, because it must not
 // keep the database from starting.
-func (r *reader) logConfig() logging.Config {
-	section := r.mapping("log")
+func logConfig(r *configfile.Reader) logging.Config {
+	section := r.Mapping("log")
 	c := logging.Config{
 		DateFormat:   r.Text("log.dateformat"),
-		StaticFields: r.mapping("log.static_fields"),
+		StaticFields: r.Mapping("log.static_fields"),
 		Dir:          r.Text("log.dir"),
-		FileSize:     r.logIntSetting("log.file_size", 25_000_000),
-		FileNum:      int(r.logIntSetting("log.file_num", 4)),
+		FileSize:     logIntSetting(r, "log.file_size", 25_000_000),
+		FileNum:      int(logIntSetting(r, "log.file_num", 4)),
 	}
 
 	level := cmp.Or(r.Text("log.level"), "INFO")
 	var known bool
 	if c.Level, known = logLevels[strings.ToUpper(level)]; !known {
-		r.warnf("log.level is %q, expected DEBUG, INFO, WARNING or ERROR; using INFO", level)
+		r.Warnf("log.level is %q, expected DEBUG, INFO, WARNING or ERROR; using INFO", level)
 	}
 	switch kind := r.Text("log.type"); kind {
 	case "", "plain":
 	case "json":
 		c.JSON = true
 	default:
-		r.warnf("log.type is %q, expected plain or json; using plain", kind)
+		r.Warnf("log.type is %q, expected plain or json; using plain", kind)
 	}
 	if format := section["format"]; format != nil {
 		var err error
 		if c.Format, err = logging.ParseFormat(format); err != nil {
-			r.warnf("log.format: %v; using the default format", err)
+			r.Warnf("log.format: %v; using the default format", err)
 		} else if _, isList := format.([]any); isList && !c.JSON {
-			r.warnf("log.format is a list, which requires log.type json; using the default format")
+			r.Warnf("log.format is a list, which requires log.type json; using the default format")
 		}
 	}
-	if mode := r.logIntSetting("log.mode", 0); mode > 0o777 {
-		r.warnf("log.mode is %#o, expected permissions such as 0644; using 0640", mode)
+	if mode := logIntSetting(r, "log.mode", 0); mode > 0o777 {
+		r.Warnf("log.mode is %#o, expected permissions such as 0644; using 0640", mode)
 	} else {
 		c.Mode = fs.FileMode(mode)
 	}
@@ -65,25 +66,25 @@ func (r *reader) logConfig() logging.Config {
 		case "level", "type", "format", "dateformat", "static_fields", "dir", "mode", "file_size", "file_num":
 		case "traceback_level", "deduplicate_heartbeat_logs": // pgregent logs neither tracebacks nor heartbeats.
 		case "loggers":
-			r.warnf("ignoring log.loggers: it names Python modules; use log.level")
+			r.Warnf("ignoring log.loggers: it names Python modules; use log.level")
 		case "max_queue_size":
-			r.warnf("ignoring log.max_queue_size: the queue holds 4096 records")
+			r.Warnf("ignoring log.max_queue_size: the queue holds 4096 records")
 		default:
-			r.warnf("ignoring log.%s: unknown setting", name)
+			r.Warnf("ignoring log.%s: unknown setting", name)
 		}
 	}
 	return c
 }
 
 // logIntSetting returns a non-negative integer setting. A leading zero makes it octal.
-func (r *reader) logIntSetting(path string, byDefault int64) int64 {
+func logIntSetting(r *configfile.Reader, path string, byDefault int64) int64 {
 	text := r.Text(path)
 	if text == "" {
 		return byDefault
 	}
 	n, err := strconv.ParseInt(text, 0, 64)
 	if err != nil || n < 0 {
-		r.warnf("%s is %q, expected a non-negative integer; using the default", path, text)
+		r.Warnf("%s is %q, expected a non-negative integer; using the default", path, text)
 		return byDefault
 	}
 	return n

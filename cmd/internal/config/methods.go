@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -14,47 +15,36 @@ const copyTimeout = 30 * time.Minute
 
 // bootstrapMethod returns the method that creates a new cluster. A missing section is an error. Patroni runs initdb in
 // that case, which creates an empty cluster where a restore was intended.
-func bootstrapMethod(r *reader) postgres.Method {
+func bootstrapMethod(r *configfile.Reader) postgres.Method {
 	m := postgres.Method{Name: r.Text("bootstrap.method")}
 	if m.Name == "" || m.Name == "initdb" {
 		return postgres.Method{}
 	}
-	m.Section = r.mapping("bootstrap." + m.Name)
+	m.Section = r.Mapping("bootstrap." + m.Name)
 	if m.Section["command"] == nil && m.Name != "pgbackrest" {
-		r.errorf("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
+		r.Errorf("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
 	} else if err := local.CheckMethod(m); err != nil {
-		r.errorf("bootstrap.%s: %w", m.Name, err)
+		r.Errorf("bootstrap.%s: %w", m.Name, err)
 	}
 	return m
 }
 
 // replicaMethods returns the methods that create a replica.
-func replicaMethods(r *reader) postgres.Methods {
-	pg := r.mapping("postgresql")
+func replicaMethods(r *configfile.Reader) postgres.Methods {
+	pg := r.Mapping("postgresql")
 	all := postgres.Methods{Order: dynconfig.ReplicaMethods(pg), Sections: dynconfig.ReplicaMethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
 		if err := local.CheckMethod(m); err != nil && m.Section != nil {
-			r.errorf("postgresql.%s: %w", m.Name, err)
+			r.Errorf("postgresql.%s: %w", m.Name, err)
 		}
 		for name := range m.Section {
 			if m.Name == "pgbackrest" && m.Command() == "" &&
 				(name == "same_cluster" || strings.HasPrefix(name, "target_")) {
-				r.errorf("postgresql.pgbackrest: %s is valid only in bootstrap.pgbackrest, because a replica always "+
+				r.Errorf("postgresql.pgbackrest: %s is valid only in bootstrap.pgbackrest, because a replica always "+
 					"recovers up to its leader", name)
 			}
 		}
 	}
 	return all
-}
-
-// describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
-func describesMethod(tree map[string]any, path string) bool {
-	r := &reader{Section: tree}
-	for _, name := range dynconfig.ReplicaMethods(r.mapping("postgresql")) {
-		if path == "postgresql."+name {
-			return true
-		}
-	}
-	return path == "bootstrap."+r.Text("bootstrap.method") || r.mapping(path)["command"] != nil
 }

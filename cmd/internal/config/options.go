@@ -2,17 +2,18 @@ package config
 
 import (
 	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // programOptions returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted
 // word is unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
-func (r *reader) programOptions(path, program string) []string {
+func programOptions(r *configfile.Reader, path, program string) []string {
 	var out []string
-	for _, option := range postgres.Options(unquoteOptions(r.valueAt(path))) {
+	for _, option := range postgres.Options(unquoteOptions(r.Value(path))) {
 		if err := local.CheckOption(program, option); err != nil {
-			r.warnf("%s: an option is ignored: %v", path, err)
+			r.Warnf("%s: an option is ignored: %v", path, err)
 			continue
 		}
 		out = append(out, option)

@@ -7,16 +7,17 @@ import (
 	"strconv"
 
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // buildPoolers returns the poolers of the pgbouncer section, or nil if it is absent.
-func buildPoolers(r *reader) *pgbouncer.Poolers {
-	if r.valueAt("pgbouncer") == nil {
+func buildPoolers(r *configfile.Reader) *pgbouncer.Poolers {
+	if r.Value("pgbouncer") == nil {
 		return nil
 	}
 	o := pgbouncer.Options{Consoles: r.List("pgbouncer.consoles"), Server: r.Text("pgbouncer.server"),
-		DrainTimeout: r.seconds("pgbouncer.pause_timeout", 0)}
+		DrainTimeout: r.Seconds("pgbouncer.pause_timeout", 0)}
 	if all := r.List("vip.addresses"); len(all) > 0 {
 		port := strconv.Itoa(local.Port(r.Text("postgresql.listen")))
 		if prefix, err := netip.ParsePrefix(all[0]); err == nil {
@@ -25,7 +26,7 @@ func buildPoolers(r *reader) *pgbouncer.Poolers {
 	}
 	p, err := pgbouncer.New(o)
 	if err != nil {
-		r.errorf("section pgbouncer: %w", err)
+		r.Errorf("section pgbouncer: %w", err)
 	}
 	return p
 }

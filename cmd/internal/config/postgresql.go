@@ -2,19 +2,19 @@ package config
 
 import (
 	"os/user"
-	"path/filepath"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // buildRoleSettings returns the role-specific settings, such as postgresql.parameters_primary.
-func buildRoleSettings(r *reader) map[string]postgres.RoleSettings {
+func buildRoleSettings(r *configfile.Reader) map[string]postgres.RoleSettings {
 	out := map[string]postgres.RoleSettings{}
 	for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
 		s := postgres.RoleSettings{
-			Parameters: r.stringMap("postgresql.parameters_" + role),
+			Parameters: r.StringMap("postgresql.parameters_" + role),
 			HBA:        r.List("postgresql.pg_hba_" + role), Ident: r.List("postgresql.pg_ident_" + role),
 		}
 		if len(s.Parameters) > 0 || s.HBA != nil || s.Ident != nil {
@@ -24,25 +24,26 @@ func buildRoleSettings(r *reader) map[string]postgres.RoleSettings {
 	return out
 }
 
-func buildPostgreSQL(r *reader) local.Config {
+func buildPostgreSQL(r *configfile.Reader) local.Config {
+	r.RequiredUnlessWitness("postgresql.data_dir")
 	p := local.Config{
-		DataDir: r.requiredUnlessWitness("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
-		BinNames:  r.stringMap("postgresql.bin_name"),
-		ConfigDir: r.Text("postgresql.config_dir"), ConfigBaseName: r.Text("postgresql.config_base_name"),
+		DataDir: r.AbsPath("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
+		BinNames:  r.StringMap("postgresql.bin_name"),
+		ConfigDir: r.AbsPath("postgresql.config_dir"), ConfigBaseName: r.Text("postgresql.config_base_name"),
 		CustomConf: r.Text("postgresql.custom_conf"),
-		StateDir:   r.Text("pgregent.state_dir"), Listen: r.requiredUnlessWitness("postgresql.listen"),
+		StateDir:   r.AbsPath("pgregent.state_dir"), Listen: r.RequiredUnlessWitness("postgresql.listen"),
 		Connect:           r.Text("postgresql.connect_address"),
 		UseUnixSocket:     r.Bool("postgresql.use_unix_socket"),
 		UseUnixSocketRepl: r.Bool("postgresql.use_unix_socket_repl"),
 		Database:          r.Text("postgresql.database"), KerberosService: r.Text("postgresql.krbsrvname"),
-		PGPass:        r.Text("postgresql.pgpass"),
-		InitdbOptions: r.programOptions("bootstrap.initdb", "initdb"),
+		PGPass:        r.AbsPath("postgresql.pgpass"),
+		InitdbOptions: programOptions(r, "bootstrap.initdb", "initdb"),
 		// As in Patroni, this is the fallback when no pg_hba rules are configured.
 		BootstrapHBA:      append([]string{}, r.List("bootstrap.pg_hba")...),
 		PostBootstrap:     r.Text("bootstrap.post_bootstrap"),
-		BasebackupOptions: r.programOptions("postgresql.basebackup", "pg_basebackup"),
-		RewindOptions:     r.programOptions("postgresql.rewind", "pg_rewind"),
-		Bootstrap:         bootstrapMethod(r), CopyIdle: r.seconds("pgregent.timeouts.copy", copyTimeout),
+		BasebackupOptions: programOptions(r, "postgresql.basebackup", "pg_basebackup"),
+		RewindOptions:     programOptions(r, "postgresql.rewind", "pg_rewind"),
+		Bootstrap:         bootstrapMethod(r), CopyIdle: r.Seconds("pgregent.timeouts.copy", copyTimeout),
 		Superuser: buildCredentials(r, "superuser"), Replication: buildCredentials(r, "replication"),
 		Rewind: buildCredentials(r, "rewind"),
 	}
@@ -58,13 +59,6 @@ func buildPostgreSQL(r *reader) local.Config {
 	delete(p.BinNames, "pg_ctl") // pgregent does not run these programs
 	delete(p.BinNames, "pg_controldata")
 	delete(p.BinNames, "pg_isready")
-	for _, path := range []*string{&p.DataDir, &p.ConfigDir, &p.StateDir, &p.PGPass} {
-		if *path != "" && !filepath.IsAbs(*path) {
-			if abs, err := filepath.Abs(*path); err == nil {
-				*path = abs
-			}
-		}
-	}
 	return p
 }
 
@@ -76,7 +70,7 @@ func defaultSuperuser() string {
 	return "postgres" // a container's user ID may be missing from /etc/passwd
 }
 
-func buildCredentials(r *reader, user string) local.Credentials {
+func buildCredentials(r *configfile.Reader, user string) local.Credentials {
 	at := func(name string) string { return r.Text("postgresql.authentication." + user + "." + name) }
 	c := local.Credentials{
 		Username: at("username"), Password: at("password"), SSLMode: at("sslmode"), SSLCert: at("sslcert"),

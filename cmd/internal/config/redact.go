@@ -4,12 +4,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // Tree returns the merged configuration, including its secrets. The caller must not modify it.
-func (c *Config) Tree() map[string]any { return c.tree }
+func (c *Config) Tree() map[string]any { return c.Settings }
 
 // FileSecrets returns the secrets that were read from files and are not part of Tree.
 func (c *Config) FileSecrets() (secrets []string) {
@@ -24,7 +25,7 @@ func (c *Config) FileSecrets() (secrets []string) {
 
 // Redacted returns a copy of Tree in which everything that may be a secret is replaced by redact.Placeholder. It shows a
 // value only if the setting is known to be harmless, so a misspelled key or a custom section cannot leak a password.
-func (c *Config) Redacted() map[string]any { return redactSection("", c.tree) }
+func (c *Config) Redacted() map[string]any { return redactSection("", c.Settings) }
 
 func redactSection(prefix string, section map[string]any) map[string]any {
 	out := make(map[string]any, len(section))
@@ -36,13 +37,13 @@ func redactSection(prefix string, section map[string]any) map[string]any {
 
 func redactSetting(path string, value any) any {
 	table, isTable := value.(map[string]any)
-	_, known := schema()[path]
+	_, known := configfile.Schema()[path]
 	switch {
 	case isTable && path == "bootstrap.dcs":
 		return dynconfig.Redact(table)
-	case isTable && hasChildren(path):
+	case isTable && configfile.HasChildren(path):
 		return redactSection(path+".", table)
-	case !known, slices.Contains(secretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
+	case !known, slices.Contains(configfile.SecretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
 		return redactAll(value)
 	case isTable && !keysIdentifySecrets(path):
 		return redactAll(value)

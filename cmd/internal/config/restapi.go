@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -22,13 +22,7 @@ type RestAPI struct {
 }
 
 // URL returns the api_url that the member publishes.
-func (r RestAPI) URL() string {
-	scheme := "http"
-	if r.CertFile != "" {
-		scheme = "https"
-	}
-	return scheme + "://" + r.ConnectAddress + "/patroni"
-}
+func (r RestAPI) URL() string { return configfile.FormatAPIURL(r.ConnectAddress, r.CertFile != "") }
 
 // ServerOptions returns the server options, including https_extra_headers if TLS is enabled.
 func (r RestAPI) ServerOptions() rest.Options {
@@ -42,24 +36,21 @@ func (r RestAPI) ServerOptions() rest.Options {
 }
 
 // buildRestAPI reads the restapi section. Its errors never include a value that could be a password.
-func buildRestAPI(r *reader) RestAPI {
+func buildRestAPI(r *configfile.Reader, f *configfile.File) RestAPI {
 	c := RestAPI{
-		Listen: r.requiredUnlessWitness("restapi.listen"), ConnectAddress: r.Text("restapi.connect_address"),
+		Listen: r.RequiredUnlessWitness("restapi.listen"), ConnectAddress: f.APIAddress,
 		Options: rest.Options{
 			Username: r.Text("restapi.authentication.username"), Password: r.Text("restapi.authentication.password"),
 			ProtectReads: r.Bool("restapi.access.protect_reads"),
 			Allow:        r.List("restapi.allowlist"), AllowMembers: r.Bool("restapi.allowlist_include_members"),
-			Headers: r.stringMap("restapi.http_extra_headers"),
+			Headers: r.StringMap("restapi.http_extra_headers"),
 		},
 		TLSOptions: rest.TLSOptions{
 			CertFile: r.Text("restapi.certfile"), KeyFile: r.Text("restapi.keyfile"),
 			KeyPassword: r.Text("restapi.keyfile_password"), CAFile: r.Text("restapi.cafile"),
 			VerifyClient: strings.ToLower(r.Text("restapi.verify_client")), Ciphers: r.Text("restapi.ciphers"),
 		},
-		HTTPSExtraHeaders: r.stringMap("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
-	}
-	if c.ConnectAddress == "" {
-		c.ConnectAddress = c.Listen
+		HTTPSExtraHeaders: r.StringMap("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
 	}
 	c.ClientCert = c.CertFile != "" && (c.VerifyClient == "optional" || c.VerifyClient == "required")
 	switch tokens := r.Text("restapi.server_tokens"); strings.ToLower(tokens) {
@@ -67,38 +58,38 @@ func buildRestAPI(r *reader) RestAPI {
 	case "productonly":
 		c.Token = "pgregent"
 	default:
-		r.errorf("restapi.server_tokens is %q, expected original, minimal or productonly", tokens)
+		r.Errorf("restapi.server_tokens is %q, expected original, minimal or productonly", tokens)
 	}
 	if (c.Username == "") != (c.Password == "") {
-		r.errorf("restapi.authentication needs both username and password")
+		r.Errorf("restapi.authentication needs both username and password")
 	}
 	c.readAccess(r)
 	if len(c.Certificates) > 0 && !c.ClientCert {
-		r.errorf("restapi.access.certificates requires restapi.certfile, restapi.cafile, and restapi.verify_client set to " +
+		r.Errorf("restapi.access.certificates requires restapi.certfile, restapi.cafile, and restapi.verify_client set to " +
 			"optional or required")
 	}
 	return c
 }
 
 // readAccess reads the users and certificates of restapi.access, a pgregent extension.
-func (c *RestAPI) readAccess(r *reader) {
-	items, _ := r.valueAt("restapi.access.credentials").([]any)
+func (c *RestAPI) readAccess(r *configfile.Reader) {
+	items, _ := r.Value("restapi.access.credentials").([]any)
 	for i, it := range items {
 		u, err := parseCredential(it)
 		if err != nil {
-			r.errorf("restapi.access.credentials[%d]%w", i, err)
+			r.Errorf("restapi.access.credentials[%d]%w", i, err)
 			continue
 		}
 		if slices.ContainsFunc(c.Credentials, func(o rest.Credential) bool { return o.Name == u.Name }) {
-			r.errorf("restapi.access.credentials[%d].name is a duplicate", i)
+			r.Errorf("restapi.access.credentials[%d].name is a duplicate", i)
 		}
 		c.Credentials = append(c.Credentials, u)
 	}
-	names := r.stringMap("restapi.access.certificates")
+	names := r.StringMap("restapi.access.certificates")
 	for _, cn := range slices.Sorted(maps.Keys(names)) {
 		role, err := rest.ParseRole(names[cn])
 		if err != nil {
-			r.errorf("restapi.access.certificates.%s: %w", cn, err)
+			r.Errorf("restapi.access.certificates.%s: %w", cn, err)
 			continue
 		}
 		if c.Certificates == nil {
@@ -107,7 +98,7 @@ func (c *RestAPI) readAccess(r *reader) {
 		c.Certificates[cn] = role
 	}
 	if c.ProtectReads && len(items) == 0 && len(names) == 0 && c.Username == "" {
-		r.errorf("restapi.access.protect_reads requires credentials or certificates, because no client could read otherwise")
+		r.Errorf("restapi.access.protect_reads requires credentials or certificates, because no client could read otherwise")
 	}
 }
 
@@ -139,7 +130,7 @@ func parseCredential(v any) (rest.Credential, error) {
 		if c.Password != "" {
 			return c, errors.New(": password and password_file are both set; remove one")
 		}
-		if c.Password, err = readPasswordFile(file); err != nil {
+		if c.Password, err = configfile.ReadPasswordFile(file); err != nil {
 			return c, fmt.Errorf(".password_file: %w", err)
 		}
 	}
@@ -179,17 +170,4 @@ func (c *Config) peerWarnings() []string {
 		return []string{"restapi.allowlist also applies to members: list all of them, or enable allowlist_include_members"}
 	}
 	return nil
-}
-
-// readPasswordFile reads a password from a file and strips trailing newlines.
-func readPasswordFile(name string) (string, error) {
-	info, err := os.Stat(name)
-	if err != nil {
-		return "", err
-	}
-	if !info.Mode().IsRegular() || info.Size() > 4096 {
-		return "", fmt.Errorf("%s is not a regular file of at most 4096 bytes", name)
-	}
-	b, err := os.ReadFile(name)
-	return strings.TrimRight(string(b), "\r\n"), err
 }

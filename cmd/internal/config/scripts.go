@@ -1,9 +1,9 @@
 package config
 
 import (
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // Scripts holds the configured callback and hook commands. post_bootstrap is in local.Config instead, because it runs
@@ -29,26 +29,13 @@ const (
 	postBootstrapTimeout = time.Hour
 )
 
-func buildScripts(r *reader) Scripts {
+func buildScripts(r *configfile.Reader) Scripts {
 	return Scripts{
-		Callbacks:       r.stringMap("postgresql.callbacks"),
-		CallbackTimeout: r.seconds("pgregent.timeouts.callback", callbackTimeout),
+		Callbacks:       r.StringMap("postgresql.callbacks"),
+		CallbackTimeout: r.Seconds("pgregent.timeouts.callback", callbackTimeout),
 		PrePromote: Script{r.Text("postgresql.pre_promote"),
-			r.seconds("pgregent.timeouts.pre_promote", prePromoteTimeout)},
+			r.Seconds("pgregent.timeouts.pre_promote", prePromoteTimeout)},
 		BeforeStop: Script{r.Text("postgresql.before_stop"),
-			r.seconds("pgregent.timeouts.before_stop", beforeStopTimeout)},
+			r.Seconds("pgregent.timeouts.before_stop", beforeStopTimeout)},
 	}
-}
-
-// seconds reads a positive number of seconds. It returns byDefault if the setting is missing or invalid.
-func (r *reader) seconds(path string, byDefault time.Duration) time.Duration {
-	if r.valueAt(path) == nil {
-		return byDefault
-	}
-	n, err := strconv.ParseInt(strings.TrimSpace(r.Text(path)), 0, 32)
-	if err != nil || n < 1 {
-		r.errorf("%s is %s, expected a positive number of seconds", path, r.Text(path))
-		return byDefault
-	}
-	return time.Duration(n) * time.Second
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -86,12 +87,12 @@ func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 
 // placeholderPasswords returns the settings whose password comes from a sample configuration or equals the user name.
 func (c *Config) placeholderPasswords() (names []string) {
-	for _, path := range secretSettings() {
+	for _, path := range configfile.SecretSettings() {
 		user := ""
 		if section, ok := strings.CutSuffix(path, ".password"); ok {
-			user = c.tree.Text(section + ".username")
+			user = c.Settings.Text(section + ".username")
 		}
-		if isPlaceholder(c.tree.Text(path), user) {
+		if isPlaceholder(c.Settings.Text(path), user) {
 			names = append(names, path)
 		}
 	}
@@ -116,24 +117,24 @@ func isPlaceholder(password, user string) bool {
 // filesWithSecrets returns the configuration files at path that contain a secret, and the password and key files that
 // the configuration names.
 func (c *Config) filesWithSecrets(path string) (files []string) {
-	for _, file := range configFiles(path) {
+	for _, file := range configfile.Files(path) {
 		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
 			continue
 		}
-		if tree, _, err := readTree(file); err == nil && containsSecret(tree) {
+		if tree, _, err := configfile.ReadFiles(file); err == nil && containsSecret(tree) {
 			files = append(files, file)
 		}
 	}
-	for _, setting := range secretSettings() {
-		files = append(files, c.tree.Text(setting+secretFileSuffix))
+	for _, setting := range configfile.SecretSettings() {
+		files = append(files, c.Settings.Text(setting+configfile.SecretFileSuffix))
 	}
-	credentials, _ := c.tree.valueAt("restapi.access.credentials").([]any)
+	credentials, _ := c.Settings.Value("restapi.access.credentials").([]any)
 	for _, item := range credentials {
 		m, _ := item.(map[string]any)
-		files = append(files, Section(m).Text("password_file"))
+		files = append(files, configfile.Section(m).Text("password_file"))
 	}
 	for _, setting := range []string{"etcd3.key", "consul.key", "zookeeper.key", "dns.key_file"} {
-		files = append(files, c.tree.Text(setting))
+		files = append(files, c.Settings.Text(setting))
 	}
 	pg := c.PostgreSQL
 	files = append(files, cmp.Or(c.RestAPI.KeyFile, c.RestAPI.CertFile), cmp.Or(c.Ctl.KeyFile, c.Ctl.CertFile),
@@ -143,13 +144,13 @@ func (c *Config) filesWithSecrets(path string) (files []string) {
 }
 
 // containsSecret reports whether the contents of one configuration file include a password, token or key.
-func containsSecret(tree Section) bool {
-	for _, path := range append(secretSettings(), "dns.key", "zookeeper.auth_data") {
+func containsSecret(tree configfile.Section) bool {
+	for _, path := range append(configfile.SecretSettings(), "dns.key", "zookeeper.auth_data") {
 		if tree.Text(path) != "" {
 			return true
 		}
 	}
-	credentials, _ := tree.valueAt("restapi.access.credentials").([]any)
+	credentials, _ := tree.Value("restapi.access.credentials").([]any)
 	hasPassword := func(item any) bool {
 		m, _ := item.(map[string]any)
 		return m["password"] != nil
@@ -185,7 +186,7 @@ func (c *Config) CertificateExpiry() map[string]time.Time {
 		"postgresql.authentication.superuser.sslcert", "postgresql.authentication.replication.sslcert",
 		"postgresql.authentication.rewind.sslcert",
 	} {
-		data, _ := os.ReadFile(c.tree.Text(setting))
+		data, _ := os.ReadFile(c.Settings.Text(setting))
 		if at, ok := local.CertificateExpiry(data); ok {
 			expiry[setting] = at
 		}

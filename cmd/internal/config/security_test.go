@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 const secureFile = `
@@ -88,7 +90,7 @@ func TestPasswordsFromFiles(t *testing.T) {
 	require.ErrorContains(t, err, "superuser.password_file", "an empty file must not mean no password")
 	_, _, err = Load(withFile(secret+".missing"), nil)
 	require.ErrorIs(t, err, os.ErrNotExist)
-	_, _, err = LoadForCLI(withFile(secret+".missing"), "", nil)
+	_, err = LoadForCLI(withFile(secret+".missing"), configfile.ClientOptions{})
 	require.NoError(t, err, "list does not need the superuser's password")
 }
 

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // stringMappings lists the mappings whose values are strings.
@@ -12,12 +14,12 @@ var stringMappings = []string{"kubernetes.bootstrap_labels", "kubernetes.labels"
 	"restapi.http_extra_headers", "restapi.https_extra_headers", "zookeeper.auth_data"}
 
 // checkStrings reports the parts of a setting that should be strings, but that YAML has read as something else.
-func checkStrings(r *reader, s Setting) {
-	switch value := r.valueAt(s.Path).(type) {
+func checkStrings(r *configfile.Reader, s configfile.Setting) {
+	switch value := r.Value(s.Path).(type) {
 	case nil:
 		checkEmptySecret(r, s.Path)
 	case []any:
-		isList := s.Type == kindList || s.Type == kindTextOrList
+		isList := s.Type == configfile.KindList || s.Type == configfile.KindTextOrList
 		if isList && s.Path != "restapi.access.credentials" {
 			for i, item := range value {
 				checkString(r, fmt.Sprintf("%s[%d]", s.Path, i), item)
@@ -30,32 +32,32 @@ func checkStrings(r *reader, s Setting) {
 			}
 		}
 	default:
-		if s.Type == kindText {
+		if s.Type == configfile.KindText {
 			checkString(r, s.Path, value)
 		}
 	}
 }
 
 // checkString reports a value that is not a string. A scalar is no error, because Patroni accepts it.
-func checkString(r *reader, path string, value any) {
+func checkString(r *configfile.Reader, path string, value any) {
 	switch value.(type) {
 	case string:
 	case int, float64:
-		r.warnf("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
+		r.Warnf("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
 	case bool, nil:
-		r.warnf("%s is read as a boolean or null, not as it is written; put it in quotes", path)
+		r.Warnf("%s is read as a boolean or null, not as it is written; put it in quotes", path)
 	default:
-		r.errorf("%s is a list or a mapping, expected a string; put it in quotes", path)
+		r.Errorf("%s is a list or a mapping, expected a string; put it in quotes", path)
 	}
 }
 
 // checkEmptySecret warns if a secret that has no value is present in the file.
-func checkEmptySecret(r *reader, path string) {
+func checkEmptySecret(r *configfile.Reader, path string) {
 	if !strings.HasSuffix(path, "password") && !strings.HasSuffix(path, "token") {
 		return
 	}
 	dot := strings.LastIndexByte(path, '.')
-	if _, present := r.mapping(path[:dot])[path[dot+1:]]; present {
-		r.warnf("%s has no value; put a value that begins with # in quotes, or remove the setting", path)
+	if _, present := r.Mapping(path[:dot])[path[dot+1:]]; present {
+		r.Warnf("%s has no value; put a value that begins with # in quotes, or remove the setting", path)
 	}
 }

@@ -6,26 +6,27 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks/vip"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // buildVIPs returns the addresses of the vip section, which share one interface.
-func buildVIPs(r *reader) (all []vip.Options) {
+func buildVIPs(r *configfile.Reader) (all []vip.Options) {
 	for _, address := range r.List("vip.addresses") {
 		o := vip.Options{Address: address, Interface: r.Text("vip.interface")}
 		if _, err := vip.New(o); err != nil {
-			r.errorf("section vip: %w", err)
+			r.Errorf("section vip: %w", err)
 			continue
 		}
 		ip := netip.MustParsePrefix(address).Addr()
 		all = append(all, o)
 		if listen := r.Text("postgresql.listen"); !listensOn(listen, ip) {
-			r.warnf("postgresql.listen is %q, so PostgreSQL does not listen on the virtual address %v; set it to *:%d",
+			r.Warnf("postgresql.listen is %q, so PostgreSQL does not listen on the virtual address %v; set it to *:%d",
 				listen, ip, local.Port(listen))
 		}
 	}
-	if len(r.List("vip.addresses")) == 0 && r.valueAt("vip") != nil {
-		r.errorf("vip.addresses is missing: list the virtual addresses, such as 10.0.0.5/24, or remove the section vip")
+	if len(r.List("vip.addresses")) == 0 && r.Value("vip") != nil {
+		r.Errorf("vip.addresses is missing: list the virtual addresses, such as 10.0.0.5/24, or remove the section vip")
 	}
 	return all
 }

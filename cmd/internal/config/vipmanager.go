@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks/vip"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // droppedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
@@ -35,13 +36,13 @@ func droppedVIPManagerSettings() map[string]string {
 // FromVIPManager translates a vip-manager configuration, overridden by VIP_* variables, into a vip section. recognized
 // reports whether text is a vip-manager configuration.
 func FromVIPManager(text []byte, environ []string) (section string, warnings []string, recognized bool, err error) {
-	tree, _, err := parseTree("", text)
+	tree, _, err := configfile.Parse("", text)
 	if err != nil || tree["scope"] != nil || tree["postgresql"] != nil {
 		return "", nil, false, nil // the caller's own validation reports any errors
 	}
 	settings := map[string]string{}
 	for name, value := range tree {
-		settings[strings.ToLower(name)] = scalarText(value)
+		settings[strings.ToLower(name)] = configfile.ScalarText(value)
 	}
 	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {
@@ -49,7 +50,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	}
 	for _, name := range slices.Concat(converted, slices.Collect(maps.Keys(dropped))) {
 		variable := "VIP_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		if v := LookupEnv(environ, variable); v != "" {
+		if v := configfile.LookupEnv(environ, variable); v != "" {
 			settings[name] = v
 		}
 	}

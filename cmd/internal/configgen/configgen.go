@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -41,7 +42,7 @@ func Sample(ctx context.Context, environ []string) (File, error) {
 	f.section("postgresql.parameters")["password_encryption"] = "scram-sha-256"
 	f.section("postgresql")["pg_hba"] = []any{
 		"host all all all scram-sha-256",
-		"host replication " + config.Section(f).Text("postgresql.authentication.replication.username") + " all scram-sha-256",
+		"host replication " + configfile.Section(f).Text("postgresql.authentication.replication.username") + " all scram-sha-256",
 	}
 	f.setDefault("postgresql.authentication.rewind", "username", "rewind_user")
 	f.setDefaultPassword("rewind")
@@ -132,7 +133,7 @@ func (f File) setDefaultPassword(account string) {
 func (f File) String() string {
 	var b strings.Builder
 	b.WriteString("# Replace every " + placeholder + ", and check the addresses.\n")
-	hasDCS := slices.ContainsFunc(config.DCSSectionNames(), func(name string) bool { return f[name] != nil })
+	hasDCS := slices.ContainsFunc(configfile.DCSSectionNames(), func(name string) bool { return f[name] != nil })
 	if !hasDCS {
 		b.WriteString("# Add a section for the DCS, such as etcd3: {hosts: \"10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379\"}.\n")
 	}

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // securityOptions returns the TLS and authentication options of a valid connection string and of libpq's environment
@@ -17,7 +17,7 @@ func securityOptions(dsn string, environ []string) map[string]string {
 		"sslnegotiation", "gssencmode", "channel_binding"} {
 		value, ok := given[name]
 		if !ok {
-			value = config.LookupEnv(environ, "PG"+strings.ToUpper(strings.ReplaceAll(name, "_", "")))
+			value = configfile.LookupEnv(environ, "PG"+strings.ToUpper(strings.ReplaceAll(name, "_", "")))
 		}
 		if value != "" {
 			options[name] = value

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -142,7 +142,7 @@ func (f File) setAccounts(c *pgx.ConnConfig, dsn string, environ []string) {
 		superuser[name] = value
 	}
 	f.section("postgresql.authentication")["superuser"] = superuser
-	if config.LookupEnv(environ, "PATRONI_REPLICATION_USERNAME") == "" {
+	if configfile.LookupEnv(environ, "PATRONI_REPLICATION_USERNAME") == "" {
 		f.section("postgresql.authentication.replication")["username"] = placeholder
 	}
 }
@@ -161,7 +161,7 @@ func (f File) setLocation(parameters map[string]string, connectedPort uint16) {
 		pg["config_base_name"] = name
 	}
 	pg["listen"] = strings.ReplaceAll(cmp.Or(parameters["listen_addresses"], placeholder), " ", "") + ":" + parameters["port"]
-	host, _, err := net.SplitHostPort(config.Section(pg).Text("connect_address"))
+	host, _, err := net.SplitHostPort(configfile.Section(pg).Text("connect_address"))
 	if err != nil {
 		host = placeholder
 	}

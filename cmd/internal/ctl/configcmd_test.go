@@ -7,11 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 func TestOverrideWarnings(t *testing.T) {
 	var errOut bytes.Buffer
-	s := &session{app: &app{Env: Env{Err: &errOut}}, config: &config.Config{Name: "pg1"}}
+	s := &session{app: &app{Env: Env{Err: &errOut}}, config: &config.Config{File: configfile.File{Name: "pg1"}}}
 	s.config.LocalSettings.Parameters = map[string]string{"shared_buffers": "2GB", "ssl": "on"}
 	after, err := configChanges{pgAssignments: []string{"shared_buffers=1GB", "work_mem=8MB"}}.applyTo(nil, s.app)
 	require.NoError(t, err)

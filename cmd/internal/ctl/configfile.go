@@ -2,10 +2,12 @@ package ctl
 
 import (
 	"cmp"
+	"fmt"
 	"path/filepath"
 	"slices"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // configFile returns the configuration file to read. An explicitly named file is returned even if it does not exist.
@@ -22,10 +24,29 @@ func (a *app) configFile() string {
 	if own := dir + "/patroni/patronictl.yaml"; dir != "" && fileExists(own) {
 		return own
 	}
-	if _, _, err := config.LoadForCLI("", a.dcsURL, a.Environ, a.CustomSections...); err == nil {
+	if _, err := a.loadConfig("", ""); err == nil {
 		return ""
 	}
 	return a.OnlyMemberFile()
+}
+
+// readConfigFile calls read with the result of configFile, and adds advice if the file is missing.
+func (a *app) readConfigFile(read func(file string) error) error {
+	file := a.configFile()
+	if file != "" && !fileExists(file) {
+		return fmt.Errorf("Provided config file %s not existing or no read rights. Check the -c/--config-file parameter", file)
+	}
+	err := read(file)
+	if err != nil && file == "" {
+		return fmt.Errorf("%w (specify a configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
+	}
+	return err
+}
+
+// loadConfig loads a configuration file for the named cluster. An empty name selects the configured cluster.
+func (a *app) loadConfig(file, name string) (*config.Config, error) {
+	return config.LoadForCLI(file, configfile.ClientOptions{Environ: a.Environ, Scope: name, DCSURL: a.dcsURL,
+		CustomSections: a.CustomSections})
 }
 
 // OnlyMemberFile returns the configuration file of the only member on this machine, or "" if there is none or several.

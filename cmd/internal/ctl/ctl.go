@@ -25,6 +25,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -47,7 +48,7 @@ type Env struct {
 	// DetachAgent makes the agent of the local member exit as `pgregent detach` does, if it is running.
 	DetachAgent func(ctx context.Context, c *config.Config) (pid int, err error)
 	// CustomSections are the configuration sections that a custom build adds.
-	CustomSections []config.CustomSection
+	CustomSections []configfile.CustomSection
 }
 
 // Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
@@ -200,7 +201,7 @@ func commandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Comm
 }
 
 // getenv returns the value of an environment variable.
-func (a *app) getenv(name string) string { return config.LookupEnv(a.Environ, name) }
+func (a *app) getenv(name string) string { return configfile.LookupEnv(a.Environ, name) }
 
 // session is a connection to one cluster's DCS and members.
 type session struct {
@@ -226,19 +227,12 @@ func (a *app) openSession(ctx context.Context, name string) (*session, error) {
 
 // newSession loads the configuration and returns a session that has not yet connected to the DCS.
 func (a *app) newSession(name string) (*session, error) {
-	environ := a.Environ
-	if name != "" {
-		environ = append(append([]string{}, environ...), "PATRONI_SCOPE="+name)
-	}
-	file := a.configFile()
-	if file != "" && !fileExists(file) {
-		return nil, fmt.Errorf("Provided config file %s not existing or no read rights. Check the -c/--config-file parameter", file)
-	}
-	c, _, err := config.LoadForCLI(file, a.dcsURL, environ, a.CustomSections...)
+	var c *config.Config
+	err := a.readConfigFile(func(file string) (err error) {
+		c, err = a.loadConfig(file, name)
+		return err
+	})
 	if err != nil {
-		if file == "" {
-			err = fmt.Errorf("%w (specify a configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
-		}
 		return nil, err
 	}
 	c.Ctl.Insecure = c.Ctl.Insecure || a.insecure
@@ -358,7 +352,7 @@ func (a *app) scope() string {
 	if !fileExists(file) {
 		file = ""
 	}
-	if c, _, err := config.LoadForCLI(file, a.dcsURL, a.Environ, a.CustomSections...); err == nil {
+	if c, err := a.loadConfig(file, ""); err == nil {
 		return c.Scope
 	}
 	return a.getenv("PATRONI_SCOPE")

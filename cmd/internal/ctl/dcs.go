@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
+	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
@@ -22,9 +20,6 @@ func (a *app) dcsCommand() *cobra.Command {
 	return c
 }
 
-// backupTimeout limits the transfer of a snapshot.
-const backupTimeout = time.Minute
-
 func (a *app) dcsBackupCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup FILE",
@@ -33,20 +28,18 @@ func (a *app) dcsBackupCommand() *cobra.Command {
 It contains neither PostgreSQL's data nor the configuration files.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			s, err := a.localSession()
+			m, err := a.localMember()
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(c.Context(), backupTimeout)
-			defer cancel()
-			backup, err := lifecycle.TakeBackup(ctx, s.config)
+			backup, err := m.Backup(c.Context())
 			if err != nil {
 				return err
 			}
 			if err := backup.Write(args[0]); err != nil {
 				return err
 			}
-			a.printOutcome("Success: saved cluster %s in %s; keep the file secret", s.config.Scope, args[0])
+			a.printOutcome("Success: saved cluster %s in %s; keep the file secret", m.Cluster(), args[0])
 			return nil
 		},
 	}
@@ -70,51 +63,37 @@ If any member still has its etcd data, use pgregent dcs recover there instead.`,
 }
 
 func (a *app) restoreDCS(ctx context.Context, file string, force bool) error {
-	backup, err := lifecycle.ReadBackup(file)
+	backup, err := embeddeddcs.ReadBackup(file)
 	if err != nil {
 		return err
 	}
 	if a.configFile() == "" {
 		return errors.New("name the configuration file of the member on this machine with -c")
 	}
-	c, err := config.LoadWithoutSecrets(a.configFile(), a.Environ, a.CustomSections...)
+	m, err := a.localMember()
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(backup.CheckRestore(c), checkStopped(ctx, c)); err != nil {
-		return err
-	}
-	hasDCS := c.Embedded != nil && len(backup.Snapshot) > 0
-	if hasDCS {
-		others, _ := embedded.KnownMembers(*c.Embedded) // the list may be lost along with the data
-		if err := checkEtcdOff(ctx, others); err != nil {
+	if !force {
+		plan, err := m.PlanRestore(ctx, backup)
+		if err != nil {
+			return err
+		}
+		const question = "Are all other members stopped until they have run pgregent member rejoin?"
+		if err := a.confirmWarnings(plan, question, "Aborted restore"); err != nil {
 			return err
 		}
 	}
-	if hasDCS && !force {
-		question := fmt.Sprintf("This creates a new DCS on %s. If another member runs on the old one, there can be two "+
-			"primaries.\nAre all other members stopped until they have run pgregent member rejoin?", c.Name)
-		if err := a.confirmOrAbort(question, "Aborted restore"); err != nil {
-			return err
-		}
-	}
-	switch restored, err := backup.RestoreSecrets(c); {
+	restored, err := m.Restore(ctx, backup, embeddeddcs.RestoreOptions{Progress: a.printMessage})
+	switch {
 	case err != nil:
 		return err
-	case restored:
-		a.printLine("Restored the CA, the passwords and the member's certificate in %s", c.PKI.Dir)
-	case !hasDCS:
-		return errors.New("nothing to restore: no secret is missing, and the member or the backup has no embedded DCS")
+	case restored.DCS:
+		a.printOutcome("Success: start %s, then run on each other member: pgregent member rejoin --server %s", m.Name(),
+			m.DCSAddress())
+	default:
+		a.printOutcome("Success: start %s", m.Name())
 	}
-	if !hasDCS {
-		a.printOutcome("Success: start %s", c.Name)
-		return nil
-	}
-	if err := backup.RestoreDCS(*c.Embedded); err != nil {
-		return err
-	}
-	a.printOutcome("Success: start %s, then run on each other member: pgregent member rejoin --server %s", c.Name,
-		c.Embedded.ConnectAddress)
 	return nil
 }
 

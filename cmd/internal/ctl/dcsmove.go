@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/fileowner"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/pki"
 )
@@ -90,7 +90,7 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, force bool) error {
 	if err := from.prepareMove(ctx, to, force); err != nil {
 		return fmt.Errorf("cannot move %s: %w", from.config.Name, err)
 	}
-	if err := lifecycle.ReplaceConfig(file, file+previousConfigSuffix, next); err != nil {
+	if err := fileowner.Replace(file, file+previousConfigSuffix, next); err != nil {
 		return err
 	}
 	a.printLine("Replaced %s; the previous file is %s", file, file+previousConfigSuffix)
@@ -174,7 +174,7 @@ func (s *session) prepareMove(ctx context.Context, to *session, force bool) erro
 	if toErr == nil {
 		return s.moveKeys(ctx, to)
 	}
-	return lifecycle.WithNewEtcd(ctx, *e, func() error {
+	return embedded.WithNewEtcd(ctx, *e, func() error {
 		if err := retry(ctx, etcdRestartTimeout, func() error { return to.openDestination(ctx) }); err != nil {
 			return fmt.Errorf("start the embedded etcd: %w; see %s", err, e.LogFile())
 		}
@@ -222,7 +222,7 @@ func (s *session) prepareReplicaMove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = lifecycle.Rejoin(*e, members.Voters().ClientURLs())
+	_, err = embedded.Rejoin(*e, members.Voters().ClientURLs())
 	return err
 }
 
@@ -311,11 +311,11 @@ func (a *app) leaveDCS(ctx context.Context, previous *config.Config) error {
 		return fmt.Errorf("%w; repeat the command", err)
 	}
 	if e := previous.Embedded; e != nil {
-		err := lifecycle.AsOwner(e.DataDir, func() error {
+		err := fileowner.Run(e.DataDir, func() error {
 			if err := embedded.Stop(ctx, *e); err != nil {
 				return err
 			}
-			_, err := lifecycle.PreserveEtcdData(*e)
+			_, err := embedded.PreserveData(*e)
 			return errors.Join(err, embedded.SaveMembers(*e, nil))
 		})
 		if err != nil {

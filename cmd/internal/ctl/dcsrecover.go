@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/cmd/internal/lifecycle"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/fileowner"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -193,7 +193,7 @@ func (s *session) supersedeLostMembers(ctx context.Context) error {
 
 // becomeOnlyVoter makes the agent restart its etcd without the other members, and waits until that serves requests.
 func becomeOnlyVoter(ctx context.Context, e embedded.Config) error {
-	return lifecycle.AsOwner(e.DataDir, func() error {
+	return fileowner.Run(e.DataDir, func() error {
 		if err := embedded.RestartAsNewCluster(ctx, e, etcdRestartTimeout); err != nil {
 			return err
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // cluster is the demo's three members and its writing client.
@@ -103,7 +104,7 @@ func (c *cluster) addMember(ctx context.Context, name string, ports []int, input
 			return false, fmt.Errorf("pgregent %s failed for %s", args[0], name)
 		}
 		if c.client == nil {
-			conf, _, err := config.LoadForCLI(m.configFile(), "", nil)
+			conf, err := config.LoadForCLI(m.configFile(), configfile.ClientOptions{})
 			if err != nil {
 				return false, nil // init has not written it yet
 			}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -59,7 +59,7 @@ func settingsPage() string {
 	writePatroniDifferences(p)
 	p.writeText("\n## The local file\n\n")
 	p.writeTableHeader("setting", "type", "default", "takes effect", "variable", "description")
-	for _, s := range config.Settings() {
+	for _, s := range configfile.Settings() {
 		def, what := s.Default, s.Description
 		if s.Required {
 			def = "required"
@@ -101,11 +101,11 @@ func writePatroniDifferences(p *page) {
 	} {
 		p.writeRow(inlineCode(d[0]), d[1])
 	}
-	for _, s := range config.Settings() {
+	for _, s := range configfile.Settings() {
 		switch s.Change {
-		case config.ChangeIgnored:
+		case configfile.ChangeIgnored:
 			p.writeRow(inlineCode(s.Path), "No effect. "+s.Description)
-		case config.ChangeRefused:
+		case configfile.ChangeRefused:
 			p.writeRow(inlineCode(s.Path), "Refused. "+s.Description)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/barman"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -125,11 +126,11 @@ func TestInventory(t *testing.T) {
 				assert.NotEmpty(t, local.status(path), path)
 			}
 		}
-		for _, s := range config.Settings() {
+		for _, s := range configfile.Settings() {
 			switch s.Change {
-			case config.ChangeIgnored:
+			case configfile.ChangeIgnored:
 				assert.NotEqual(t, "Supported", local.status(s.Path), s.Path)
-			case config.ChangeRefused:
+			case configfile.ChangeRefused:
 				assert.Equal(t, "Missing", local.status(s.Path+".*"), s.Path)
 			}
 		}

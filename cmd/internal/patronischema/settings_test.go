@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -64,7 +64,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 			apart[path[:i]] = apart[path[:i]] || c == '.'
 		}
 	}
-	for _, s := range config.Settings() {
+	for _, s := range configfile.Settings() {
 		know(s.Path)
 		if s.AlsoDynamic {
 			know("bootstrap.dcs." + s.Path)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/internal/yaml11"
@@ -104,7 +105,7 @@ func mentions(messages []string, path string) bool {
 // it was meant.
 func TestNoLocalValueIsMisread(t *testing.T) {
 	all := forms(t)
-	for _, s := range config.Settings() {
+	for _, s := range configfile.Settings() {
 		if s.Type == "anything" || s.Type == "a list of options" {
 			continue // These have parsers and tests of their own.
 		}
@@ -134,7 +135,7 @@ func TestNoLocalValueIsMisread(t *testing.T) {
 }
 
 // localValue reads a setting in the way that the daemon reads those of its type. It returns nil for a mapping.
-func localValue(tree config.Section, s config.Setting) (any, error) {
+func localValue(tree configfile.Section, s configfile.Setting) (any, error) {
 	switch s.Type {
 	case "a string":
 		return tree.Text(s.Path), nil
@@ -184,7 +185,7 @@ func TestNoDynamicValueIsMisread(t *testing.T) {
 }
 
 // dynamicValue returns the value of a setting. It returns nil for a mapping.
-func dynamicValue(raw config.Section, d dynconfig.Dynamic, s dynconfig.Setting) any {
+func dynamicValue(raw configfile.Section, d dynconfig.Dynamic, s dynconfig.Setting) any {
 	switch s.Name {
 	case "synchronous_mode":
 		return d.SynchronousMode != ""

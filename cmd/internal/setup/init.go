@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
@@ -190,7 +190,7 @@ func readDCSFile(name string) (map[string]any, error) {
 		return nil, fmt.Errorf("--dcs-file: %s: %w", name, err)
 	}
 	sections, _ := document.(map[string]any)
-	if len(sections) != 1 || sections[config.EmbeddedSection] != nil || sections["kubernetes"] != nil {
+	if len(sections) != 1 || sections[configfile.EmbeddedSection] != nil || sections["kubernetes"] != nil {
 		return nil, fmt.Errorf("--dcs-file: %s must contain exactly one section, such as etcd3, consul or zookeeper", name)
 	}
 	return sections, nil

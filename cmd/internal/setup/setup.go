@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
@@ -32,7 +33,7 @@ type Env struct {
 	Out     io.Writer
 	OpenDCS func(context.Context, *config.Config) (dcs.Store, error)
 	// CustomSections are the configuration sections that a custom build adds.
-	CustomSections []config.CustomSection
+	CustomSections []configfile.CustomSection
 }
 
 // Options are the command-line options that init and join share. An empty or zero field selects the default.
@@ -183,7 +184,8 @@ func (m *machine) readExternalDCS(ctx context.Context, cluster join.Cluster) (sn
 	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	err = m.account.do(func() error { // the section may name files
-		c, _, err := config.LoadForCLI("", "", []string{"PATRONI_CONFIGURATION=" + text}, m.CustomSections...)
+		c, err := config.LoadForCLI("", configfile.ClientOptions{Environ: []string{"PATRONI_CONFIGURATION=" + text},
+			CustomSections: m.CustomSections})
 		if err != nil {
 			return err
 		}

@@ -1,4 +1,6 @@
-package lifecycle
+//go:build linux
+
+package embeddeddcs
 
 import (
 	"testing"

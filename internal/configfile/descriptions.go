@@ -1,6 +1,6 @@
-package config
+package configfile
 
-// descriptions has one line for each setting of the local file. See schema for the format.
+// descriptions has one line for each setting of the local file. See Schema for the format.
 const descriptions = `
 name | a string | aq | - | The member name, which must be unique in the cluster, ignoring case. In application_name, a name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash.
 scope | a string | aq | - | The cluster name. It is also used as PostgreSQL's cluster_name.

@@ -1,4 +1,4 @@
-package config
+package configfile
 
 import (
 	"maps"
@@ -40,20 +40,20 @@ func Settings() []Setting {
 		variables[path] = append(variables[path], "PATRONI_"+name)
 	}
 	var out []Setting
-	for _, path := range slices.Sorted(maps.Keys(schema())) {
-		s := schema()[path]
+	for _, path := range slices.Sorted(maps.Keys(Schema())) {
+		s := Schema()[path]
 		s.EnvVars = slices.Sorted(slices.Values(variables[path]))
 		out = append(out, s)
 	}
 	return out
 }
 
-// schema maps paths to settings, both Patroni's and pgregent's. It parses the lines of descriptions, whose fields are
+// Schema maps paths to settings, both Patroni's and pgregent's. It parses the lines of descriptions, whose fields are
 // path, type, flags, default and description.
 //
 // These flags select the ChangeMode: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
 // required, o specific to pgregent, and d dynamic. A * in a path stands for each of the three PostgreSQL accounts.
-var schema = sync.OnceValue(func() map[string]Setting {
+var Schema = sync.OnceValue(func() map[string]Setting {
 	changes := map[rune]ChangeMode{'r': ChangeReload, 'a': ChangeAgentRestart, 'b': ChangeBootstrap, 't': ChangeNextCommand,
 		'i': ChangeIgnored, 'x': ChangeRefused}
 	out := map[string]Setting{}
@@ -75,9 +75,9 @@ var schema = sync.OnceValue(func() map[string]Setting {
 	return out
 })
 
-// hasChildren reports whether any setting is nested under path.
-func hasChildren(path string) bool {
-	for p := range schema() {
+// HasChildren reports whether any setting is nested under path.
+func HasChildren(path string) bool {
+	for p := range Schema() {
 		if strings.HasPrefix(p, path+".") {
 			return true
 		}

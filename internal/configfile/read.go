@@ -1,4 +1,4 @@
-package config
+package configfile
 
 import (
 	"encoding/json"
@@ -7,8 +7,8 @@ import (
 	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
-// parseTree parses a configuration document as Patroni does.
-func parseTree(name string, b []byte) (tree map[string]any, warnings []string, err error) {
+// Parse parses a configuration document as Patroni does.
+func Parse(name string, b []byte) (tree map[string]any, warnings []string, err error) {
 	v, suspicious, err := yaml11.Read(b, false)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s is not valid YAML: %w", name, err)

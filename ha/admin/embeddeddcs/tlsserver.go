@@ -1,4 +1,6 @@
-package ctl
+//go:build linux
+
+package embeddeddcs
 
 import (
 	"bytes"
@@ -14,8 +16,10 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -50,29 +54,29 @@ func (t tlsServer) acceptsOnly(ca *x509.Certificate) bool {
 
 // inspectServers returns the servers of all members, sorted by member. It fails unless every member of the embedded DCS
 // is healthy, and every server has a certificate from a CA that this member trusts.
-func (s *session) inspectServers(ctx context.Context) (servers []tlsServer, err error) {
-	if s.config.Embedded != nil {
-		members, err := embedded.ListMembers(ctx, *s.config.Embedded)
+func (m *Member) inspectServers(ctx context.Context, state ops.State) (servers []tlsServer, err error) {
+	if m.etcd != nil {
+		members, err := embedded.ListMembers(ctx, *m.etcd)
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range members {
-			if !m.Healthy {
-				return nil, fmt.Errorf("%s is not healthy; start it or remove it (see pgregent member list)", etcdMemberName(m))
+		for _, peer := range members {
+			if !peer.Healthy {
+				return nil, fmt.Errorf("%s is not healthy; start it or remove it (see pgregent member list)", etcdMemberName(peer))
 			}
-			servers = append(servers, tlsServer{member: m.Name, service: join.EtcdClient, url: m.ClientURLs[0]})
+			servers = append(servers, tlsServer{member: peer.Name, service: join.EtcdClient, url: peer.ClientURLs[0]})
 		}
 	}
-	for _, m := range s.clusterState.Members {
-		servers = append(servers, tlsServer{member: m.Name, service: join.RestAPI, url: m.APIURL},
-			tlsServer{member: m.Name, service: join.PostgreSQL, url: m.ConnURL})
+	for _, peer := range state.Members {
+		servers = append(servers, tlsServer{member: peer.Name, service: join.RestAPI, url: peer.APIURL},
+			tlsServer{member: peer.Name, service: join.PostgreSQL, url: peer.ConnURL})
 	}
-	for _, m := range s.clusterState.KnownMembers(s.clusterState.Config.FailsafeMode) {
-		if !slices.ContainsFunc(servers, func(t tlsServer) bool { return t.member == m.Name }) {
-			return nil, fmt.Errorf("%s is not running; start it or remove it", m.Name)
+	for _, peer := range state.KnownMembers(state.Config.FailsafeMode) {
+		if !slices.ContainsFunc(servers, func(t tlsServer) bool { return t.member == peer.Name }) {
+			return nil, fmt.Errorf("%s is not running; start it or remove it", peer.Name)
 		}
 	}
-	cas, err := pki.Dir(s.config.PKI.Dir).LoadCACertificates()
+	cas, err := m.pkiDir().LoadCACertificates()
 	if err != nil {
 		return nil, err
 	}
@@ -88,13 +92,18 @@ func (s *session) inspectServers(ctx context.Context) (servers []tlsServer, err 
 	return servers, nil
 }
 
-// awaitServers is like inspectServers, but outlasts an election in the embedded DCS.
-func (s *session) awaitServers(ctx context.Context) (servers []tlsServer, err error) {
-	err = retry(ctx, dcsTimeout, func() (err error) {
-		servers, err = s.inspectServers(ctx)
+// runningServers reads the DCS and calls inspectServers, for long enough to outlast an election in the embedded DCS.
+func (m *Member) runningServers(ctx context.Context) (servers []tlsServer, err error) {
+	c, err := m.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.close()
+	err = retry(ctx, ops.DCSTimeout, func() (err error) {
+		servers, err = m.inspectServers(ctx, c.state)
 		return err
 	})
-	return servers, err
+	return servers, classify(admin.ErrUnavailable, err)
 }
 
 // sslRequest is the message with which a client asks PostgreSQL to start TLS.

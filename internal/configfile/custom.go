@@ -1,4 +1,4 @@
-package config
+package configfile
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ type CustomSection struct {
 	Name string
 	// IsDCS reports whether the section configures a DCS backend.
 	IsDCS bool
-	// Check validates the settings of the section.
+	// Check, if not nil, validates the settings of the section.
 	Check func(settings map[string]any) error
 }
 
@@ -23,6 +23,9 @@ func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []st
 		switch v := tree[s.Name].(type) {
 		case nil:
 		case map[string]any:
+			if s.Check == nil {
+				continue
+			}
 			if err := s.Check(v); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", s.Name, err))
 			}
@@ -36,8 +39,8 @@ func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []st
 
 // IsReservedKey reports whether name is a top-level key of pgregent's or Patroni's configuration.
 func IsReservedKey(name string) bool {
-	_, isSetting := schema()[name]
-	return isSetting || hasChildren(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
+	_, isSetting := Schema()[name]
+	return isSetting || HasChildren(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
 }
 
 // customDCSSectionNames returns the names of the custom sections that configure a DCS backend.
@@ -49,4 +52,14 @@ func customDCSSectionNames(custom []CustomSection) []string {
 		}
 	}
 	return names
+}
+
+// CustomDCSSections returns a CustomSection for each of the names of DCS sections that is not built in.
+func CustomDCSSections(names []string) (custom []CustomSection) {
+	for _, name := range names {
+		if !slices.Contains(DCSSectionNames(), name) {
+			custom = append(custom, CustomSection{Name: name, IsDCS: true})
+		}
+	}
+	return custom
 }

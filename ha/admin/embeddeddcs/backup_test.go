@@ -1,4 +1,6 @@
-package lifecycle
+//go:build linux
+
+package embeddeddcs
 
 import (
 	"bytes"
@@ -10,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/versioned"
 )
@@ -19,19 +21,19 @@ func TestBackupIsVerified(t *testing.T) {
 	secrets, err := pki.NewSecrets("main")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "backup")
-	require.NoError(t, Backup{Cluster: "main", Secrets: &secrets}.Write(file))
+	require.NoError(t, (&Backup{backupFile{Cluster: "main", Secrets: &secrets}}).Write(file))
 	b, err := ReadBackup(file)
 	require.NoError(t, err)
-	require.Equal(t, secrets, *b.Secrets)
+	require.Equal(t, secrets, *b.contents.Secrets)
 
-	c := &config.Config{Scope: "main"}
-	c.PKI.Dir = t.TempDir()
-	require.NoError(t, b.CheckRestore(c))
+	m := &Member{file: &configfile.File{Scope: "main", PKI: configfile.PKI{Dir: t.TempDir()}}}
+	require.NoError(t, m.checkBackup(b.contents))
 	other, err := pki.NewSecrets("main")
 	require.NoError(t, err)
-	require.NoError(t, pki.Dir(c.PKI.Dir).SaveSecrets(other))
-	require.ErrorContains(t, b.CheckRestore(c), "another CA")
-	require.ErrorContains(t, b.CheckRestore(&config.Config{Scope: "other"}), "of cluster main")
+	require.NoError(t, m.pkiDir().SaveSecrets(other))
+	require.ErrorContains(t, m.checkBackup(b.contents), "another CA")
+	m.file.Scope = "other"
+	require.ErrorContains(t, m.checkBackup(b.contents), "of cluster main")
 
 	data, err := os.ReadFile(file)
 	require.NoError(t, err)

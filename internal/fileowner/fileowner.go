@@ -1,4 +1,7 @@
-package lifecycle
+//go:build linux
+
+// Package fileowner lets root change the files of a member without taking them from the user who runs the agent.
+package fileowner
 
 import (
 	"errors"
@@ -11,9 +14,11 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// AsOwner calls f as the owner of dir, or of its parent if dir does not exist. It changes the user only if the caller is
+// Run calls f as the owner of dir, or of its parent if dir does not exist. It changes the user only if the caller is
 // root. Files that f creates thus belong to the agent's user, and a link planted by that user cannot redirect root.
-func AsOwner(dir string, f func() error) (err error) {
+//
+// The user changes for the whole process, so nothing else may use files or call Run until f has returned.
+func Run(dir string, f func() error) (err error) {
 	if os.Geteuid() != 0 {
 		return f()
 	}
@@ -47,9 +52,9 @@ func ownerOf(path string) (*syscall.Stat_t, error) {
 	return info.Sys().(*syscall.Stat_t), nil
 }
 
-// ReplaceConfig replaces a configuration file atomically and keeps its owner and mode. The previous contents are saved
+// Replace replaces a file atomically and keeps its owner and mode. The previous contents are saved
 // under the name backup.
-func ReplaceConfig(file, backup string, contents []byte) error {
+func Replace(file, backup string, contents []byte) error {
 	previous, err := os.ReadFile(file)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package config
+package configfile
 
 import (
 	"fmt"
@@ -7,21 +7,22 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/internal/spelling"
 )
 
 // Setting types, worded as they appear in error messages.
 const (
-	kindText = "a string"
-	kindInt  = "an integer"
-	kindBool = "true or false"
-	kindList = "a list" // of strings
-	kindMap  = "a mapping"
+	KindText = "a string"
+	KindInt  = "an integer"
+	KindBool = "true or false"
+	KindList = "a list" // of strings
+	KindMap  = "a mapping"
 	// A list of strings or single-entry mappings, or a mapping, as used for initdb and pg_basebackup options.
-	kindOptions    = "a list of options"
-	kindTextOrList = "a string or a list"
-	kindAny        = "anything"
+	KindOptions    = "a list of options"
+	KindTextOrList = "a string or a list"
+	KindAny        = "anything"
 )
 
 // checkSchema validates the tree against the schema. A wrong type is an error that gives the key, value and expected
@@ -31,15 +32,15 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 	walk = func(prefix string, m map[string]any) {
 		for _, name := range slices.Sorted(maps.Keys(m)) {
 			path, v := prefix+name, m[name]
-			setting, leaf := schema()[path]
+			setting, leaf := Schema()[path]
 			table, _ := v.(map[string]any)
 			switch k := setting.Type; {
-			case leaf && (table == nil || !hasChildren(path)):
+			case leaf && (table == nil || !HasChildren(path)):
 				if v != nil && !matchesType(k, v) {
 					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, formatValue(path, v), k,
 						quotingHint(k, v)))
 				}
-			case hasChildren(path):
+			case HasChildren(path):
 				if table == nil && v != nil {
 					errs = append(errs, fmt.Errorf("%s is %s, expected a mapping", path, formatValue(path, v)))
 				}
@@ -47,7 +48,7 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			case table != nil && describesMethod(tree, path):
 			default:
 				w := fmt.Sprintf("%s is not a known setting and is ignored", path)
-				if near := spelling.Suggest(path, slices.Sorted(maps.Keys(schema()))); near != "" {
+				if near := spelling.Suggest(path, slices.Sorted(maps.Keys(Schema()))); near != "" {
 					w += "; did you mean " + near + "?"
 				}
 				warnings = append(warnings, w)
@@ -73,7 +74,7 @@ func formatValue(path string, v any) string {
 // quotingHint returns a hint for an unquoted on, off, yes or no in a string setting, which YAML 1.1 parses as a
 // boolean.
 func quotingHint(k string, v any) string {
-	if _, isBool := v.(bool); isBool && k == kindText {
+	if _, isBool := v.(bool); isBool && k == KindText {
 		return "; put strings such as yes, no, on and off in quotes"
 	}
 	return ""
@@ -83,24 +84,35 @@ func matchesType(k string, v any) bool {
 	switch v := v.(type) {
 	case string:
 		switch k {
-		case kindInt:
+		case KindInt:
 			n, err := strconv.Atoi(v)
 			return err == nil && strconv.Itoa(n) == v // A leading zero could mean octal or decimal.
-		case kindBool:
+		case KindBool:
 			_, ok := pyvalue.ParseBoolStrict(v)
 			return ok
 		}
-		return k == kindText || k == kindTextOrList || k == kindAny
+		return k == KindText || k == KindTextOrList || k == KindAny
 	case bool:
-		return k == kindBool || k == kindAny
+		return k == KindBool || k == KindAny
 	case int, int64, uint64:
-		return k == kindInt || k == kindText || k == kindAny
+		return k == KindInt || k == KindText || k == KindAny
 	case float64:
-		return k == kindText || k == kindAny
+		return k == KindText || k == KindAny
 	case []any:
-		return k == kindList || k == kindOptions || k == kindTextOrList || k == kindAny
+		return k == KindList || k == KindOptions || k == KindTextOrList || k == KindAny
 	case map[string]any:
-		return k == kindMap || k == kindOptions || k == kindAny
+		return k == KindMap || k == KindOptions || k == KindAny
 	}
 	return false
+}
+
+// describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
+func describesMethod(tree map[string]any, path string) bool {
+	r := Section(tree)
+	for _, name := range dynconfig.ReplicaMethods(r.Mapping("postgresql")) {
+		if path == "postgresql."+name {
+			return true
+		}
+	}
+	return path == "bootstrap."+r.Text("bootstrap.method") || r.Mapping(path)["command"] != nil
 }

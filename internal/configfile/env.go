@@ -1,4 +1,4 @@
-package config
+package configfile
 
 import (
 	"fmt"
@@ -40,7 +40,7 @@ func treeFromEnv(environ []string) (tree map[string]any, warnings []string, errs
 func settingPathsByEnvName() map[string]string {
 	m := map[string]string{}
 	add := func(path, name string) { m[strings.ToUpper(name)] = path }
-	for path := range schema() {
+	for path := range Schema() {
 		account, isAccount := strings.CutPrefix(path, "postgresql.authentication.")
 		switch section, _, below := strings.Cut(path, "."); {
 		case isAccount:
@@ -73,19 +73,19 @@ func settingPathsByEnvName() map[string]string {
 
 // parseEnvValue parses a value according to the setting's type. Lists and mappings are YAML, with optional brackets.
 func parseEnvValue(path, value string) (any, error) {
-	k := schema()[path].Type
+	k := Schema()[path].Type
 	if path == "log.static_fields" || path == "log.loggers" { // the schema does not describe the keys of log
-		k = kindMap
+		k = KindMap
 	}
 	if path == "log.format" && !strings.Contains(value, "%(") { // the fields of a JSON log
-		k = kindList
+		k = KindList
 	}
 	switch k {
-	case kindList, kindTextOrList, kindMap, kindOptions:
+	case KindList, KindTextOrList, KindMap, KindOptions:
 		text := strings.TrimSpace(value)
-		if k == kindMap && !strings.HasPrefix(text, "{") && !strings.Contains(text, "\n") {
+		if k == KindMap && !strings.HasPrefix(text, "{") && !strings.Contains(text, "\n") {
 			text = "{" + text + "}"
-		} else if k != kindMap && !strings.HasPrefix(text, "[") && !strings.HasPrefix(text, "-") {
+		} else if k != KindMap && !strings.HasPrefix(text, "[") && !strings.HasPrefix(text, "-") {
 			text = "[" + text + "]"
 		}
 		v, _, err := yaml11.Read([]byte(text), false)
@@ -122,4 +122,14 @@ func mergeTrees(base, overrides map[string]any) {
 		}
 		base[k] = v
 	}
+}
+
+// LookupEnv returns the value of a variable in environ, or "" if it is not set.
+func LookupEnv(environ []string, name string) string {
+	for _, kv := range environ {
+		if v, ok := strings.CutPrefix(kv, name+"="); ok {
+			return v
+		}
+	}
+	return ""
 }

@@ -1,0 +1,136 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/pki"
+)
+
+var hostName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]*$`)
+
+// PlanSetAddress returns the plan of [Member.SetAddress].
+func (m *Member) PlanSetAddress(ctx context.Context, host string) (admin.Plan, error) {
+	previous, _, err := m.prepareAddress(ctx, host)
+	if err != nil || previous == host {
+		return admin.Plan{}, err
+	}
+	return admin.Plan{Steps: []string{
+		fmt.Sprintf("issue %s a certificate that is also valid for %s", m.Name(), host),
+		fmt.Sprintf("replace %s with %s in %s", previous, host, m.path),
+	}}, nil
+}
+
+// SetAddress changes the address of the stopped member, in its configuration file and in its certificate. host is an IP
+// address or a host name, without a port. It returns the previous host, and saves the previous file with the suffix
+// ".old". Open the member again for further operations.
+//
+// The certificate is issued first and remains valid for both hosts, so the member can start after an interruption.
+func (m *Member) SetAddress(ctx context.Context, host string) (previous string, err error) {
+	previous, changed, err := m.prepareAddress(ctx, host)
+	if err != nil || previous == host {
+		return previous, err
+	}
+	err = fileowner.Run(m.file.PKI.Dir, func() error { return m.reissue(append(m.configuredHosts(), host)) })
+	if err == nil {
+		err = fileowner.Replace(m.path, m.path+".old", changed)
+	}
+	return previous, classify(admin.ErrFailed, err)
+}
+
+// prepareAddress returns the member's current host and, unless that is host, the new text of its configuration file.
+func (m *Member) prepareAddress(ctx context.Context, host string) (previous string, changed []byte, err error) {
+	if err := m.checkStopped(ctx); err != nil {
+		return "", nil, err
+	}
+	switch {
+	case m.file.IsWitness():
+		return "", nil, newError(admin.ErrRejected, "a witness cannot issue itself a certificate; remove it with pgregent "+
+			"member remove, and join again")
+	case m.file.PKI.Dir == "":
+		return "", nil, newError(ErrNoPKI, "the member has no pki section; change the addresses in its configuration file, "+
+			"and replace its certificates")
+	case net.ParseIP(host) == nil && !hostName.MatchString(host):
+		return "", nil, newError(admin.ErrInvalid, "%q is not an IP address or a host name; give it without a port", host)
+	}
+	if previous, _, err = net.SplitHostPort(m.file.APIAddress); err != nil || previous == host {
+		return previous, nil, classify(admin.ErrInvalid, err)
+	}
+	text, err := os.ReadFile(m.path)
+	if err != nil {
+		return "", nil, classify(admin.ErrInvalid, err)
+	}
+	if changed, err = replaceHost(text, previous, host); err != nil {
+		return "", nil, newError(admin.ErrInvalid, "%s: %w", m.path, err)
+	}
+	return previous, changed, nil
+}
+
+// replaceHost replaces a host in the listen and connect_address settings of a configuration file. It edits the text, so
+// that comments and layout are kept.
+func replaceHost(text []byte, from, to string) ([]byte, error) {
+	setting := regexp.MustCompile(`^( +(?:peer_)?(listen|connect_address): *)["']?([^\s"']+):(\d+)["']?`)
+	var changed []byte
+	advertised := false
+	for line := range strings.Lines(string(text)) {
+		m := setting.FindStringSubmatch(line)
+		var hosts []string
+		if m != nil { // PostgreSQL can listen on a list of hosts.
+			hosts = strings.Split(strings.NewReplacer("[", "", "]", "").Replace(m[3]), ",")
+		}
+		if i := slices.Index(hosts, from); i >= 0 {
+			if m[2] == "listen" && net.ParseIP(to) == nil {
+				return nil, fmt.Errorf("the member listens on %s, and cannot listen on a host name; set listen to 0.0.0.0 first", from)
+			}
+			advertised = advertised || m[2] == "connect_address"
+			hosts[i] = to
+			last := len(hosts) - 1
+			hosts[last] = net.JoinHostPort(hosts[last], m[4])
+			line = m[1] + strconv.Quote(strings.Join(hosts, ",")) + line[len(m[0]):]
+		}
+		changed = append(changed, line...)
+	}
+	if !advertised {
+		return nil, fmt.Errorf("no line sets a connect_address to %s", from)
+	}
+	return changed, nil
+}
+
+// configuredHosts returns the hosts that the member's certificate must name.
+func (m *Member) configuredHosts() []string {
+	addresses := []string{m.file.APIAddress, m.file.APIListen}
+	if e := m.etcd; e != nil {
+		addresses = append(addresses, e.ConnectAddress, e.PeerConnectAddress, e.PeerListen)
+	}
+	var hosts []string
+	for _, address := range addresses {
+		if host, _, err := net.SplitHostPort(address); err == nil && host != "" && !net.ParseIP(host).IsUnspecified() {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// reissue issues the member a certificate for the given hosts and for those of its current certificate, if it has one.
+func (m *Member) reissue(hosts []string) error {
+	dir := m.pkiDir()
+	ca, err := dir.LoadAuthority()
+	if err != nil {
+		return err
+	}
+	current, _ := dir.Identity()
+	id := pki.Identity{Name: m.Name(), ID: cmp.Or(current.ID, rand.Text()), Hosts: slices.Concat(current.Hosts, hosts)}
+	return dir.Reissue(ca, id, m.file.PKI.CertificateLifetime)
+}

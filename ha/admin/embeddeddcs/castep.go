@@ -1,0 +1,212 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pki"
+)
+
+// caStepTimeout is how long the member's servers may take to put changed files into effect.
+const caStepTimeout = time.Minute
+
+// CAStep is a step in the replacement of the cluster's CA. Every member must complete a step before any begins the next.
+type CAStep string
+
+// The steps, in order.
+const (
+	CATrust  CAStep = "trust"  // trust the new CA as well
+	CASwitch CAStep = "switch" // use the new key and certificate
+	CARetire CAStep = "retire" // reject the old CA
+)
+
+// CAStepOptions holds the options of [Member.ApplyCAStep].
+type CAStepOptions struct {
+	Progress admin.ProgressFunc
+}
+
+// caStep implements a CAStep. Progress is not recorded anywhere: a TLS handshake shows it. See
+// docs/decisions/2026-12-26-cluster-ca.md.
+type caStep struct {
+	name   CAStep
+	effect string // completes "make the member"
+	apply  func(pki.Dir, pki.Replacement) error
+	// isDone reports whether the step is in effect on a server.
+	isDone func(server tlsServer, ca *x509.Certificate) bool
+}
+
+var caSteps = []caStep{
+	{name: CATrust, effect: "trust the new CA as well", apply: pki.Dir.Trust, isDone: tlsServer.accepts},
+	{name: CASwitch, effect: "use its new key and certificate", apply: pki.Dir.Switch, isDone: tlsServer.isCertifiedBy},
+	{name: CARetire, effect: "reject the old CA", apply: pki.Dir.Retire, isDone: tlsServer.acceptsOnly},
+}
+
+// caChange is a step together with the member's file from CreateCA.
+type caChange struct {
+	caStep
+	earlier     []caStep
+	replacement pki.Replacement
+	ca          *x509.Certificate // the new one
+}
+
+// PlanCAStep returns the plan of [Member.ApplyCAStep]. After an interrupted [CASwitch] it may fail, because the member
+// cannot connect to anything until that step is repeated.
+func (m *Member) PlanCAStep(ctx context.Context, step CAStep, file string) (admin.Plan, error) {
+	change, err := m.readCAChange(step, file)
+	if err == nil {
+		err = m.checkCAChange(ctx, change)
+	}
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	return admin.Plan{Steps: []string{
+		fmt.Sprintf("make %s %s", m.Name(), change.effect),
+		fmt.Sprintf("have the servers of %s load the changed files", m.Name()),
+	}}, nil
+}
+
+// ApplyCAStep applies a step to the running member, and waits up to a minute until it is in effect. file is the member's
+// file from [Member.CreateCA]. The error wraps [admin.ErrRejected] if a member has not completed the earlier steps.
+//
+// A step may restart the member's etcd, so apply it on one machine at a time. It can be repeated after any error.
+func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CAStepOptions) error {
+	change, err := m.readCAChange(step, file)
+	if err != nil {
+		return err
+	}
+	apply := func(f func(pki.Dir, pki.Replacement) error) error {
+		err := fileowner.Run(m.file.PKI.Dir, func() error { return f(m.pkiDir(), change.replacement) })
+		return classify(admin.ErrFailed, err)
+	}
+	if m.pkiDir().HasKeyOf(change.replacement) { // After an interrupted switch, the member cannot connect to anything.
+		if err := apply(pki.Dir.Switch); err != nil {
+			return err
+		}
+	}
+	if err := m.checkCAChange(ctx, change); err != nil {
+		return err
+	}
+	if err := apply(change.apply); err != nil {
+		return err
+	}
+	if err := m.activateCAChange(ctx, change, o.Progress); err != nil {
+		// The cause is not wrapped, because its class may claim that nothing was changed.
+		return newError(errors.Join(admin.ErrOutcomeUnknown, ctx.Err()),
+			"the files have changed, but are not in effect yet; repeat the command: %s", err.Error())
+	}
+	return nil
+}
+
+func (m *Member) readCAChange(step CAStep, file string) (caChange, error) {
+	i := slices.IndexFunc(caSteps, func(s caStep) bool { return s.name == step })
+	if i < 0 {
+		return caChange{}, newError(admin.ErrInvalid, "the step is %q, expected CATrust, CASwitch or CARetire", step)
+	}
+	if err := m.checkLocal(); err != nil {
+		return caChange{}, err
+	}
+	if m.file.PKI.Dir == "" {
+		return caChange{}, ErrNoPKI
+	}
+	change := caChange{caStep: caSteps[i], earlier: caSteps[:i]}
+	text, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(text, &change.replacement)
+	}
+	if err == nil {
+		change.ca, err = m.pkiDir().CheckReplacement(change.replacement)
+	}
+	if err != nil {
+		return caChange{}, newError(admin.ErrInvalid, "cannot use %s: %w; expected this member's file from pgregent ca create",
+			file, err)
+	}
+	return change, nil
+}
+
+// checkCAChange returns an error unless all members are running and have completed the earlier steps.
+func (m *Member) checkCAChange(ctx context.Context, change caChange) error {
+	if m.etcd != nil && !embedded.Supervised(*m.etcd) { // Nothing would restart its etcd.
+		return newError(admin.ErrRejected, "the agent of %s is not running; start it first", m.Name())
+	}
+	// The first step needs no check. A member that has missed it could not even verify those that have switched.
+	if len(change.earlier) == 0 {
+		return nil
+	}
+	servers, err := m.runningServers(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot run ca %s: %w", change.name, err)
+	}
+	for _, step := range change.earlier {
+		for _, server := range servers {
+			if !step.isDone(server, change.ca) {
+				return newError(admin.ErrRejected, "cannot run ca %s: %s has not completed pgregent ca %s; run it there, with "+
+					"its file from the same directory", change.name, server.member, step.name)
+			}
+		}
+	}
+	return nil
+}
+
+// activateCAChange makes the member's servers load the changed files, and waits until they have.
+func (m *Member) activateCAChange(ctx context.Context, change caChange, progress admin.ProgressFunc) error {
+	c, err := m.connect(ctx) // A new connection uses the changed files.
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if m.agentListens(ctx) {
+		if err := m.reloadAgent(ctx, c); err != nil {
+			return fmt.Errorf("reload %s: %w", m.Name(), err)
+		}
+	}
+	restarted := false
+	return retry(ctx, caStepTimeout, func() error {
+		servers, err := m.inspectServers(ctx, c.state)
+		if err != nil {
+			return err
+		}
+		for _, server := range servers {
+			if server.member != m.Name() || change.isDone(server, change.ca) {
+				continue
+			}
+			// etcd reads its CAs only when it starts. All other voters are healthy, and the agent restarts it.
+			if server.service == join.EtcdClient && !restarted {
+				restarted = true
+				m.report(progress, "Restarting the embedded etcd of %s", m.Name())
+				err = embedded.Stop(ctx, *m.etcd)
+			}
+			return errors.Join(fmt.Errorf("%v has not loaded them", server), err)
+		}
+		return nil
+	})
+}
+
+// reloadAgent asks the member's agent to read its files again. It uses the address in the configuration file, because the
+// member may be missing from the DCS.
+func (m *Member) reloadAgent(ctx context.Context, c *connection) error {
+	url, err := api.EndpointURL(m.file.APIURL(), "")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	text, code, err := c.rest.Do(ctx, http.MethodPost, url+"/reload", nil)
+	if err == nil && code != http.StatusAccepted {
+		err = fmt.Errorf("status %d: %s", code, text)
+	}
+	return err
+}

@@ -1,0 +1,38 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/fileowner"
+)
+
+// PlanClaim returns the plan of [Member.Claim].
+func (m *Member) PlanClaim(ctx context.Context) (admin.Plan, error) {
+	if m.file.PKI.Dir == "" {
+		return admin.Plan{}, ErrNoPKI
+	}
+	if err := m.checkStopped(ctx); err != nil {
+		return admin.Plan{}, err
+	}
+	return admin.Plan{
+		Steps: []string{fmt.Sprintf("bind %s to this machine", m.Name())},
+		Warnings: []string{fmt.Sprintf("If %s also runs elsewhere, or has run since these files were copied, there can be "+
+			"two primaries and commits can be lost.", m.Name())},
+	}, nil
+}
+
+// Claim binds the stopped member's credential to this machine and to the configured data directory. A member refuses to
+// start anywhere else, because a copy would vote and acknowledge commits under its name.
+//
+// The caller must make sure that the files are the member's latest, and that the original never starts again.
+func (m *Member) Claim(ctx context.Context) error {
+	if _, err := m.PlanClaim(ctx); err != nil {
+		return err
+	}
+	err := fileowner.Run(m.file.PKI.Dir, func() error { return m.pkiDir().Bind(m.Name(), m.file.DataDir) })
+	return classify(admin.ErrFailed, err)
+}

@@ -1,0 +1,79 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/embedded"
+)
+
+// EtcdMember is a member of the embedded DCS.
+type EtcdMember struct {
+	// Name is the name of the member. One that has never started has none, and is named by its peer URLs.
+	Name string
+	// Addresses holds the host:port addresses at which clients reach it.
+	Addresses []string
+	// Witness reports whether it runs no PostgreSQL.
+	Witness bool
+	// Learner reports whether it has no vote yet.
+	Learner bool
+	// Reachable reports whether it responded. One that was started without a quorum does not.
+	Reachable bool
+	// Healthy reports whether it responded, knows a raft leader and has no alarm.
+	Healthy bool
+	// RaftLeader reports whether it is the leader of etcd, which need not be the leader of the PostgreSQL cluster.
+	RaftLeader bool
+}
+
+// Membership describes the members of the embedded DCS.
+type Membership struct {
+	Members       []EtcdMember // sorted by name
+	Voters        int
+	HealthyVoters int
+	Quorum        int // the number of healthy voters that the DCS needs
+}
+
+// Membership returns the members of the embedded DCS and their state. It works without a quorum.
+func (m *Member) Membership(ctx context.Context) (Membership, error) {
+	if m.etcd == nil {
+		return Membership{}, ErrExternalDCS
+	}
+	members, err := embedded.ListMembers(ctx, *m.etcd)
+	if err != nil {
+		return Membership{}, classify(admin.ErrUnavailable, err)
+	}
+	voters := len(members.Voters())
+	result := Membership{Voters: voters, Quorum: voters/2 + 1}
+	for _, e := range members {
+		member := EtcdMember{Name: etcdMemberName(e), Witness: e.Witness, Learner: e.Learner, Reachable: e.Reachable,
+			Healthy: e.Healthy, RaftLeader: e.RaftLeader}
+		for _, url := range e.ClientURLs {
+			member.Addresses = append(member.Addresses, strings.TrimPrefix(url, "https://"))
+		}
+		result.Members = append(result.Members, member)
+		if e.Healthy && !e.Learner {
+			result.HealthyVoters++
+		}
+	}
+	return result, nil
+}
+
+// etcdMemberName returns the name by which operators refer to a member. One that has never started has only a URL.
+func etcdMemberName(m embedded.Member) string { return cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")) }
+
+// checkEtcdOff returns an error if the etcd of one of the members is running.
+func checkEtcdOff(ctx context.Context, members embedded.Members) error {
+	for _, m := range members {
+		for _, url := range m.PeerURLs {
+			if isListening(ctx, url) {
+				return newError(admin.ErrRejected, "%s is not off: %s accepts connections; stop it first", etcdMemberName(m), url)
+			}
+		}
+	}
+	// A canceled attempt to connect does not show that nothing listens.
+	return classify(admin.ErrUnavailable, ctx.Err())
+}

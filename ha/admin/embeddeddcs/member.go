@@ -1,0 +1,109 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"os"
+	"slices"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/pki"
+)
+
+// Member is the member on this machine, as its configuration file described it when it was opened. It holds no
+// connections. Its methods must not run concurrently.
+type Member struct {
+	path    string
+	options admin.LoadOptions // Backends includes the embedded DCS
+	file    *configfile.File  // without the secrets that are stored in other files
+	etcd    *embedded.Config  // nil with an external DCS
+}
+
+// Open reads the configuration file of a member, like [admin.LoadConfig]. It succeeds even if the member's passwords and
+// certificates are lost. The error wraps [admin.ErrInvalid].
+//
+// o.Backends need not include [Backend]. If the member uses an external DCS, operations that read the DCS need its backend.
+func Open(path string, o admin.LoadOptions) (*Member, error) {
+	o.Backends = append(slices.Clone(o.Backends), Backend())
+	if o.Environ == nil {
+		o.Environ = os.Environ()
+	}
+	var sections []string
+	for _, b := range o.Backends {
+		sections = append(sections, b.Section)
+	}
+	f, err := configfile.LoadForClient(path, configfile.ClientOptions{Environ: o.Environ, Scope: o.Cluster, DCSURL: o.DCSURL,
+		CustomSections: configfile.CustomDCSSections(sections), WithoutSecrets: true})
+	if err == nil {
+		err = f.CheckOneDCS()
+	}
+	if err != nil {
+		return nil, classify(admin.ErrInvalid, err)
+	}
+	return &Member{path: path, options: o, file: f, etcd: embeddedConfig(f.Settings)}, nil
+}
+
+// Name returns the name of the member.
+func (m *Member) Name() string { return m.file.Name }
+
+// Cluster returns the name of the member's cluster.
+func (m *Member) Cluster() string { return m.file.Scope }
+
+// DCSAddress returns the host:port at which clients reach the member's embedded DCS, or "" if its DCS is external.
+func (m *Member) DCSAddress() string {
+	if m.etcd == nil {
+		return ""
+	}
+	return m.etcd.ConnectAddress
+}
+
+// NewClient returns a client for the member's cluster, which the caller must close. It reads the configuration file, the
+// passwords and the certificates again. The error wraps [admin.ErrInvalid].
+func (m *Member) NewClient() (*admin.Client, error) {
+	config, err := admin.LoadConfig(m.path, m.options)
+	if err != nil {
+		return nil, err
+	}
+	return admin.New(config)
+}
+
+func (m *Member) pkiDir() pki.Dir { return pki.Dir(m.file.PKI.Dir) }
+
+// checkLocal returns an error unless the configuration is a member's own file. With any other, the checks for a running
+// member would pass without having looked at it.
+func (m *Member) checkLocal() error {
+	if m.path == "" || m.file.Name == "" {
+		return newError(admin.ErrInvalid, "the configuration is not the file of a member; open one that sets name")
+	}
+	return m.checkOwnDCS()
+}
+
+// checkOwnDCS returns an error if the file's DCS section was replaced, which hides the member's embedded DCS.
+func (m *Member) checkOwnDCS() error {
+	if m.options.DCSURL != "" {
+		return newError(admin.ErrInvalid, "this operation acts on the member's own DCS; do not set LoadOptions.DCSURL")
+	}
+	return nil
+}
+
+// checkStopped returns an error if the member's agent or its etcd is running.
+func (m *Member) checkStopped(ctx context.Context) error {
+	if err := m.checkLocal(); err != nil {
+		return err
+	}
+	etcdRuns := m.etcd != nil && embedded.Running(*m.etcd)
+	if etcdRuns || m.agentListens(ctx) {
+		return newError(admin.ErrRejected, "%s is running; stop it first, for example with systemctl stop pgregent@%[1]s "+
+			"pgregent-dcs@%[1]s", m.Name())
+	}
+	// A canceled attempt to connect does not show that nothing listens.
+	return classify(admin.ErrUnavailable, ctx.Err())
+}
+
+// agentListens reports whether the member's REST API accepts connections. A witness has none.
+func (m *Member) agentListens(ctx context.Context) bool {
+	return !m.file.IsWitness() && isListening(ctx, m.file.APIURL())
+}

@@ -1,0 +1,84 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/embedded"
+)
+
+// PlanRejoin returns the plan of [Member.Rejoin].
+func (m *Member) PlanRejoin(ctx context.Context, server string) (admin.Plan, error) {
+	if m.etcd == nil {
+		return admin.Plan{}, ErrExternalDCS
+	}
+	if err := m.checkStopped(ctx); err != nil {
+		return admin.Plan{}, err
+	}
+	client, err := embedded.DialAsAdministrator(ctx, *m.etcd, m.pkiDir(), []string{embedded.URL(server)})
+	switch {
+	case errors.Is(err, embedded.ErrCannotAdmit):
+		return admin.Plan{}, classify(admin.ErrRejected, err)
+	case err != nil:
+		return admin.Plan{}, classify(admin.ErrUnavailable, err)
+	}
+	defer func() { _ = client.Close() }()
+	if _, err := m.votersToJoin(ctx, client); err != nil {
+		return admin.Plan{}, err
+	}
+	var plan admin.Plan
+	if embedded.HasData(*m.etcd) {
+		plan.Steps = append(plan.Steps, "preserve the old etcd data of "+m.Name())
+	}
+	plan.Steps = append(plan.Steps, fmt.Sprintf("let %s join the DCS at %s when it starts", m.Name(), server))
+	return plan, nil
+}
+
+// Rejoin prepares the stopped member to join the embedded DCS again when it starts. That is necessary after it was
+// removed, and after the DCS was recovered or restored on another member. server is the [Member.DCSAddress] of a running
+// member. No token is needed, because a data member has the CA's key.
+//
+// It returns the directory in which the member's old etcd data is preserved, or "" if there was none.
+func (m *Member) Rejoin(ctx context.Context, server string) (preserved string, err error) {
+	if _, err := m.PlanRejoin(ctx, server); err != nil {
+		return "", err
+	}
+	serverURL := embedded.URL(server)
+	if err := embedded.AdmitSelf(ctx, *m.etcd, m.pkiDir(), []string{serverURL}); err != nil {
+		return "", classify(admin.ErrFailed, err)
+	}
+	// The member will join with its own certificate, so that must work before its data is moved.
+	client, err := embedded.DialURLs(ctx, *m.etcd, []string{serverURL})
+	if err != nil {
+		return "", classify(admin.ErrFailed, err)
+	}
+	defer func() { _ = client.Close() }()
+	urls, err := m.votersToJoin(ctx, client)
+	if err != nil {
+		return "", err
+	}
+	if !slices.Contains(urls, serverURL) {
+		urls = append(urls, serverURL)
+	}
+	preserved, err = embedded.Rejoin(*m.etcd, urls)
+	return preserved, classify(admin.ErrFailed, err)
+}
+
+// votersToJoin returns the client URLs of the voters of a DCS, unless it already has a member with this member's name.
+func (m *Member) votersToJoin(ctx context.Context, client *embedded.Client) ([]string, error) {
+	members, err := client.Members(ctx)
+	if err != nil {
+		return nil, classify(admin.ErrUnavailable, err)
+	}
+	if listed, ok := members.Find(m.Name()); ok {
+		return nil, newError(admin.ErrRejected, "the DCS still has a member %s at %s; if that is this member, just start it, "+
+			"or else run pgregent member remove first", m.Name(), strings.Join(listed.ClientURLs, ", "))
+	}
+	return members.Voters().ClientURLs(), nil
+}

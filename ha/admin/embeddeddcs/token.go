@@ -1,0 +1,82 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pki"
+)
+
+// DefaultTokenTTL is the default of [TokenOptions.TTL].
+const DefaultTokenTTL time.Duration = join.DefaultTokenTTL
+
+// TokenOptions holds the options of [Member.CreateToken].
+type TokenOptions struct {
+	// TTL is the time until the token expires, at least a second. Zero means [DefaultTokenTTL].
+	TTL time.Duration
+	// WitnessOnly admits only witnesses, which get neither the data nor any password.
+	WitnessOnly bool
+}
+
+// PlanCreateToken returns the plan of [Member.CreateToken].
+func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Plan, error) {
+	_, c, err := m.prepareToken(ctx, o)
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	c.close()
+	admitted := "members"
+	if o.WitnessOnly {
+		admitted = "witnesses"
+	}
+	step := fmt.Sprintf("create a token that admits %s for %v", admitted, cmp.Or(o.TTL, DefaultTokenTTL))
+	return admin.Plan{Steps: []string{step}}, nil
+}
+
+// CreateToken creates a token for pgregent join, and returns it with its ID. The member must be a data member.
+//
+// Any number of machines can join with the token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
+// gets full access to the cluster, so the token is a secret. It cannot be retrieved again.
+func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token string, err error) {
+	ca, c, err := m.prepareToken(ctx, o)
+	if err != nil {
+		return "", "", err
+	}
+	defer c.close()
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	created, err := join.CreateToken(ctx, c.store, ca, m.file.APIAddress, cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
+	if err != nil {
+		return "", "", classify(ops.ClassifyWriteError(err), err)
+	}
+	return created.ID, created.Encode(), nil
+}
+
+// prepareToken checks the options, loads the CA and connects to the DCS.
+func (m *Member) prepareToken(ctx context.Context, o TokenOptions) (*pki.Authority, *connection, error) {
+	switch {
+	case o.TTL != 0 && o.TTL < time.Second:
+		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)
+	case m.file.PKI.Dir == "":
+		return nil, nil, ErrNoPKI
+	}
+	ca, err := m.pkiDir().LoadAuthority()
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("this machine does not have the key of the certificate authority (%w); run this command on a "+
+			"data member", err)
+	}
+	if err != nil {
+		return nil, nil, classify(admin.ErrRejected, err)
+	}
+	c, err := m.connect(ctx)
+	return ca, c, err
+}

@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// Token describes a join token, without its secret. Creating one needs the CA's key, which only the machines of the data
+// members have; see package embeddeddcs.
+type Token struct {
+	ID      string
+	Expires time.Time
+	// WitnessOnly reports whether the token admits only witnesses.
+	WitnessOnly bool
+}
+
+// Tokens returns the join tokens that have not expired, oldest first.
+func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
+	s, err := c.readForChange(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
+	if err != nil {
+		return nil, err
+	}
+	var tokens []Token
+	for _, t := range join.Tokens(s.Snapshot) {
+		tokens = append(tokens, Token{ID: t.ID, Expires: t.Expires, WitnessOnly: t.WitnessOnly})
+	}
+	return tokens, nil
+}
+
+// PlanRevokeToken returns the plan of [Client.RevokeToken].
+func (c *Client) PlanRevokeToken(ctx context.Context, token string) (Plan, error) {
+	if !c.hasDCS() {
+		return Plan{}, ErrNoDCS
+	}
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	id := tokenID(token)
+	if !join.HasToken(s.Snapshot, id) {
+		return Plan{}, revocationError(ErrRejected, join.ErrUnknownToken)
+	}
+	return Plan{Steps: []string{"revoke token " + id}}, nil
+}
+
+// RevokeToken makes a join token invalid and returns its ID. token is the ID or the whole token. Members that have joined
+// with it are not affected. It needs [Config.OpenDCS], and the error wraps [ErrRejected] if there is no such token.
+func (c *Client) RevokeToken(ctx context.Context, token string) (id string, err error) {
+	if _, err := c.PlanRevokeToken(ctx, token); err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	id = tokenID(token)
+	store, err := c.openDCS(ctx)
+	if err == nil {
+		err = join.RevokeToken(ctx, store, id)
+	}
+	switch {
+	case err == nil:
+		return id, nil
+	case errors.Is(err, join.ErrUnknownToken):
+		return "", revocationError(ErrRejected, err)
+	}
+	return "", revocationError(ops.ClassifyWriteError(err), err)
+}
+
+func revocationError(class, cause error) error {
+	return newError(class, "cannot revoke the token: %w", cause)
+}
+
+// tokenID returns the ID of a whole token, and any other text unchanged.
+func tokenID(text string) string {
+	if token, err := join.ParseToken(text); err == nil {
+		return token.ID
+	}
+	return text
+}

@@ -1,0 +1,80 @@
+// Package configfile reads the configuration file of a member or of patronictl. It parses YAML 1.1, merges a directory of
+// files, applies the PATRONI_* environment variables, reads secrets from their files, and checks names and types.
+//
+// The agent, the command line and admin.LoadConfig all read through this package, so a file means the same to each. It
+// interprets only the settings that a client needs, and imports no DCS backend.
+package configfile
+
+import (
+	"cmp"
+	"path"
+	"strings"
+)
+
+// File holds the settings that a client needs.
+type File struct {
+	Name, Scope, Namespace string
+	// APIListen and APIAddress are where the member's REST API listens and where it is reached, as host:port. They are
+	// empty for a witness, and in a file for patronictl.
+	APIListen, APIAddress string
+	DataDir               string // PostgreSQL's, as an absolute path
+	Ctl                   Ctl
+	PKI                   PKI
+
+	// Settings holds all settings, including the secrets. It must not be modified.
+	Settings       Section
+	CustomSections []CustomSection
+
+	stateDir string // empty for the default
+}
+
+// ReadFile interprets the settings in r, and records their errors there.
+func ReadFile(r *Reader, custom []CustomSection) File {
+	f := File{
+		Name:           r.RequiredString("name"),
+		Scope:          r.RequiredString("scope"),
+		Namespace:      r.Text("namespace"),
+		APIListen:      r.Text("restapi.listen"),
+		APIAddress:     cmp.Or(r.Text("restapi.connect_address"), r.Text("restapi.listen")),
+		DataDir:        r.AbsPath("postgresql.data_dir"),
+		Ctl:            readCtl(r.Section),
+		PKI:            readPKI(r),
+		Settings:       r.Section,
+		CustomSections: custom,
+		stateDir:       r.AbsPath("pgregent.state_dir"),
+	}
+	switch {
+	case f.Namespace != "":
+	case f.DCSSectionName() == "kubernetes":
+		f.Namespace = cmp.Or(r.Text("kubernetes.namespace"), "default")
+	default:
+		f.Namespace = "service"
+	}
+	return f
+}
+
+// Prefix returns the path of the cluster's keys in the DCS, /<namespace>/<scope>.
+func (f *File) Prefix() string { return path.Join("/", f.Namespace, f.Scope) }
+
+// StateDir returns the member's state directory, where its guard can be reached.
+func (f *File) StateDir() string {
+	return cmp.Or(f.stateDir, strings.TrimRight(f.DataDir, "/")+".pgregent")
+}
+
+// IsWitness reports whether the member has a vote in the embedded DCS and no PostgreSQL. The postgresql and restapi
+// sections of a witness are optional.
+func (f *File) IsWitness() bool { return f.Settings.Bool(EmbeddedSection + ".witness") }
+
+// APIURL returns the api_url that the member publishes.
+func (f *File) APIURL() string {
+	return FormatAPIURL(f.APIAddress, f.Settings.Text("restapi.certfile") != "")
+}
+
+// FormatAPIURL returns the api_url of a REST API at a host:port address.
+func FormatAPIURL(address string, useTLS bool) string {
+	scheme := "http"
+	if useTLS {
+		scheme = "https"
+	}
+	return scheme + "://" + address + "/patroni"
+}
