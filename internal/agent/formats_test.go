@@ -21,13 +21,18 @@ func TestUnsupportedStateFileIsKept(t *testing.T) {
 			inFailsafeCluster(t, func(t *testing.T, b *bubble) {
 				n := b.leader()
 				shutDown(t, n)
-				require.NoError(t, os.WriteFile(filepath.Join(n.stateDir, name), []byte(later), 0o600))
+				path := filepath.Join(n.stateDir, name)
+				require.NoError(t, os.WriteFile(path, []byte(later), 0o600))
 				before := readFiles(t, n.stateDir)
 				b.startInScope(n, n.scope)
 				err := ended(t, n)
 				require.ErrorIs(t, err, versioned.ErrUnsupported)
 				require.ErrorContains(t, err, name+" has format version 2")
 				require.Equal(t, before, readFiles(t, n.stateDir))
+
+				require.NoError(t, os.Remove(path))
+				b.start(n.name)
+				b.until("the member has rejoined", time.Minute, b.healthy)
 			})
 		})
 	}

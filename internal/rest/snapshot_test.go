@@ -53,3 +53,8 @@ func TestSwitchoverNotWritten(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, code)
 	require.Equal(t, "failed to write failover key into DCS: the role lacks a right", text)
 }
+
+// The nonce cannot be located in a record of another format, so only the version is shown.
+func TestUnsupportedLeaseRecordIsHidden(t *testing.T) {
+	require.Equal(t, `{"format":2}`, string(redactNonce([]byte(`{"format":2,"guard":"secret"}`))))
+}
