@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
@@ -24,20 +23,4 @@ func TestTags(t *testing.T) {
 		"x/y": "xu0047y"} {
 		require.Equal(t, want, slotname.ForMember(in))
 	}
-}
-
-func TestMisreadTagsAreNamed(t *testing.T) {
-	for _, text := range []string{`{"nofailover": "false"}`, `{"nostream": "maybe"}`, `{"failover_priority": "high"}`,
-		`{"replicatefrom": 1}`, `{"no_failover": true}`} {
-		require.Len(t, Tags(tagsOf(t, text)).Warnings(), 1, text)
-	}
-	valid := `{"nofailover": false, "nosync": "true", "failover_priority": 2, "replicatefrom": "a", "zone": "east", "version": 3}`
-	require.Empty(t, Tags(tagsOf(t, valid)).Warnings())
-}
-
-func tagsOf(t *testing.T, text string) map[string]any {
-	t.Helper()
-	m, err := pyvalue.ParseJSONObject([]byte(text))
-	require.NoError(t, err)
-	return m
 }

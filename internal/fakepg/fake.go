@@ -32,7 +32,6 @@ type Fake struct {
 	delaysByMethod map[string]time.Duration
 	calls          []Call
 	settings       postgres.Settings
-	closed         bool
 	paths          postgres.Paths
 }
 
@@ -163,13 +162,6 @@ func (f *Fake) Settings() postgres.Settings {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.settings
-}
-
-// Closed reports whether Close was called.
-func (f *Fake) Closed() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.closed
 }
 
 // FakeProcess is the postmaster of a Fake.

@@ -417,9 +417,4 @@ func (f *Fake) WaitAccepting(ctx context.Context) error {
 }
 
 // Close implements postgres.Controller.
-func (f *Fake) Close() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.closed = true
-	return nil
-}
+func (f *Fake) Close() error { return nil }

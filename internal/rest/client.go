@@ -191,9 +191,3 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	}
 	return string(b), res.StatusCode, nil
 }
-
-// Poster sends POST requests. *Client implements it.
-type Poster interface {
-	// Post sends a JSON body and returns the response, regardless of its status code.
-	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
-}

@@ -18,8 +18,6 @@ var (
 	ErrNoStatus       = api.ErrNoStatus
 )
 
-func invalidRequestError(text string) error { return &Refusal{Text: text, Err: ErrInvalid} }
-
 // failoverErrorResponse returns Patroni's response to a switchover or failover request that ended with err.
 func failoverErrorResponse(err error) *textResponse {
 	var refusal *Refusal

@@ -85,7 +85,7 @@ func readFile(path string, text []byte, environ []string, all bool, custom []con
 		} else if tree["etcd"] != nil { // without another DCS, CheckOneDCS has reported it
 			errs = append(errs, configfile.ErrEtcdV2Section)
 		}
-		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.warnings)
+		warnings = slices.Concat(warnings, c.peerWarnings(), tagWarnings(c.Tags), c.warnings)
 		c.insecureSettings = c.findInsecureSettings(path)
 	}
 	if all {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,18 +26,6 @@ type Writer struct {
 
 // Dial opens a session on the server that accepts writes.
 type Dial func(context.Context) (*pgx.Conn, error)
-
-// DialReadWrite returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write.
-// more holds additional connection parameters.
-func DialReadWrite(host string, ports []int, more string) Dial {
-	var hosts, names []string
-	for _, p := range ports {
-		hosts, names = append(hosts, host), append(names, fmt.Sprint(p))
-	}
-	dsn := fmt.Sprintf("host=%s port=%s user=postgres dbname=postgres target_session_attrs=read-write connect_timeout=1 %s",
-		strings.Join(hosts, ","), strings.Join(names, ","), more)
-	return func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, dsn) }
-}
 
 // StartWriter creates the table if needed and appends rows until Stop is called. It waits for pace after a successful
 // write and for again after a failed one.
