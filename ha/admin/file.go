@@ -85,6 +85,7 @@ func loadConfig(path string, o LoadOptions) (Config, error) {
 	}
 
 	c := Config{Cluster: f.Scope, Username: f.Ctl.Username, Password: f.Ctl.Password, RequireTLS: f.Ctl.RequireTLS}
+	c.EmbeddedDCS = section == configfile.EmbeddedSection
 	f.Ctl.Insecure = f.Ctl.Insecure || o.Insecure
 	if c.TLS, err = f.Ctl.TLS(); err != nil {
 		return Config{}, err

@@ -25,6 +25,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -126,6 +127,9 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 		In: input, Out: &stdout, Err: &stderr, Environ: append(into(c.Env), "PATH="+os.Getenv("PATH"), "HOME="+dir),
 		OpenDCS: func(_ context.Context, f *config.Config) (dcs.Store, error) {
 			return server.Open("/service/" + f.Scope), nil
+		},
+		AdminConfig: func(*config.Config) (admin.Config, error) {
+			return admin.Config{Username: "op", Password: "secret"}, nil
 		},
 		NewClient: func(*config.Config) (*rest.Client, error) {
 			return rest.NewClient(rest.ClientOptions{Username: "op", Password: "secret"}), nil

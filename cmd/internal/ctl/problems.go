@@ -63,7 +63,7 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 func (s *session) printProblems(member string, problems []problem.Problem) {
 	a := s.app
 	for _, p := range problems {
-		if p.Code == problem.NotStreaming && s.clusterState.InCutover() {
+		if p.Code == problem.NotStreaming && s.status.InCutover {
 			continue // The primary is stopped on purpose.
 		}
 		a.printNote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
