@@ -1,30 +1,19 @@
 package ha
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // SwitchoverOptions configures [Node.Switchover]. The zero value switches over to the best replica immediately.
-type SwitchoverOptions struct {
-	// Candidate is the member to promote. If it is empty, the cluster chooses. It is required while the cluster is
-	// paused.
-	Candidate string
-	// Site, if not empty, makes the cluster choose a member of this site. It is ignored if Candidate is set.
-	Site string
-	// Leader, if not empty, rejects the switchover unless this member is the leader. Set it to make a retry safe.
-	Leader string
-	// At, if not zero, schedules the switchover. It must be in the future.
-	At time.Time
-	// AllowDegraded accepts a candidate that would serve worse than the leader; see problem.Code.Degrades.
-	AllowDegraded bool
-}
+type SwitchoverOptions = admin.SwitchoverOptions
 
 // Switchover stops the primary gracefully and promotes a replica. It returns the name of the new leader once that member
 // has been promoted. This may be another member than the candidate, if the candidate failed meanwhile. A scheduled
@@ -87,49 +76,28 @@ func (n *Node) PatchConfig(ctx context.Context, patch map[string]any) error {
 }
 
 // RestartOptions configures [Node.Restart]. The zero value restarts unconditionally.
-type RestartOptions struct {
-	// IfRole, if not empty, rejects the restart unless the server has this role: RolePrimary, RoleReplica or
-	// RoleStandbyLeader.
-	IfRole Role
-	// IfPending rejects the restart unless a changed parameter needs it.
-	IfPending bool
-	// Timeout limits the startup time. It defaults to primary_start_timeout.
-	Timeout time.Duration
-}
+type RestartOptions = admin.RestartOptions
 
 // Restart restarts this node's PostgreSQL server and returns when it is running again. A primary keeps its lease and its
 // timeline. If ctx is done first, Restart returns [ErrOutcomeUnknown], and a restart that the node has accepted continues.
+// A scheduled restart returns at once, and is lost if Run returns before it is due.
 func (n *Node) Restart(ctx context.Context, o RestartOptions) error {
-	switch o.IfRole {
-	case "", RolePrimary, RoleReplica, RoleStandbyLeader:
-	default:
-		return fmt.Errorf("ha: restart: %w: IfRole is %q", ErrInvalid, o.IfRole)
+	request, err := ops.NewRestartRequest(ops.RestartOptions{At: o.At, IfRole: string(o.IfRole), IfVersionBelow: o.IfVersionBelow,
+		IfPending: o.IfPending, Timeout: o.Timeout}, n.agent.Report().Paused)
+	if err = cmp.Or(err, ops.CheckRestartTime(o.At, time.Now())); err == nil {
+		err = ops.Restart(ctx, n.agent, request)
 	}
-	if o.Timeout < 0 {
-		return fmt.Errorf("ha: restart: %w: Timeout is negative", ErrInvalid)
-	}
-	err := n.agent.Restart(ctx, rest.RestartRequest{Role: string(o.IfRole), Pending: o.IfPending, Timeout: o.Timeout})
-	var refusal *rest.Refusal
-	switch {
-	case err == nil || errors.As(err, &refusal):
-		return wrapError("restart", err)
-	case ctx.Err() != nil:
-		return fmt.Errorf("ha: restart: %w: %w", ErrOutcomeUnknown, err)
-	}
-	return fmt.Errorf("ha: restart: %w: %w", ErrFailed, err)
+	return wrapError("restart", err)
 }
 
 // ReinitializeOptions configures [Node.Reinitialize].
-type ReinitializeOptions struct {
-	Force      bool // cancel a running task, such as a rewind, instead of rejecting the request
-	FromLeader bool // take a base backup from the leader, even if another source is configured
-}
+type ReinitializeOptions = admin.ReinitializeOptions
 
 // Reinitialize moves this replica's data directory aside and clones another member. It returns as soon as the request is
 // accepted; follow the progress with [Node.Status]. It returns [ErrRejected], without stopping the server, if this node
 // is the leader, the cluster has no leader, or a preflight check of the clone fails.
 func (n *Node) Reinitialize(o ReinitializeOptions) error {
-	return wrapError("reinitialize", n.agent.Reinitialize(rest.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
+	return wrapError("reinitialize", n.agent.Reinitialize(api.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
 }
 
 // author identifies a Node in the records that its methods write to the DCS.

@@ -42,6 +42,10 @@ type Config struct {
 	// Author identifies the operator in the records that the client writes to the DCS. It defaults to the names of the
 	// user and the host. For a request to a member, the member records the authenticated user instead.
 	Author string
+
+	// NoFollowUp makes a switchover, failover or restart end with the member's response, as patronictl does. By default the
+	// client waits for an outcome that the response leaves open, and checks that the operation has had its effect.
+	NoFollowUp bool
 }
 
 // Client operates one cluster. It is safe for concurrent use.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -38,6 +39,10 @@ var ErrNoDCS = newError(ErrInvalid, "this operation needs direct access to the D
 var ErrMoved = newError(ErrRejected, "the cluster has moved to another DCS; use the configuration file of a member that has "+
 	"moved, or run pgregent dcs move on this one")
 
+// ErrNothingToCancel is wrapped by the error of a cancellation if the operation is neither scheduled nor in progress, or
+// can no longer be canceled. It wraps [ErrRejected].
+var ErrNothingToCancel = newError(ErrRejected, "there is nothing to cancel")
+
 // ResponseError is a member's negative response to a request. It wraps the class of the error.
 type ResponseError struct {
 	Member     string
@@ -67,6 +72,26 @@ func classOfStatus(code int) error {
 		return ErrRejected
 	}
 	return ErrOutcomeUnknown
+}
+
+// textStatusUnknown is how Patroni's API says that it has stopped waiting for an operation.
+const textStatusUnknown = "status unknown"
+
+// classOfDCSResponse is like classOfStatus for an endpoint that reads the DCS and then writes to it. The text tells whether
+// the member has failed before it changed anything.
+func classOfDCSResponse(r response) error {
+	if strings.HasPrefix(r.text, "failed to read from DCS") || strings.HasPrefix(r.text, "failed to write to DCS") {
+		return ErrUnavailable
+	}
+	return classOfStatus(r.code)
+}
+
+// uncertainIf replaces the class of err by ErrOutcomeUnknown if an earlier attempt may have taken effect.
+func uncertainIf(isUncertain bool, err error) error {
+	if err == nil || !isUncertain {
+		return err
+	}
+	return newError(ErrOutcomeUnknown, "%v", err)
 }
 
 // classOfTransportError returns the class of a request that got no response.

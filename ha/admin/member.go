@@ -46,6 +46,8 @@ type Member struct {
 	// Pgregent is the version of the member's agent. It is empty if the member runs Patroni, which publishes none of
 	// the fields below.
 	Pgregent string
+	// NewBinaries describes a minor upgrade of PostgreSQL that takes effect at the next restart. It is empty if there is none.
+	NewBinaries string
 	// Preparing describes the switchover or restart that the member is preparing, and its current step.
 	Preparing string
 	// Problems holds the conditions that need an operator's attention. The DCS has only their causes; [Client.Check]
@@ -129,6 +131,9 @@ func newMember(c *cluster.Cluster, m cluster.Member) Member {
 		Problems:         problem.Merge(nil, m.Problems),
 	}
 	member.Host, member.Port = m.HostPort()
+	if m.NewBinaries.Pending() {
+		member.NewBinaries = m.NewBinaries.String()
+	}
 	if !isLeader {
 		member.Upstream = cmp.Or(c.Upstream(m.Name, m.Tags), c.Leader.Name)
 	}

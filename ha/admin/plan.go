@@ -1,5 +1,11 @@
 package admin
 
+import (
+	"fmt"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
 // Plan describes what an operation would do if it were requested now. The cluster can change in the meantime, so the
 // operation checks everything again.
 type Plan struct {
@@ -15,6 +21,7 @@ type Progress struct {
 	Member  string // the member concerned; empty for the whole cluster
 	Message string // one line, for people; its wording may change
 	Warning bool   // the message reports a problem that does not stop the operation
+	Err     error  // the failure of a request that a warning reports, if any; may be a [*ResponseError]
 }
 
 // ProgressFunc receives the progress of an operation, in order and never concurrently. The operation waits for it to
@@ -29,3 +36,8 @@ func (f ProgressFunc) report(p Progress) {
 
 // reportStep reports a step that concerns the whole cluster.
 func (f ProgressFunc) reportStep(message string) { f.report(Progress{Message: message}) }
+
+// inaccessible returns the warning about a member that has not responded to a request.
+func inaccessible(m cluster.Member, err error) Progress {
+	return Progress{Member: m.Name, Message: fmt.Sprintf("Member %s is not accessible: %v", m.Name, err), Warning: true, Err: err}
+}

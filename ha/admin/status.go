@@ -39,6 +39,8 @@ type Status struct {
 	Switchover *PendingSwitchover
 	// Operations holds the latest operation of each kind, whether or not it has ended.
 	Operations []Operation
+	// RollingRestart is the current rolling restart, or the outcome of the last one.
+	RollingRestart RollingRestart
 	// History lists the timeline switches, oldest first.
 	History []TimelineSwitch
 
@@ -98,6 +100,7 @@ func newStatus(name string, s ops.State) Status {
 		SynchronousMode: SynchronousMode(s.Config.SynchronousMode),
 		InCutover:       s.InCutover(),
 		Moved:           s.Moved(),
+		RollingRestart:  latestRollingRestart(s),
 		Snapshot:        s.Snapshot,
 	}
 	voters := forecast.Voters(s.Snapshot)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
 )
 
@@ -77,7 +78,7 @@ func TestRollingRestart(t *testing.T) {
 
 		r, err := node.StartRollingRestart(ctx, ha.RollingRestartOptions{At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
-		require.Equal(t, ha.RollingRestartScheduled, r.State)
+		require.Equal(t, admin.RollingRestartScheduled, r.State)
 		_, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
 		require.ErrorIs(t, err, ha.ErrRejected)
 		require.NoError(t, node.CancelRollingRestart(ctx))
@@ -85,16 +86,16 @@ func TestRollingRestart(t *testing.T) {
 		time.Sleep(time.Minute) //nolint:forbidigo // Simulated time, in which the member keys catch up.
 		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{DryRun: true})
 		require.NoError(t, err)
-		require.Equal(t, []ha.RestartStep{{Member: "pg2", Method: ha.RestartStandby}, {Member: "pg3", Method: ha.RestartStandby},
-			{Member: "pg1", Method: ha.RestartBySwitchover}}, r.Remaining)
+		require.Equal(t, []admin.RestartStep{{Member: "pg2", Method: admin.RestartStandby}, {Member: "pg3", Method: admin.RestartStandby},
+			{Member: "pg1", Method: admin.RestartBySwitchover}}, r.Remaining)
 
 		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
-		for err == nil && r.State == ha.RollingRestartRunning {
+		for err == nil && r.State == admin.RollingRestartRunning {
 			time.Sleep(time.Second) //nolint:forbidigo // Simulated time.
 			r, err = node.RollingRestart(ctx)
 		}
 		require.NoError(t, err)
-		require.Equal(t, ha.RollingRestartDone, r.State, r.Error)
+		require.Equal(t, admin.RollingRestartDone, r.State, r.Error)
 		require.Equal(t, []string{"pg2", "pg3", "pg1"}, r.Restarted)
 		require.NotEqual(t, "pg1", c.WaitForLeader())
 	})

@@ -25,8 +25,6 @@ const (
 	msgRestartAlreadyScheduled = "Another restart is already scheduled"
 	msgStillStarting           = "postgres is still starting"
 	msgRestartFailed           = "restart failed"
-	msgReinitWithoutLeader     = "Cluster has no leader, can not reinitialize"
-	msgReinitOnLeader          = "I am the leader, can not reinitialize"
 )
 
 // Detach makes Run return as soon as no task is running, leaving the guard, PostgreSQL and the lease untouched. Use it
@@ -133,12 +131,11 @@ const checkCloneTimeout = 10 * time.Second
 // checkReinitialize returns a *api.Refusal if the member cannot be reinitialized now.
 func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	_, open := n.lease.LatestEpoch()
-	leader, blocked := n.store.Leader.Name, policy.WhyExcluded(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
+	if err := ops.CheckReinitializeRole(n.store.Cluster, n.cfg.Name, open); err != nil {
+		return err
+	}
+	blocked := policy.WhyExcluded(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
 	switch {
-	case leader == "" && !open:
-		return &api.Refusal{Text: msgReinitWithoutLeader}
-	case open || leader == n.cfg.Name:
-		return &api.Refusal{Text: msgReinitOnLeader}
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.ReadErr != nil:

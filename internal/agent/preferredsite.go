@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -68,5 +69,5 @@ func (n *Node) requestSwitchover(ctx context.Context, a policy.SwitchToSite) err
 	n.preferredSite.running = false
 	n.preferredSite.attempts++
 	n.log.Info("requesting switchover to preferred site", "site", a.Site, "attempt", n.preferredSite.attempts)
-	return n.lease.Commit(ctx, withFailoverKey(dcs.Txn{}, n.store.Cluster, cluster.Failover{Leader: n.cfg.Name, Site: a.Site}))
+	return n.lease.Commit(ctx, ops.WithFailoverKey(dcs.Txn{}, n.store.Cluster, cluster.Failover{Leader: n.cfg.Name, Site: a.Site}))
 }

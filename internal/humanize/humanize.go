@@ -30,3 +30,14 @@ func Bytes(n uint64) string {
 	}
 	return fmt.Sprintf("%d %s", n, units[0])
 }
+
+// QuoteInput truncates client input and quotes it if necessary, so that it stays on one line in a response.
+func QuoteInput(k string) string {
+	if len(k) > 100 {
+		k = k[:100] + "..."
+	}
+	if q := fmt.Sprintf("%q", k); q != `"`+k+`"` || k == "" {
+		return q
+	}
+	return k
+}

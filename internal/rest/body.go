@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/internal/spelling"
 )
@@ -95,21 +96,10 @@ func rejectMisspelledField(m map[string]any, known ...string) *textResponse {
 			continue
 		}
 		if near := spelling.Suggest(k, known); near != "" {
-			return badRequest("%s: unknown field; did you mean %s?", quoteInput(k), near)
+			return badRequest("%s: unknown field; did you mean %s?", humanize.QuoteInput(k), near)
 		}
 	}
 	return nil
-}
-
-// quoteInput truncates client input and quotes it if necessary, so that it stays on one line in a response.
-func quoteInput(k string) string {
-	if len(k) > 100 {
-		k = k[:100] + "..."
-	}
-	if q := fmt.Sprintf("%q", k); q != `"`+k+`"` || k == "" {
-		return q
-	}
-	return k
 }
 
 // fieldReader reads the fields of a request and keeps the first error. A null is treated as missing.

@@ -4,18 +4,13 @@ import (
 	"context"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // Operator is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
 // is a task of the HA loop and continues if the caller stops waiting.
 type Operator interface {
-	// Restart restarts PostgreSQL. It returns when the server is running again or ctx is done. The error is a *Refusal
-	// if the request was rejected.
-	Restart(ctx context.Context, r RestartRequest) error
-	// ScheduleRestart schedules a restart for r.At. As in Patroni, the request is kept only in memory and in the member
-	// key, so it does not survive an agent restart. The error is a *Refusal with Conflict set if a restart is already
-	// scheduled.
-	ScheduleRestart(r RestartRequest) error
+	ops.Restarter
 	// CancelRestart cancels the scheduled restart and one that is being prepared, and reports whether there was either.
 	CancelRestart() bool
 	// StartRollingRestart stores a request for a rolling restart in the DCS, unless it is a dry run, and returns its

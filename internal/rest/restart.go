@@ -3,16 +3,14 @@ package rest
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"net/http"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
@@ -23,46 +21,33 @@ func (a *API) postRestart(x *exchange) *textResponse {
 		return rejection
 	}
 	if m["schedule"] != nil && x.report.Paused {
-		return &textResponse{http.StatusInternalServerError, "Can't schedule restart in the paused state"}
+		return &textResponse{http.StatusInternalServerError, ops.ErrRestartScheduledInPause.Error()}
 	}
 	r, rejection := parseRestart(m, x.now)
 	if rejection != nil {
 		return rejection
 	}
 	x.auditDetails = r.Published()
-	var refusal *Refusal
-	if !r.At.IsZero() {
-		switch err := a.node.ScheduleRestart(r); {
-		case err == nil:
-			return &textResponse{http.StatusAccepted, "Restart scheduled"}
-		case errors.As(err, &refusal) && refusal.Conflict:
-			return &textResponse{http.StatusConflict, "Another restart is already scheduled"}
-		default:
-			return &textResponse{http.StatusServiceUnavailable, err.Error()}
-		}
-	}
 	x.suspendWriteDeadline()
-	err := a.node.Restart(x.req.Context(), r)
+	err := ops.Restart(x.req.Context(), a.node, r)
 	x.extendWriteDeadline()
+	var refusal *Refusal
 	switch {
-	case err == nil:
-		return &textResponse{http.StatusOK, "restarted successfully"}
 	case errors.As(err, &refusal) && refusal.Conflict:
 		return &textResponse{http.StatusConflict, refusal.Text}
-	case errors.As(err, &refusal):
-		return &textResponse{http.StatusServiceUnavailable, refusal.Text}
-	case x.req.Context().Err() != nil:
-		return &textResponse{http.StatusServiceUnavailable,
-			"restart status unknown; the restart continues in the background"}
+	case err != nil:
+		return &textResponse{http.StatusServiceUnavailable, err.Error()}
+	case !r.At.IsZero():
+		return &textResponse{http.StatusAccepted, "Restart scheduled"}
 	}
-	return &textResponse{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
+	return &textResponse{http.StatusOK, "restarted successfully"}
 }
 
 // parseRestart parses the schedule and conditions of a restart.
 func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains([]string{"schedule", "role", "postgres_version", "timeout", "restart_pending"}, k) {
-			return r, badRequest("Unknown filter for the scheduled restart: %s", quoteInput(k))
+			return r, badRequest("Unknown filter for the scheduled restart: %s", humanize.QuoteInput(k))
 		}
 	}
 	in := fieldReader{values: m}
@@ -76,13 +61,12 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection 
 			return r, rejection
 		}
 	}
-	if m["role"] != nil && !slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader,
-		cluster.RoleReplica}, r.Role) {
+	if m["role"] != nil && !ops.IsRestartRole(r.Role) {
 		return r, badRequest("PostgreSQL role should be either primary, standby_leader, or replica")
 	}
 	if m["postgres_version"] != nil {
 		var err error
-		if r.Below, err = ParseVersion(version); err != nil {
+		if r.Below, err = ops.ParseVersion(version); err != nil {
 			return r, badRequest("%v", err)
 		}
 	}
@@ -94,26 +78,6 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection 
 		r.Timeout = time.Duration(s) * time.Second
 	}
 	return r, nil
-}
-
-// ParseVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
-func ParseVersion(s string) (int, error) {
-	parts := strings.Split(s, ".")
-	var n []int
-	for _, p := range parts {
-		v, err := strconv.Atoi(p)
-		if err != nil || v < 0 || v > 99 {
-			return 0, fmt.Errorf("Invalid PostgreSQL version: %s", quoteInput(s))
-		}
-		n = append(n, v)
-	}
-	if len(n) < 2 || len(n) == 2 && n[0] < 10 || len(n) > 3 {
-		return 0, fmt.Errorf("Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: %s", quoteInput(s))
-	}
-	if len(n) == 2 {
-		n = []int{n[0], 0, n[1]}
-	}
-	return n[0]*10000 + n[1]*100 + n[2], nil
 }
 
 func (a *API) deleteRestart(*exchange) *textResponse {

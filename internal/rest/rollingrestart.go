@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
@@ -48,6 +49,7 @@ func (a *API) postRollingRestart(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = m
+	q.Author = x.author()
 	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
 	defer cancel()
 	status, err := a.node.StartRollingRestart(ctx, q)
@@ -68,7 +70,7 @@ func (a *API) postRollingRestart(x *exchange) *textResponse {
 func parseRollingRestart(m map[string]any, now time.Time) (q api.RollingRestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains([]string{"schedule", "restart_pending", "allow_degraded", "timeout", "dry_run"}, k) {
-			return q, badRequest("%s: unknown field; expected schedule, restart_pending, allow_degraded, timeout or dry_run", quoteInput(k))
+			return q, badRequest("%s: unknown field; expected schedule, restart_pending, allow_degraded, timeout or dry_run", humanize.QuoteInput(k))
 		}
 	}
 	in := fieldReader{values: m}

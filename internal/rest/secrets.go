@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/humanize"
 )
 
 // maySeeSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
@@ -27,7 +28,7 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDif
 	}
 	refuse := func(setting, reason string) *textResponse {
 		return &textResponse{http.StatusForbidden,
-			fmt.Sprintf("%s: requires role admin because %s; you have role %s", quoteInput(setting), reason, x.caller.role)}
+			fmt.Sprintf("%s: requires role admin because %s; you have role %s", humanize.QuoteInput(setting), reason, x.caller.role)}
 	}
 	for _, c := range changes {
 		if dynconfig.RequiresAdmin(c.path) {

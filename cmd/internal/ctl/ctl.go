@@ -255,6 +255,7 @@ func (a *app) newAdmin(c *config.Config) (client *admin.Client, err error) {
 		}
 	}
 	settings.Cluster = c.Scope
+	settings.NoFollowUp = a.patronictlMode
 	settings.EmbeddedDCS = c.Embedded != nil
 	settings.OpenDCS = func(ctx context.Context) (dcs.Store, error) { return a.OpenDCS(ctx, c) }
 	if c.RestAPI.ConnectAddress != "" {

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // jsonFormat is the value of a --format flag that chooses between text and JSON.
@@ -165,9 +163,9 @@ func (a *app) printOutcome(format string, args ...any) {
 }
 
 // printMemberOutcome prints and records the result of a request to a member.
-func (a *app) printMemberOutcome(m cluster.Member, ok bool, format string, args ...any) {
+func (a *app) printMemberOutcome(member string, ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	a.outcome.setMemberOutcome(memberOutcome{Name: m.Name, OK: ok, Message: text})
+	a.outcome.setMemberOutcome(memberOutcome{Name: member, OK: ok, Message: text})
 	if !ok && !a.patronictlMode {
 		text = a.colorize(red, text)
 	}

@@ -64,7 +64,7 @@ func (s *session) setPaused(ctx context.Context, on, wait, dry bool) error {
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
 			continue
 		case code != http.StatusOK:
-			a.printMemberOutcome(m, false, "Failed: %s cluster management status code=%d, (%s)", word, code, text)
+			a.printMemberOutcome(m.Name, false, "Failed: %s cluster management status code=%d, (%s)", word, code, text)
 		case wait:
 			return s.awaitPause(ctx, on, word, state)
 		default:

@@ -2,19 +2,12 @@ package ctl
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"net/http"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 func (a *app) reinitCommand() *cobra.Command {
@@ -22,30 +15,24 @@ func (a *app) reinitCommand() *cobra.Command {
 	var fromLeader, wait bool
 	c := a.newMembersCommand("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectRecords(names, "replica", o.force || o.isDryRun, "reinitialize")
+			members, err := s.selectMembers(names, "replica", !o.mayAsk(), "reinitialize")
 			if err != nil {
 				return err
 			}
+			options := admin.ReinitializeOptions{Force: o.force, FromLeader: fromLeader}
 			if o.isDryRun {
-				source := "the leader, or a running member tagged clonefrom"
-				if fromLeader {
-					source = "the leader"
-				}
-				for _, m := range members {
-					a.printDryRun("stop PostgreSQL on %s, preserve its data directory and clone %s", m.Name, source)
-				}
-				return nil
+				return s.printReinitDryRun(ctx, members, options)
 			}
 			if err := a.confirmAction(o.force, members, "reinitialize", "", false); err != nil {
 				return err
 			}
-			var started []cluster.Member
+			var started []string
 			for _, m := range members {
-				if s.reinitMember(ctx, m, o.force, fromLeader) {
-					started = append(started, m)
+				if s.reinitMember(ctx, m.Name, options) {
+					started = append(started, m.Name)
 				}
 			}
-			if !wait {
+			if !wait || len(started) == 0 {
 				return nil
 			}
 			return s.awaitReinit(ctx, started)
@@ -56,94 +43,57 @@ func (a *app) reinitCommand() *cobra.Command {
 	return c
 }
 
-func (s *session) reinitMember(ctx context.Context, m cluster.Member, force, fromLeader bool) bool {
-	a := s.app
-	for again := force; ; {
-		code, text, err := s.callMember(ctx, m, http.MethodPost, "/reinitialize",
-			map[string]any{"force": again, "from_leader": fromLeader}, memberTimeout)
-		if a.printResponse("reinitialize", m, code, text, err) {
-			return true
+func (s *session) printReinitDryRun(ctx context.Context, members []admin.Member, o admin.ReinitializeOptions) error {
+	for _, m := range members {
+		plan, err := s.admin.PlanReinitialize(ctx, m.Name, o)
+		if err := s.app.printStepsOrRefusal(plan, err, "reinitialization of "+m.Name); err != nil {
+			return err
 		}
-		if force || !strings.HasSuffix(text, " already in progress") {
-			return false
+	}
+	return nil
+}
+
+// reinitMember reports whether the member has accepted the request. Without --force, it offers to cancel a running task.
+func (s *session) reinitMember(ctx context.Context, member string, o admin.ReinitializeOptions) bool {
+	for mayAsk := !o.Force; ; {
+		err := s.admin.Reinitialize(ctx, member, o)
+		s.app.printResponse("reinitialize", member, err)
+		if !mayAsk || !errors.Is(err, admin.ErrBusy) {
+			return err == nil
 		}
-		if again, err = a.confirm("Do you want to cancel it and reinitialize anyway?"); err != nil || !again {
+		if o.Force, err = s.app.confirm("Do you want to cancel it and reinitialize anyway?"); err != nil || !o.Force {
 			return false
 		}
 	}
 }
 
-// awaitReinit waits until all members have finished or abandoned their reinitialization. It gives up on a member that
-// has not reported its status for twice the ttl.
-func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) error {
-	printed := 0
-	var failures []error
-	unreachableTimeout := 2 * s.clusterState.Config.TTL
-	respondedAt := map[string]time.Time{}
-	for _, m := range members {
-		respondedAt[m.Name] = time.Now()
-	}
-	progress := newProgressDisplay(s.app)
+// awaitReinit shows the progress of the members until all have finished or abandoned their reinitialization.
+func (s *session) awaitReinit(ctx context.Context, members []string) error {
+	const waiting = "Waiting for reinitialize to complete on: %s"
+	a := s.app
+	progress := newProgressDisplay(a)
 	defer progress.erase()
-	tick := time.NewTicker(2 * time.Second)
-	defer tick.Stop()
-	for len(members) > 0 {
-		if printed != len(members) {
-			progress.erase()
-			s.app.printLine("Waiting for reinitialize to complete on: %s", memberNames(members))
-			printed = len(members)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
+	a.printLine(waiting, strings.Join(members, ", "))
+	return s.admin.WaitForReinitialize(ctx, members, func(all []admin.Reinitialization) {
+		progress.erase()
+		var remaining []string
 		var tasks []memberTask
-		members = slices.DeleteFunc(members, func(m cluster.Member) bool {
-			_, text, err := s.callMember(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
-			var body struct {
-				State    string `json:"state"`
-				Pgregent *struct {
-					Task     string             `json:"task"`
-					Problems []string           `json:"problems"`
-					Progress *postgres.Progress `json:"task_progress"`
-				} `json:"pgregent"`
+		for _, r := range all {
+			switch {
+			case r.Err != nil:
+				a.outcome.setMemberOutcome(memberOutcome{Name: r.Member, Message: strings.TrimPrefix(r.Err.Error(), r.Member+": ")})
+			case r.Ended:
+				a.printMemberOutcome(r.Member, true, "Reinitialize is completed on: %s", r.Member)
+			default:
+				remaining = append(remaining, r.Member)
 			}
-			if err == nil {
-				err = json.Unmarshal([]byte(text), &body)
+			if r.Task != "" {
+				tasks = append(tasks, memberTask{r.Member, r.Task, r.Progress})
 			}
-			if err != nil {
-				if time.Since(respondedAt[m.Name]) < unreachableTimeout {
-					return false
-				}
-				err = fmt.Errorf("%s has not reported its status for %v (%w); check its host and agent, then run pgregent list",
-					m.Name, unreachableTimeout, err)
-				s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: err.Error()})
-				failures = append(failures, err)
-				return true
-			}
-			respondedAt[m.Name] = time.Now()
-			if p := body.Pgregent; p != nil && p.Task != "" { // includes the stop before the clone and the start after it
-				tasks = append(tasks, memberTask{m.Name, p.Task, p.Progress})
-				return false
-			}
-			if body.State == cluster.StateCreatingReplica {
-				return false
-			}
-			if body.Pgregent != nil {
-				for _, problem := range body.Pgregent.Problems {
-					if strings.HasPrefix(problem, api.ReinitDroppedPrefix) {
-						s.app.outcome.setMemberOutcome(memberOutcome{Name: m.Name, Message: problem})
-						failures = append(failures, fmt.Errorf("%s: %s", m.Name, problem))
-						return true
-					}
-				}
-			}
-			progress.erase()
-			s.app.printMemberOutcome(m, true, "Reinitialize is completed on: %s", m.Name)
-			return true
-		})
+		}
+		if len(remaining) > 0 && len(remaining) < len(all) {
+			a.printLine(waiting, strings.Join(remaining, ", "))
+		}
 		progress.show(tasks)
-	}
-	return errors.Join(failures...)
+	})
 }

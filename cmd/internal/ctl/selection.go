@@ -3,8 +3,8 @@ package ctl
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -134,16 +134,6 @@ func (s *session) selectMembers(names []string, r roleFlag, force bool, action s
 	return slices.DeleteFunc(candidates, func(m admin.Member) bool { return !slices.Contains(names, m.Name) }), nil
 }
 
-// selectRecords is like selectMembers, but returns the members' records in the DCS.
-func (s *session) selectRecords(names []string, r roleFlag, force bool, action string) (records []cluster.Member, err error) {
-	members, err := s.selectMembers(names, r, force, action)
-	for _, m := range members {
-		record, _ := s.clusterState.Member(m.Name)
-		records = append(records, record)
-	}
-	return records, err
-}
-
 func namesOf(members []cluster.Member) (names []string) {
 	for _, m := range members {
 		names = append(names, m.Name)
@@ -151,17 +141,23 @@ func namesOf(members []cluster.Member) (names []string) {
 	return names
 }
 
-func memberNames(members []cluster.Member) string { return strings.Join(namesOf(members), ", ") }
+func namesOfMembers(members []admin.Member) (names []string) {
+	for _, m := range members {
+		names = append(names, m.Name)
+	}
+	return names
+}
 
 // confirmAction asks for confirmation unless force is set. It returns an error if the user declines.
-func (a *app) confirmAction(force bool, members []cluster.Member, action string, at string, pending bool) error {
+func (a *app) confirmAction(force bool, members []admin.Member, action string, at string, pending bool) error {
 	if force {
 		return nil
 	}
-	question, what := fmt.Sprintf("Are you sure you want to %s members %s?", action, memberNames(members)), action
+	names := strings.Join(namesOfMembers(members), ", ")
+	question, what := fmt.Sprintf("Are you sure you want to %s members %s?", action, names), action
 	if at != "" {
 		question, what = fmt.Sprintf("Are you sure you want to schedule %s of members %s at %s?", action,
-			memberNames(members), at), "scheduled "+action
+			names, at), "scheduled "+action
 		if pending {
 			question = "The nodes needing a restart will be identified at the scheduled time, and might be different from the ones showing pending restart right now. Is this fine?"
 		}
@@ -210,20 +206,20 @@ func (s *session) membersLeaderFirst() []cluster.Member {
 	return out
 }
 
-// printResponse prints a member's response as patronictl does and reports whether the request succeeded.
-func (a *app) printResponse(action string, m cluster.Member, code int, text string, err error) bool {
-	if err != nil || code >= http.StatusBadRequest {
-		a.printFailure(action, m, code, text, err)
-		return false
-	}
-	a.printMemberOutcome(m, true, "Success: %s for member %s", action, m.Name)
-	return true
-}
-
-func (a *app) printFailure(action string, m cluster.Member, code int, text string, err error) {
+// printResponse prints the result of a request to a member as patronictl does.
+func (a *app) printResponse(action, member string, err error) {
 	if err != nil {
-		a.printMemberOutcome(m, false, "Failed: %s for member %s, %v", action, m.Name, err)
+		a.printFailure(action, member, err)
 		return
 	}
-	a.printMemberOutcome(m, false, "Failed: %s for member %s, status code=%d, (%s)", action, m.Name, code, text)
+	a.printMemberOutcome(member, true, "Success: %s for member %s", action, member)
+}
+
+func (a *app) printFailure(action, member string, err error) {
+	var r *admin.ResponseError
+	if errors.As(err, &r) {
+		a.printMemberOutcome(member, false, "Failed: %s for member %s, status code=%d, (%s)", action, member, r.StatusCode, r.Message)
+		return
+	}
+	a.printMemberOutcome(member, false, "Failed: %s for member %s, %v", action, member, err)
 }

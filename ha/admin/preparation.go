@@ -1,0 +1,69 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+const (
+	// preparationPollInterval is the time between reads of the DCS while the client waits for a member's response.
+	preparationPollInterval = time.Second
+	// maxPlannedStopWait limits the wait for a member that keeps reporting progress.
+	maxPlannedStopWait = 2 * time.Hour
+)
+
+// postPlannedStop sends a request for a switchover or restart, and reports the steps of its preparation until the member
+// responds. The timeout does not run while the member reports that it is preparing or shutting down. accepted reports
+// whether the member was seen to work on a request in the failover key. Like call, it fails only if there is no response.
+func (c *Client) postPlannedStop(ctx context.Context, m cluster.Member, path string, body any, timeout time.Duration,
+	progress ProgressFunc) (r response, accepted bool, err error) {
+	call, cancel := context.WithCancel(ctx)
+	defer cancel()
+	deadline := time.AfterFunc(timeout, cancel)
+	defer deadline.Stop()
+	responded := make(chan struct{})
+	go func() {
+		defer close(responded)
+		r, err = c.call(call, m, http.MethodPost, path, body, maxPlannedStopWait)
+		hasTimedOut := call.Err() != nil && ctx.Err() == nil
+		if err != nil && hasTimedOut {
+			err = newError(ErrOutcomeUnknown, "member %s did not respond to POST %s within %v; the request may still be in progress",
+				m.Name, path, timeout)
+		}
+	}()
+
+	tick := time.NewTicker(preparationPollInterval)
+	defer tick.Stop()
+	preparation := preparationReporter{progress: progress}
+	for {
+		select {
+		case <-responded:
+			return r, accepted, err
+		case <-tick.C:
+		}
+		read, endRead := context.WithTimeout(ctx, preparationPollInterval)
+		s, _ := c.read(read) // A failed read shows no progress.
+		endRead()
+		if now, _ := s.Member(m.Name); now.IsPreparingOrStopping() {
+			deadline.Reset(timeout)
+			accepted = accepted || s.Failover.Requested()
+			preparation.report(now)
+		}
+	}
+}
+
+// preparationReporter reports each step of a member's preparation once.
+type preparationReporter struct {
+	progress ProgressFunc
+	last     string
+}
+
+func (p *preparationReporter) report(m cluster.Member) {
+	if m.Preparing != "" && m.Preparing != p.last {
+		p.progress.report(Progress{Member: m.Name, Message: m.Name + " is preparing the " + m.Preparing})
+	}
+	p.last = m.Preparing
+}

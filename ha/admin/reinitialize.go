@@ -1,0 +1,159 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// ReinitializeOptions configures the reinitialization of a replica.
+type ReinitializeOptions struct {
+	Force      bool // cancel a running task, such as a rewind, instead of rejecting the request
+	FromLeader bool // take a base backup from the leader, even if another source is configured
+}
+
+// PlanReinitialize returns the plan of [Client.Reinitialize]. It checks only the state of the cluster. The member also
+// refuses the request if it is busy or cannot reach its source.
+func (c *Client) PlanReinitialize(ctx context.Context, member string, o ReinitializeOptions) (Plan, error) {
+	s, _, err := c.readMembers(ctx, member)
+	if err != nil {
+		return Plan{}, err
+	}
+	if err := ops.CheckReinitializeRole(s.Cluster, member, false); err != nil {
+		return Plan{}, err
+	}
+	if why := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" {
+		return Plan{}, newError(ErrRejected, "%s", why)
+	}
+	source := "the leader, or a running member tagged clonefrom"
+	if o.FromLeader {
+		source = "the leader"
+	}
+	return Plan{Steps: []string{fmt.Sprintf("stop PostgreSQL on %s, preserve its data directory and clone %s", member, source)}}, nil
+}
+
+// Reinitialize moves a replica's data directory aside and clones another member. It returns as soon as the member has
+// accepted the request; see [Client.WaitForReinitialize].
+//
+// The error wraps [ErrRejected] if the member is the leader, the cluster has no leader, or a preflight check of the clone
+// fails. It wraps [ErrBusy] if the member is running another task and Force is not set.
+func (c *Client) Reinitialize(ctx context.Context, member string, o ReinitializeOptions) error {
+	_, records, err := c.readMembers(ctx, member)
+	if err != nil {
+		return err
+	}
+	body := map[string]any{"force": o.Force, "from_leader": o.FromLeader}
+	r, err := c.call(ctx, records[0], http.MethodPost, "/reinitialize", body, memberTimeout)
+	switch {
+	case err != nil:
+		return err
+	case r.code != http.StatusServiceUnavailable: // Patroni's API uses this status for all refusals.
+		return r.err()
+	case strings.HasSuffix(r.text, textBusy):
+		return r.errOfClass(ErrBusy)
+	}
+	return r.errOfClass(ErrRejected)
+}
+
+// CancelReinitialize cancels a member's pending or running reinitialization. The member then starts with its previous data,
+// or clones another member if it has none. The error wraps [ErrNothingToCancel] if no reinitialization is in progress.
+// Patroni members do not support it.
+func (c *Client) CancelReinitialize(ctx context.Context, member string) error {
+	return c.cancelOnMember(ctx, member, "/reinitialize")
+}
+
+// Reinitialization is the progress of a member that is being reinitialized.
+type Reinitialization struct {
+	Member string
+	// Task is what the member is doing, such as "clone". It is empty for a Patroni member and for an unreachable one.
+	Task     string
+	Progress *postgres.Progress // nil if the task reports none
+	// Ended reports whether the wait for this member is over. Err then tells why it has not succeeded, or is nil.
+	Ended bool
+	Err   error
+}
+
+// reinitializePollInterval is the time between two polls of the members that are being reinitialized.
+const reinitializePollInterval = 2 * time.Second
+
+// WaitForReinitialize waits until the members have completed or abandoned the reinitializations that they have accepted.
+// Every two seconds it passes the progress of the remaining members to report, which may be nil.
+//
+// The error joins those of the members. Each wraps [ErrFailed], or [ErrOutcomeUnknown] if the member has not reported its
+// status for twice the ttl.
+func (c *Client) WaitForReinitialize(ctx context.Context, members []string, report func([]Reinitialization)) error {
+	s, remaining, err := c.readMembers(ctx, members...)
+	if err != nil {
+		return uncertainIf(true, err)
+	}
+	respondedAt := map[string]time.Time{}
+	for _, name := range members {
+		respondedAt[name] = time.Now()
+	}
+	unreachableTimeout := 2 * s.Config.TTL
+	tick := time.NewTicker(reinitializePollInterval)
+	defer tick.Stop()
+	var failures []error
+	for len(remaining) > 0 {
+		select {
+		case <-ctx.Done():
+			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+		case <-tick.C:
+		}
+		var all []Reinitialization
+		remaining = slices.DeleteFunc(remaining, func(m cluster.Member) bool {
+			r, err := c.pollReinitialization(ctx, m)
+			switch {
+			case err == nil:
+				respondedAt[m.Name] = time.Now()
+			case time.Since(respondedAt[m.Name]) >= unreachableTimeout:
+				r.Ended = true
+				r.Err = newError(ErrOutcomeUnknown, "%s has not reported its status for %v (%w); check its host and agent, then run "+
+					"pgregent list", m.Name, unreachableTimeout, err)
+			}
+			all = append(all, r)
+			if r.Err != nil {
+				failures = append(failures, r.Err)
+			}
+			return r.Ended
+		})
+		if report != nil {
+			report(all)
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// pollReinitialization queries a member's progress. It fails only if the member does not report its status.
+func (c *Client) pollReinitialization(ctx context.Context, m cluster.Member) (Reinitialization, error) {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	r := Reinitialization{Member: m.Name}
+	status, err := c.rest.Status(ctx, m.APIURL)
+	if err != nil {
+		return r, err
+	}
+	var problems []string
+	if agent := status.Pgregent; agent != nil {
+		r.Task, r.Progress, problems = agent.Task, agent.Progress, agent.Problems
+	}
+	// The tasks include the stop before the clone and the start after it.
+	if r.Task != "" || status.State == cluster.StateCreatingReplica {
+		return r, nil
+	}
+	r.Ended = true
+	if i := slices.IndexFunc(problems, func(p string) bool { return strings.HasPrefix(p, api.ReinitDroppedPrefix) }); i >= 0 {
+		r.Err = newError(ErrFailed, "%s: %s", m.Name, problems[i])
+	}
+	return r, nil
+}

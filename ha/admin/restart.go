@@ -1,0 +1,284 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// RestartOptions configures the restart of a member. The zero value restarts unconditionally and immediately.
+type RestartOptions struct {
+	// At, if not zero, schedules the restart. It must be in the future, and the conditions are checked then. A member holds
+	// one scheduled restart, and forgets it when its agent exits.
+	At time.Time
+	// IfRole, if not empty, rejects the restart unless the server has this role: primary, replica or standby leader.
+	IfRole callbacks.Role
+	// IfVersionBelow, if not empty, rejects the restart unless PostgreSQL is older than this version, such as "15.4".
+	IfVersionBelow string
+	// IfPending rejects the restart unless a changed parameter needs it.
+	IfPending bool
+	// Timeout limits the startup time. It defaults to primary_start_timeout. A [Client] rounds it up to seconds.
+	Timeout time.Duration
+	// Progress receives the steps of the member's preparation. Only a [Client] calls it.
+	Progress ProgressFunc
+}
+
+func (o RestartOptions) body() map[string]any {
+	body := map[string]any{}
+	if !o.At.IsZero() {
+		body["schedule"] = cluster.ISOFormat(o.At)
+	}
+	if o.IfRole != "" {
+		body["role"] = o.IfRole
+	}
+	if o.IfVersionBelow != "" {
+		body["postgres_version"] = o.IfVersionBelow
+	}
+	if o.IfPending {
+		body["restart_pending"] = true
+	}
+	if o.Timeout != 0 {
+		body["timeout"] = formatSeconds(o.Timeout)
+	}
+	return body
+}
+
+// formatSeconds rounds d up to seconds, and writes it like the value of a PostgreSQL parameter with that base unit.
+func formatSeconds(d time.Duration) string {
+	if d%time.Minute == 0 {
+		return fmt.Sprintf("%dmin", d/time.Minute)
+	}
+	return fmt.Sprintf("%d", (d+time.Second-1)/time.Second)
+}
+
+// Errors of the operations on a single member.
+var (
+	// ErrConditionsNotMet means that a restart was skipped because of IfRole, IfVersionBelow or IfPending. It wraps
+	// [ErrRejected].
+	ErrConditionsNotMet = newError(ErrRejected, "restart conditions are not satisfied")
+	// ErrBusy means that the member is running another task, such as a restart or a clone. It wraps [ErrRejected].
+	ErrBusy = newError(ErrRejected, "another task is in progress")
+	// ErrNotApplied means that a member was restarted, but that a change that was waiting for the restart was not seen to take
+	// effect. An error that wraps it also wraps [ErrFailed] or [ErrOutcomeUnknown].
+	ErrNotApplied = errors.New("the restart has not applied the pending changes")
+)
+
+// textBusy ends the message with which Patroni's API names the task that a member is running.
+const textBusy = " already in progress"
+
+// CheckRestart checks options against the status alone. The error wraps [ErrInvalid] or [ErrRejected].
+func (s Status) CheckRestart(o RestartOptions) error { return o.check(s.Paused) }
+
+func (o RestartOptions) check(paused bool) error {
+	_, err := ops.NewRestartRequest(ops.RestartOptions{At: o.At, IfRole: string(o.IfRole), IfVersionBelow: o.IfVersionBelow,
+		IfPending: o.IfPending, Timeout: o.Timeout}, paused)
+	return err
+}
+
+// readMembers reads the cluster for an operation on the named members, and returns their records.
+func (c *Client) readMembers(ctx context.Context, names ...string) (ops.State, []cluster.Member, error) {
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return s, nil, err
+	}
+	members := make([]cluster.Member, len(names))
+	for i, name := range names {
+		var exists bool
+		if members[i], exists = s.Member(name); !exists {
+			return s, nil, newError(ErrRejected, "%s is not a member of cluster %s", name, c.Name())
+		}
+	}
+	return s, members, nil
+}
+
+// PlanRestart returns the plan for calling [Client.Restart] for each of the members, with one step per member. It does not
+// evaluate the conditions in o. The warnings are returned even if the restarts would be refused.
+func (c *Client) PlanRestart(ctx context.Context, members []string, o RestartOptions) (Plan, error) {
+	s, records, err := c.readMembers(ctx, members...)
+	if err != nil {
+		return Plan{}, err
+	}
+	plan := Plan{Warnings: c.impactWarnings(ctx, s, interruptAll(records, restarted))}
+	if err := cmp.Or(o.check(s.Config.Pause), ops.CheckRestartTime(o.At, time.Now())); err != nil {
+		return plan, err
+	}
+	if why := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" && o.At.IsZero() {
+		return plan, newError(ErrRejected, "%s", why)
+	}
+	for _, name := range members {
+		plan.Steps = append(plan.Steps, describeRestart(name, name == s.Leader.Name, o))
+	}
+	return plan, nil
+}
+
+func describeRestart(member string, isLeader bool, o RestartOptions) string {
+	when := "now"
+	if !o.At.IsZero() {
+		when = "at " + cluster.ISOFormat(o.At)
+	}
+	var conditions []string
+	if o.IfRole != "" {
+		conditions = append(conditions, fmt.Sprintf("its role is %s", o.IfRole))
+	}
+	if o.IfVersionBelow != "" {
+		conditions = append(conditions, "its version is below "+o.IfVersionBelow)
+	}
+	if o.IfPending {
+		conditions = append(conditions, "a restart is pending")
+	}
+	if len(conditions) > 0 {
+		when += " if " + strings.Join(conditions, " and ")
+	}
+	impact := "it is a replica, so it serves no queries meanwhile"
+	if isLeader {
+		impact = "it remains the leader, and accepts no writes meanwhile"
+	}
+	return fmt.Sprintf("restart PostgreSQL on %s %s: %s", member, when, impact)
+}
+
+// Restart restarts a member's PostgreSQL server and returns when it is running again. A primary keeps its lease and its
+// timeline. A scheduled restart returns as soon as the member has accepted it. To restart all members, use
+// [Client.StartRollingRestart].
+//
+// The error may wrap [ErrConditionsNotMet], [ErrBusy] or [ErrNotApplied].
+func (c *Client) Restart(ctx context.Context, member string, o RestartOptions) error {
+	s, records, err := c.readMembers(ctx, member)
+	if err != nil {
+		return err
+	}
+	if err := o.check(s.Config.Pause); err != nil {
+		return err
+	}
+	timeout := s.Config.PrimaryStartTimeout + s.Config.PrimaryStopTimeout + leaderChangeTimeout // the member's, and a margin
+	r, _, err := c.postPlannedStop(ctx, records[0], "/restart", o.body(), timeout, o.Progress)
+	switch {
+	case err != nil:
+		return err
+	case r.code == http.StatusAccepted:
+		return nil
+	case r.code == http.StatusOK:
+		return c.checkChangesApplied(ctx, s, records[0])
+	}
+	return r.errOfClass(classOfRestartResponse(s, r))
+}
+
+// classOfRestartResponse returns the class of a negative response to POST /restart. Patroni's API uses status 503 for a
+// refusal, a failure and a timeout alike, so only the text tells them apart.
+func classOfRestartResponse(s ops.State, r response) error {
+	excluded := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now())
+	isExcluded := excluded != "" && strings.HasSuffix(r.text, excluded)
+	switch {
+	case strings.Contains(r.text, ErrConditionsNotMet.Error()):
+		return ErrConditionsNotMet
+	case strings.HasSuffix(r.text, textBusy):
+		return ErrBusy
+	case isExcluded, r.text == ops.ErrRestartScheduledInPause.Error():
+		return ErrRejected
+	case strings.HasPrefix(r.text, "restart failed"):
+		return ErrFailed
+	}
+	return classOfStatus(r.code)
+}
+
+// checkChangesApplied returns an error if a member's restart has not applied a change that was pending. before is the member's
+// key from before the restart.
+func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cluster.Member) error {
+	wasPending := before.PendingRestart || before.NewBinaries.Pending()
+	if !wasPending || c.config.NoFollowUp {
+		return nil
+	}
+	notApplied := func(class error, why string) error {
+		return newError(errors.Join(class, ErrNotApplied), "member %s was restarted, but %s", before.Name, why)
+	}
+	// The member responds to the request before it updates its key.
+	wait, cancel := context.WithTimeout(ctx, s.Config.LoopWait+s.Config.RetryTimeout)
+	defer cancel()
+	failure := notApplied(ErrOutcomeUnknown, "it is unknown whether the pending changes are in effect; see `pgregent list`")
+	for {
+		now, err := c.read(wait)
+		switch m, _ := now.Member(before.Name); {
+		case err != nil || m.State != cluster.StateRunning:
+		case m.PendingRestart:
+			names := strings.Join(slices.Sorted(maps.Keys(m.PendingRestartReason)), ", ")
+			failure = notApplied(ErrFailed, "a restart is still pending for "+names+
+				"; run `pgregent restart --rolling --pending`, which restarts the members in the required order")
+		case m.NewBinaries.Pending():
+			failure = notApplied(ErrFailed, m.NewBinaries.String())
+		default:
+			if why := c.describeRejectedChange(ctx, before); why != "" {
+				return notApplied(ErrFailed, why)
+			}
+			return nil
+		}
+		select {
+		case <-wait.Done():
+			return failure
+		case <-time.After(outcomePollInterval):
+		}
+	}
+}
+
+// describeRejectedChange returns the problem of a member that has started with its last working settings, or "". A change
+// that was rejected is no longer pending either.
+func (c *Client) describeRejectedChange(ctx context.Context, before cluster.Member) string {
+	agent := c.poll(ctx, []cluster.Member{before})[0].Status.Pgregent
+	if agent == nil {
+		return ""
+	}
+	rejected := problem.Find(agent.ProblemDetails, problem.SettingsRejected)
+	for name := range before.PendingRestartReason {
+		if strings.Contains(rejected.Cause, name) {
+			return rejected.String()
+		}
+	}
+	return ""
+}
+
+// PlanCancelRestart returns the plan of [Client.CancelRestart], according to what the member has published.
+func (c *Client) PlanCancelRestart(ctx context.Context, member string) (Plan, error) {
+	_, records, err := c.readMembers(ctx, member)
+	if err != nil {
+		return Plan{}, err
+	}
+	switch m := records[0]; {
+	case len(m.ScheduledRestart) > 0:
+		return Plan{Steps: []string{fmt.Sprintf("cancel the restart of %s scheduled for %v", member, m.ScheduledRestart["schedule"])}}, nil
+	case strings.HasPrefix(m.Preparing, string(policy.RequestRestart)):
+		return Plan{Steps: []string{"cancel the restart that " + member + " is preparing"}}, nil
+	}
+	return Plan{}, newError(ErrNothingToCancel, "%s has not scheduled a restart and is not preparing one", member)
+}
+
+// CancelRestart cancels a member's scheduled restart, and one that it is preparing. The error wraps [ErrNothingToCancel] if
+// there is neither.
+func (c *Client) CancelRestart(ctx context.Context, member string) error {
+	return c.cancelOnMember(ctx, member, "/restart")
+}
+
+// cancelOnMember deletes a request that a member holds.
+func (c *Client) cancelOnMember(ctx context.Context, member, path string) error {
+	_, records, err := c.readMembers(ctx, member)
+	if err != nil {
+		return err
+	}
+	r, err := c.call(ctx, records[0], http.MethodDelete, path, nil, memberTimeout)
+	switch {
+	case err != nil:
+		return err
+	case r.code == http.StatusNotFound:
+		return r.errOfClass(ErrNothingToCancel)
+	}
+	return r.err()
+}

@@ -1,0 +1,295 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// RollingRestartOptions configures a rolling restart. The zero value restarts all members now.
+type RollingRestartOptions struct {
+	// At, if not zero, schedules the rolling restart. It must be in the future.
+	At time.Time
+	// IfPending restarts only the members that have a pending parameter change or newer PostgreSQL binaries.
+	IfPending bool
+	// AllowDegraded allows the restart of the only synchronous standby. Commits are not replicated meanwhile, or are
+	// blocked under synchronous_mode_strict.
+	AllowDegraded bool
+	// Timeout limits the restart of each member, and each wait for the members to catch up. It is rounded up to
+	// seconds, and defaults to ten minutes.
+	Timeout time.Duration
+	// DryRun checks the request and returns its steps without storing it.
+	DryRun bool
+	// Progress receives a warning for each member that is unreachable when the request is sent. Only a [Client] calls it.
+	Progress ProgressFunc
+}
+
+func (o RollingRestartOptions) body() map[string]any {
+	body := RestartOptions{At: o.At, IfPending: o.IfPending, Timeout: o.Timeout}.body()
+	body["allow_degraded"] = o.AllowDegraded
+	if o.DryRun {
+		body["dry_run"] = true
+	}
+	return body
+}
+
+// RollingRestartState is the state of a rolling restart.
+type RollingRestartState string
+
+// States of a rolling restart.
+const (
+	RollingRestartNone      RollingRestartState = ""        // none has been requested
+	RollingRestartPlanned   RollingRestartState = "planned" // the result of a dry run
+	RollingRestartScheduled RollingRestartState = "scheduled"
+	RollingRestartRunning   RollingRestartState = "running"
+	RollingRestartDone      RollingRestartState = "done"
+	RollingRestartFailed    RollingRestartState = "failed"
+	RollingRestartCanceled  RollingRestartState = "canceled"
+)
+
+// RestartMethod is how a rolling restart restarts a member.
+type RestartMethod string
+
+// Restart methods.
+const (
+	RestartStandby      RestartMethod = "standby"    // a member other than the leader is restarted
+	RestartBySwitchover RestartMethod = "switchover" // the leader hands over and starts again as a standby
+	RestartInPlace      RestartMethod = "in_place"   // the leader is restarted and remains the leader
+)
+
+// RestartStep is the restart of one member in a rolling restart.
+type RestartStep struct {
+	Member string
+	Method RestartMethod
+}
+
+// RollingRestart describes a rolling restart at one point in time.
+type RollingRestart struct {
+	State       RollingRestartState
+	Error       string    // why it failed
+	RequestedAt time.Time // distinguishes it from other rolling restarts
+	ScheduledAt time.Time // zero if it was not scheduled
+	Restarted   []string  // the members that have been restarted, in order
+	// Current is the step in progress. It is zero between two steps.
+	Current RestartStep
+	// Remaining lists the steps after Current. They change if the leader or the pending settings do.
+	Remaining []RestartStep
+}
+
+func newRollingRestart(s api.RollingRestartStatus) RollingRestart {
+	r := RollingRestart{State: RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
+		ScheduledAt: s.ScheduledAt, Restarted: s.Restarted,
+		Current: RestartStep{Member: s.Current.Member, Method: RestartMethod(s.Current.Method)}}
+	for _, step := range s.Remaining {
+		r.Remaining = append(r.Remaining, RestartStep{Member: step.Member, Method: RestartMethod(step.Method)})
+	}
+	return r
+}
+
+// Activity describes what a running rolling restart is doing, such as "restarting pg2".
+func (r RollingRestart) Activity() string {
+	switch r.Current.Method {
+	case "":
+		return "waiting until all members are in sync"
+	case RestartBySwitchover:
+		return "switching over from " + r.Current.Member
+	}
+	return "restarting " + r.Current.Member
+}
+
+// DescribeRestarted lists the members that have been restarted, such as "restarted: pg2, pg3".
+func (r RollingRestart) DescribeRestarted() string {
+	return "restarted: " + cmp.Or(strings.Join(r.Restarted, ", "), "none")
+}
+
+// latestRollingRestart returns the current rolling restart, or the outcome of the last one.
+func latestRollingRestart(s ops.State) RollingRestart {
+	return newRollingRestart(api.NewRollingRestartStatus(s.Cluster, s.RollingRestart))
+}
+
+// RollingRestartPlan is the plan of a rolling restart.
+type RollingRestartPlan struct {
+	Plan
+	// Restarts holds the restarts that Steps describes. Those of a scheduled rolling restart are chosen again when it is due.
+	Restarts []RestartStep
+}
+
+// PlanRollingRestart returns the plan of [Client.StartRollingRestart]. A member computes it, so the client's credentials need
+// the operator role.
+func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions) (plan RollingRestartPlan, err error) {
+	o.DryRun = true
+	s, status, err := c.postRollingRestart(ctx, o)
+	if err != nil {
+		return plan, err
+	}
+	if status.Warning != "" {
+		plan.Warnings = []string{status.Warning}
+	}
+	plan.Restarts = newRollingRestart(status).Remaining
+	interruptions := map[string]interruption{}
+	for _, step := range plan.Restarts {
+		plan.Steps = append(plan.Steps, describeRestartStep(s, step))
+		interruptions[step.Member] = restarted
+		if step.Method == RestartBySwitchover {
+			interruptions[step.Member] = demoted
+			_, warnings := c.unreadySlots(ctx, s, cluster.Failover{Leader: step.Member})
+			plan.Warnings = append(plan.Warnings, warnings...)
+		}
+	}
+	plan.Warnings = append(plan.Warnings, c.impactWarnings(ctx, s, interruptions)...)
+	return plan, nil
+}
+
+func describeRestartStep(s ops.State, step RestartStep) string {
+	switch {
+	case step.Method == RestartBySwitchover:
+		return "switch over from " + step.Member + " and restart it as a standby: writes pause for the switchover"
+	case step.Method == RestartInPlace:
+		return "restart " + step.Member + " in place: it remains the leader, and accepts no writes meanwhile"
+	case policy.MayStayDisconnected(s.Cluster, step.Member):
+		return "restart the delayed standby " + step.Member + " and wait until it is running"
+	}
+	return "restart the standby " + step.Member + " and wait until it has caught up"
+}
+
+// StartRollingRestart restarts the members one at a time: normally the standbys, each of which catches up before the
+// next, and then the leader by a switchover. It returns as soon as the request is stored in the DCS. Pass the result to
+// [Client.WaitForRollingRestart], or follow the progress in [Status.RollingRestart].
+//
+// The error wraps [ErrRejected] if the cluster is paused, has a Patroni member or a member that is down, or is busy with
+// another planned operation, and if the only synchronous standby would be restarted without AllowDegraded.
+func (c *Client) StartRollingRestart(ctx context.Context, o RollingRestartOptions) (RollingRestart, error) {
+	_, status, err := c.postRollingRestart(ctx, o)
+	return newRollingRestart(status), err
+}
+
+// postRollingRestart returns the state before the request, and the member's response.
+func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions) (s ops.State, status api.RollingRestartStatus, err error) {
+	if o.Timeout < 0 {
+		return s, status, newError(ErrInvalid, "Timeout is negative")
+	}
+	if s, err = c.readForChange(ctx); err != nil {
+		return s, status, err
+	}
+	text, err := c.callRollingRestart(ctx, s, http.MethodPost, o.body(), o.DryRun, o.Progress)
+	if err != nil {
+		return s, status, err
+	}
+	if err := json.Unmarshal([]byte(text), &status); err != nil {
+		return s, status, newError(ErrOutcomeUnknown, "cannot parse the response to POST %s: %w", rest.RollingRestartPath, err)
+	}
+	return s, status, nil
+}
+
+// callRollingRestart sends a request to the first pgregent member that responds, and returns the body of a successful
+// response.
+func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method string, body any, isDryRun bool,
+	progress ProgressFunc) (string, error) {
+	failure := newError(ErrRejected, "no member runs pgregent, and Patroni does not carry out rolling restarts")
+	var isUncertain bool
+	for _, m := range leaderFirst(s.Cluster) {
+		if m.RunsPatroni() {
+			continue
+		}
+		r, err := c.call(ctx, m, method, rest.RollingRestartPath, body, memberTimeout)
+		switch {
+		case err != nil:
+			progress.report(inaccessible(m, err))
+			failure = newError(ErrUnavailable, "no member is accessible")
+			mayBeDelivered := errors.Is(err, ErrOutcomeUnknown)
+			isUncertain = isUncertain || mayBeDelivered && !isDryRun
+		case r.code == http.StatusNotFound:
+			return "", r.errOfClass(uncertainIf(isUncertain, ErrNothingToCancel))
+		case r.code >= http.StatusBadRequest:
+			return "", r.errOfClass(uncertainIf(isUncertain, classOfDCSResponse(r)))
+		default:
+			return r.text, nil
+		}
+	}
+	return "", uncertainIf(isUncertain, failure)
+}
+
+// WaitForRollingRestart waits until the rolling restart that [Client.StartRollingRestart] has returned ends, and returns
+// its outcome. It reports each step to progress. The error wraps [ErrFailed] if the rolling restart failed or was canceled.
+//
+// The leader enforces the timeout of each step. WaitForRollingRestart outlasts a DCS outage, and gives up with
+// [ErrOutcomeUnknown] only if it sees no progress for twice that timeout.
+func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingRestart, progress ProgressFunc) (RollingRestart, error) {
+	const continues = "the rolling restart may still be in progress; check `pgregent list`"
+	tick := time.NewTicker(outcomePollInterval)
+	defer tick.Stop()
+	r := started
+	var reported string
+	var version uint64
+	deadline := time.Now().Add(api.DefaultRollingRestartTimeout)
+	for {
+		if s, err := c.read(ctx); err == nil {
+			record := s.RollingRestart
+			if !record.RequestedAt.Equal(started.RequestedAt) {
+				return r, newError(ErrOutcomeUnknown, "the record of the rolling restart was removed or replaced; check `pgregent list`")
+			}
+			if r = latestRollingRestart(s); !record.Active() {
+				return r, r.failure()
+			}
+			if record.Version != version {
+				version = record.Version
+				deadline = time.Now().Add(max(0, time.Until(r.ScheduledAt)) + 2*record.Timeout() + leaderChangeTimeout)
+			}
+			if text := r.Activity(); text != reported && r.State == RollingRestartRunning {
+				reported = text
+				progress.report(Progress{Member: r.Current.Member, Message: text})
+			}
+		}
+		if time.Now().After(deadline) {
+			return r, newError(ErrOutcomeUnknown, "the DCS shows no progress; "+continues)
+		}
+		select {
+		case <-ctx.Done():
+			return r, newError(errors.Join(ErrOutcomeUnknown, ctx.Err()), "interrupted; "+continues)
+		case <-tick.C:
+		}
+	}
+}
+
+// failure returns the error of a rolling restart that has ended, or nil if it was completed.
+func (r RollingRestart) failure() error {
+	switch r.State {
+	case RollingRestartDone:
+		return nil
+	case RollingRestartFailed:
+		return newError(ErrFailed, "the rolling restart failed (%s): %s", r.DescribeRestarted(), r.Error)
+	}
+	return newError(ErrFailed, "the rolling restart was canceled (%s)", r.DescribeRestarted())
+}
+
+// PlanCancelRollingRestart returns the plan of [Client.CancelRollingRestart].
+func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
+	s, err := c.readForChange(ctx)
+	switch {
+	case err != nil:
+		return Plan{}, err
+	case !ops.CanCancelRollingRestart(s.RollingRestart):
+		return Plan{}, newError(ErrNothingToCancel, "no rolling restart is scheduled or in progress")
+	}
+	return Plan{Steps: []string{"cancel the rolling restart (" + latestRollingRestart(s).DescribeRestarted() + ")"}}, nil
+}
+
+// CancelRollingRestart cancels a rolling restart that is scheduled or in progress, or dismisses a failed one. A member
+// that has begun to shut down completes its step. The error wraps [ErrNothingToCancel] if there is no such rolling restart.
+func (c *Client) CancelRollingRestart(ctx context.Context, o CancelOptions) error {
+	s, err := c.readForChange(ctx)
+	if err == nil {
+		_, err = c.callRollingRestart(ctx, s, http.MethodDelete, nil, false, o.Progress)
+	}
+	return err
+}

@@ -1,0 +1,241 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// SwitchoverOptions configures a switchover. The zero value switches over to the best replica immediately.
+type SwitchoverOptions struct {
+	// Candidate is the member to promote. If it is empty, the cluster chooses. It is required while the cluster is
+	// paused.
+	Candidate string
+	// Site, if not empty, makes the cluster choose a member of this site. It is ignored if Candidate is set.
+	Site string
+	// Leader, if not empty, rejects the switchover unless this member is the leader. Set it to make a retry safe.
+	Leader string
+	// At, if not zero, schedules the switchover. It must be in the future.
+	At time.Time
+	// AllowDegraded accepts a candidate that would serve worse than the leader; see problem.Code.Degrades.
+	AllowDegraded bool
+	// Progress receives the steps of the leader's preparation. Only a [Client] calls it.
+	Progress ProgressFunc
+}
+
+// FailoverOptions configures a failover.
+type FailoverOptions struct {
+	Candidate string // the member to promote; required
+	Site      string // if not empty, the failover is rejected unless the candidate is in this site
+	Progress  ProgressFunc
+}
+
+// LeaderChange is the result of a switchover or failover.
+type LeaderChange struct {
+	Leader string // the new leader; empty if the switchover was only scheduled
+	// Message is the response of the member that handled the request. It is empty if the client had to learn the outcome
+	// from the DCS.
+	Message string
+}
+
+// Switchover stops the primary gracefully and promotes a replica, without losing commits. It returns once the new leader
+// accepts writes. A scheduled switchover returns as soon as it is stored in the DCS.
+//
+// If the leader is unreachable, Switchover writes the request to the DCS itself. Without [Config.OpenDCS] it sends the
+// request to another member instead. It waits while the leader prepares the switchover and shuts down, and then for at most
+// ttl plus 90 seconds. A request that no member has begun by then is withdrawn, and the error wraps [ErrOutcomeUnknown].
+//
+// If the candidate fails during the switchover, another member may be promoted. The error then wraps [ErrFailed], and the
+// result names that member.
+func (c *Client) Switchover(ctx context.Context, o SwitchoverOptions) (LeaderChange, error) {
+	s, request, err := c.readForSwitchover(ctx, o)
+	if err != nil {
+		return LeaderChange{}, err
+	}
+	return c.changeLeader(ctx, s, request)
+}
+
+// Failover promotes a candidate even if the cluster has no leader, or if the candidate lags or is not a synchronous
+// standby. Commits that the candidate has not received are lost; [Client.PlanFailover] tells how much WAL that is. Prefer
+// [Client.Switchover] while the primary is healthy. Failover waits and fails like Switchover.
+func (c *Client) Failover(ctx context.Context, o FailoverOptions) (LeaderChange, error) {
+	s, request, err := c.readForFailover(ctx, o)
+	if err != nil {
+		return LeaderChange{}, err
+	}
+	return c.changeLeader(ctx, s, request)
+}
+
+// leaderRequest is a request for a switchover or failover.
+type leaderRequest struct {
+	cluster.Failover
+	kind     ops.ChangeKind
+	progress ProgressFunc
+}
+
+// request returns the request to the given leader, unless o names one.
+func (o SwitchoverOptions) request(leader string) leaderRequest {
+	f := cluster.Failover{Leader: cmp.Or(o.Leader, leader), Candidate: o.Candidate, ScheduledAt: o.At, AllowDegraded: o.AllowDegraded}
+	if o.Candidate == "" {
+		f.Site = o.Site
+	}
+	return leaderRequest{Failover: f, kind: ops.Switchover, progress: o.Progress}
+}
+
+// readForSwitchover reads the cluster, and checks the options against it.
+func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (ops.State, leaderRequest, error) {
+	s, err := c.readForChange(ctx)
+	request := o.request(s.Leader.Name)
+	if err == nil {
+		o.Site = request.Site
+		err = newStatus(c.Name(), s).CheckSwitchover(o)
+	}
+	return s, request, err
+}
+
+// readForFailover reads the cluster, and checks the options against it.
+func (c *Client) readForFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderRequest, error) {
+	s, err := c.readForChange(ctx)
+	if err == nil {
+		err = newStatus(c.Name(), s).CheckFailover(o)
+	}
+	return s, leaderRequest{Failover: cluster.Failover{Candidate: o.Candidate}, kind: ops.Failover, progress: o.Progress}, err
+}
+
+// Candidates returns the sorted names of the members that a switchover or failover may name: all but the leader and those
+// tagged nofailover. If site is not empty, only its members are returned. [Client.PlanSwitchover] tells which of them are
+// eligible now.
+func (s Status) Candidates(site string) (names []string) {
+	for _, m := range s.Members {
+		isReplica := m.Name != s.Leader
+		isInSite := site == "" || m.Site == site
+		if isReplica && isInSite && !cluster.Tags(m.Tags).NoFailover() {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// CheckSwitchover checks options against the status alone, for example while a program prompts for them. If both Site and
+// Candidate are set, the candidate must be in that site. The error wraps [ErrInvalid] or [ErrRejected].
+func (s Status) CheckSwitchover(o SwitchoverOptions) error {
+	switch {
+	case s.Leader == "":
+		return newError(ErrRejected, "This cluster has no leader")
+	case o.Leader != "" && o.Leader != s.Leader:
+		return newError(ErrRejected, "Member %s is not the leader of cluster %s", o.Leader, s.Cluster)
+	}
+	if err := s.checkCandidate(ops.Switchover, o.Candidate, o.Site); err != nil {
+		return err
+	}
+	return ops.ValidateKind(ops.Switchover, o.request(s.Leader).Failover, !o.At.IsZero(), s.Paused)
+}
+
+// CheckFailover is like [Status.CheckSwitchover] for a failover.
+func (s Status) CheckFailover(o FailoverOptions) error {
+	if err := s.checkCandidate(ops.Failover, o.Candidate, o.Site); err != nil {
+		return err
+	}
+	return ops.ValidateKind(ops.Failover, cluster.Failover{Candidate: o.Candidate}, false, s.Paused)
+}
+
+// checkCandidate checks the candidate and the site, each of which may be empty. The messages are those of patronictl.
+func (s Status) checkCandidate(kind ops.ChangeKind, candidate, site string) error {
+	state, names := s.state(), s.Candidates(site)
+	leaderChoosesBySite := site != "" && kind == ops.Switchover
+	switch {
+	case site != "" && len(state.MembersInSite(site)) == 0:
+		return newError(ErrRejected, "Site %s does not exist in cluster %s", site, s.Cluster)
+	case leaderChoosesBySite && state.LeaderIgnoresSites():
+		return newError(ErrRejected, "the leader runs Patroni without a site and would ignore --site; use --candidate")
+	case len(names) == 0:
+		return newError(ErrRejected, "No candidates found to %s to", kind)
+	case candidate == "":
+	case candidate == s.Leader:
+		return newError(ErrInvalid, "Member %s is already the leader of cluster %s", candidate, s.Cluster)
+	case !slices.Contains(names, candidate):
+		return newError(ErrRejected, "Member %s does not exist in cluster %s or is tagged as nofailover", candidate, s.Cluster)
+	}
+	return nil
+}
+
+// IsAsynchronous reports whether the cluster replicates synchronously, but commits do not wait for the given member. A
+// failover to that member can lose acknowledged commits.
+func (s Status) IsAsynchronous(member string) bool {
+	record := s.state().Sync
+	isSynchronous := s.SynchronousMode != SynchronousOff && record.Leader != ""
+	return isSynchronous && !record.IsVoter(member)
+}
+
+// CancelOptions configures the cancellation of an operation that concerns the whole cluster.
+type CancelOptions struct {
+	// Progress receives a warning for each member that could not handle the request.
+	Progress ProgressFunc
+}
+
+// PlanCancelSwitchover returns the plan of [Client.CancelSwitchover]. The error wraps [ErrNothingToCancel] if no switchover
+// is scheduled or being prepared.
+func (c *Client) PlanCancelSwitchover(ctx context.Context) (Plan, error) {
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	return planCancelSwitchover(s)
+}
+
+func planCancelSwitchover(s ops.State) (Plan, error) {
+	leader, _ := s.Member(s.Leader.Name)
+	switch at := s.Failover.ScheduledAt; {
+	case !at.IsZero():
+		return Plan{Steps: []string{"cancel the switchover scheduled for " + cluster.ISOFormat(at)}}, nil
+	case strings.HasPrefix(leader.Preparing, string(policy.RequestSwitchover)):
+		return Plan{Steps: []string{"cancel the switchover that " + leader.Name + " is preparing"}}, nil
+	}
+	return Plan{}, newError(ErrNothingToCancel, "no switchover is scheduled or being prepared")
+}
+
+// CancelSwitchover cancels a switchover that is scheduled or being prepared. The error wraps [ErrNothingToCancel] if there
+// is none, or if the leader has begun to shut down.
+//
+// It returns the response of the member that canceled the switchover. If no member handles the request and [Config.OpenDCS]
+// is set, it removes the switchover from the DCS itself, and returns an empty message.
+func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message string, err error) {
+	s, err := c.readForChange(ctx)
+	if err != nil {
+		return "", err
+	}
+	if _, err := planCancelSwitchover(s); err != nil {
+		return "", err
+	}
+	failure := newError(ErrUnavailable, "no member of cluster %s publishes an api_url", c.Name())
+	var isUncertain bool
+	for _, m := range leaderFirst(s.Cluster) {
+		r, err := c.call(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
+		switch {
+		case err != nil:
+			failure = err
+			o.Progress.report(inaccessible(m, err))
+		case r.code == http.StatusOK:
+			return r.text, nil
+		case r.code == http.StatusNotFound:
+			return "", r.errOfClass(uncertainIf(isUncertain, ErrNothingToCancel))
+		default:
+			failure = r.errOfClass(classOfDCSResponse(r))
+			o.Progress.report(Progress{Member: m.Name, Message: failure.Error(), Warning: true, Err: failure})
+		}
+		isUncertain = isUncertain || errors.Is(failure, ErrOutcomeUnknown)
+	}
+	if !c.hasDCS() {
+		return "", uncertainIf(isUncertain, failure)
+	}
+	o.Progress.report(Progress{Message: "Could not find any accessible member of cluster " + c.Name(), Warning: true})
+	return "", uncertainIf(isUncertain, c.writeFailover(ctx, cluster.Failover{}, s.Failover.Version))
+}

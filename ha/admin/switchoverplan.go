@@ -1,0 +1,255 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// LeaderChangePlan is the plan of a switchover or failover. Its warnings name the WAL that is lost, the logical slots that
+// are not ready, and the slots, replication clients and long transactions that the shutdown of the primary ends.
+type LeaderChangePlan struct {
+	Plan
+	// NewLeader is the member that would be promoted now. It is empty if no candidate is eligible.
+	NewLeader string
+	// Candidates holds the members other than the leader: the eligible ones from best to worst, and then the others.
+	Candidates []Candidate
+	// Loss is nil if the cluster has a leader, or if the candidate is known to have all of the previous leader's WAL.
+	Loss *WALLoss
+	// UnreadySlots names the logical slots of which the new leader has no ready copy. Their consumers may miss changes.
+	UnreadySlots []string
+}
+
+// Candidate is the evaluation of a member for promotion.
+type Candidate struct {
+	Name    string
+	Verdict CandidateVerdict
+	// Reason is a clause that tells why the member is not selected. It is empty if it is.
+	Reason   string
+	Priority int     // its failover_priority tag
+	Received wal.LSN // the end of its WAL; 0 if unknown
+}
+
+// CandidateVerdict tells whether a member would be promoted.
+type CandidateVerdict string
+
+// Verdicts on a candidate.
+const (
+	CandidateSelected     CandidateVerdict = "selected"
+	CandidateEligible     CandidateVerdict = "eligible" // another member is preferred
+	CandidateIneligible   CandidateVerdict = "ineligible"
+	CandidateNotRequested CandidateVerdict = "not_requested" // the options name another member or site
+)
+
+// PlanSwitchover returns the plan of [Client.Switchover]. It applies the leader's rules to the members' current statuses.
+// If the candidate has WAL to replay, it takes several seconds to see whether the replay advances.
+//
+// If the switchover would be refused, the plan that is returned with the error holds what has been evaluated.
+func (c *Client) PlanSwitchover(ctx context.Context, o SwitchoverOptions) (LeaderChangePlan, error) {
+	s, request, err := c.readForSwitchover(ctx, o)
+	if err != nil {
+		return LeaderChangePlan{}, err
+	}
+	return c.planLeaderChange(ctx, s, request)
+}
+
+// PlanFailover is like [Client.PlanSwitchover] for [Client.Failover].
+func (c *Client) PlanFailover(ctx context.Context, o FailoverOptions) (LeaderChangePlan, error) {
+	s, request, err := c.readForFailover(ctx, o)
+	if err != nil {
+		return LeaderChangePlan{}, err
+	}
+	return c.planLeaderChange(ctx, s, request)
+}
+
+// LeaderChangeImpact returns only the Warnings, Loss and UnreadySlots of the plan for a switchover, or for a failover to
+// o.Candidate. It skips the checks that take time, and fails only if the DCS cannot be read. Use it to ask for confirmation.
+func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (LeaderChangePlan, error) {
+	s, err := c.read(ctx)
+	if err != nil {
+		return LeaderChangePlan{}, err
+	}
+	var plan LeaderChangePlan
+	if s.Leader.Name == "" {
+		plan.setLoss(failoverLoss(s, o.Candidate, c.pollKnownMembers(ctx, s)))
+	}
+	c.addShutdownImpact(ctx, s, o.request(s.Leader.Name).Failover, &plan)
+	return plan, nil
+}
+
+// pollKnownMembers also polls the members that are only in the failsafe list.
+func (c *Client) pollKnownMembers(ctx context.Context, s ops.State) []api.PollResult {
+	return c.poll(ctx, s.KnownMembers(s.Config.FailsafeMode))
+}
+
+func (p *LeaderChangePlan) setLoss(loss *WALLoss) {
+	if p.Loss = loss; loss != nil {
+		p.Warnings = append(p.Warnings, loss.String())
+	}
+}
+
+// addShutdownImpact adds to plan what ends with the current primary.
+func (c *Client) addShutdownImpact(ctx context.Context, s ops.State, f cluster.Failover, plan *LeaderChangePlan) {
+	slots, warnings := c.unreadySlots(ctx, s, f)
+	plan.UnreadySlots = slots
+	plan.Warnings = slices.Concat(plan.Warnings, warnings, c.impactWarnings(ctx, s, map[string]interruption{s.Leader.Name: demoted}))
+}
+
+// unreadySlots returns the logical slots that the requested candidate, or else the best one, lacks, with a warning if
+// there are any.
+func (c *Client) unreadySlots(ctx context.Context, s ops.State, f cluster.Failover) (slots, warnings []string) {
+	if len(s.Config.Slots)+len(s.Status.UndeclaredSlots) == 0 {
+		return nil, nil
+	}
+	statuses := c.poll(ctx, s.Members)
+	_, best := evaluateCandidates(s, f, statuses)
+	next := health.Forecast{Leader: cmp.Or(f.Candidate, best)}
+	if i := slices.IndexFunc(statuses, func(r api.PollResult) bool { return r.Member == next.Leader }); i >= 0 {
+		next.UnreadySlots = forecast.UnreadySlots(s.Cluster, statuses[i])
+	}
+	if len(next.UnreadySlots) == 0 {
+		return nil, nil
+	}
+	return next.UnreadySlots, []string{next.DescribeUnreadySlots()}
+}
+
+func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request leaderRequest) (plan LeaderChangePlan, err error) {
+	leader := s.Leader.Name
+	if leader == "" {
+		statuses := c.pollKnownMembers(ctx, s)
+		plan.setLoss(failoverLoss(s, request.Candidate, statuses))
+		if why := ops.WhyNotReplaceLeader(s.Cluster, request.Candidate, statuses); why != "" {
+			return plan, newError(ErrRejected, "%s", why)
+		}
+	}
+	c.addShutdownImpact(ctx, s, request.Failover, &plan)
+
+	statuses := c.poll(ctx, s.Members)
+	isScheduled := !request.ScheduledAt.IsZero()
+	if why := whyLeaderCannotHandOver(leader, statuses); why != "" && !isScheduled {
+		return plan, newError(ErrRejected, "%s", why)
+	}
+	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses)
+	if err := c.checkNewLeader(ctx, s, request, plan.NewLeader); err != nil {
+		return plan, err
+	}
+
+	step := fmt.Sprintf("shut down %s, promote %s, and restart %[1]s as a replica", leader, plan.NewLeader)
+	switch {
+	case isScheduled:
+		step = fmt.Sprintf("schedule a switchover for %s; the best candidate is currently %s", cluster.ISOFormat(request.ScheduledAt),
+			plan.NewLeader)
+	case leader == "":
+		step = fmt.Sprintf("promote %s as soon as it can acquire the lease", plan.NewLeader)
+	}
+	plan.Steps = []string{step}
+	return plan, nil
+}
+
+// evaluateCandidates returns the verdict on each polled member other than the leader, and the name of the selected one.
+func evaluateCandidates(s ops.State, f cluster.Failover, statuses []api.PollResult) (all []Candidate, selected string) {
+	f.ScheduledAt = time.Time{} // The rules take only a request that is due into account.
+	for _, p := range ops.EvaluateCandidates(s.Cluster, f, statuses) {
+		candidate := Candidate{Name: p.Name, Reason: p.Why, Priority: p.Tags.FailoverPriority(), Received: p.End.LSN}
+		// A primary that shuts down sends its remaining WAL only to the standbys that are connected.
+		wouldMissWAL := s.Leader.Name != "" && !p.Connected
+		switch {
+		case f.Candidate != "" && p.Name != f.Candidate:
+			candidate.Verdict, candidate.Reason = CandidateNotRequested, "not the requested candidate"
+		case f.Site != "" && p.Site != f.Site:
+			candidate.Verdict, candidate.Reason = CandidateNotRequested, "not in the requested site"
+		case !p.Eligible || wouldMissWAL:
+			candidate.Verdict = CandidateIneligible
+		case selected != "":
+			candidate.Verdict = CandidateEligible
+		default:
+			candidate.Verdict, candidate.Reason = CandidateSelected, ""
+			selected = p.Name
+		}
+		all = append(all, candidate)
+	}
+	return all, selected
+}
+
+// checkNewLeader runs the checks of the member that receives the request, and those of the leader's preparation.
+func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leaderRequest, newLeader string) error {
+	if newLeader == "" {
+		return newError(ErrRejected, "no candidate is eligible")
+	}
+	if err := ops.ValidateLeaderChange(request.kind, request.Failover, s.Config.Pause, time.Now()); err != nil {
+		return err
+	}
+	poll := func(members []cluster.Member) []api.PollResult { return c.poll(ctx, members) }
+	if err := ops.CheckLeaderChange(s.Cluster, request.kind, request.Failover, time.Now(), poll); err != nil {
+		return err
+	}
+	if request.kind != ops.Switchover || !request.ScheduledAt.IsZero() {
+		return nil
+	}
+	if c.isReplayStuck(ctx, s, newLeader) {
+		return newError(ErrRejected, "WAL replay on %s is paused, delayed or blocked by a query", newLeader)
+	}
+	if err := c.checkFollowers(ctx, s, request, newLeader); err != nil {
+		return newError(ErrRejected, "%w", err)
+	}
+	if err := ctx.Err(); err != nil { // The last two checks pass if they get no responses.
+		return newError(ErrUnavailable, "%w", err)
+	}
+	return nil
+}
+
+// whyLeaderCannotHandOver returns why the leader would refuse a switchover to any candidate, or "".
+func whyLeaderCannotHandOver(leader string, statuses []api.PollResult) string {
+	for _, r := range statuses {
+		agent := r.Status.Pgregent
+		isServerDown := agent != nil && !r.Status.HasPosition
+		if r.Member == leader && isServerDown {
+			return fmt.Sprintf("%s cannot hand over (%s)", leader, agent.Detail)
+		}
+	}
+	return ""
+}
+
+// isReplayStuck reports whether the candidate has WAL to replay, and replays none of it for as long as the preparation of a
+// switchover would wait.
+func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate string) bool {
+	m, _ := s.Member(candidate)
+	members := []cluster.Member{m}
+	first := c.poll(ctx, members)[0].Status
+	if s.Config.StandbyCluster || api.HasReplayed(first.Replayed, first.Received) {
+		return false
+	}
+	// The status of a member can be as old as its last HA cycle.
+	deadline := time.Now().Add(max(api.CandidateReplayTimeout, s.Config.LoopWait+time.Second))
+	for time.Now().Before(deadline) {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(outcomePollInterval):
+		}
+		if c.poll(ctx, members)[0].Status.Replayed > first.Replayed {
+			return false
+		}
+	}
+	return true
+}
+
+// checkFollowers returns the error of api.CheckFollowers if the leader would run that check for the switchover.
+func (c *Client) checkFollowers(ctx context.Context, s ops.State, request leaderRequest, candidate string) error {
+	leaderPrepares := !s.Config.StandbyCluster && !s.HasPatroniLeader()
+	if !leaderPrepares || request.AllowDegraded {
+		return nil
+	}
+	return api.CheckFollowers(ctx, s.Cluster, candidate, func(ctx context.Context, follower cluster.Member) (api.Probes, error) {
+		return c.rest.ReplicationProbes(ctx, follower.APIURL)
+	})
+}

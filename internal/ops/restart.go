@@ -1,0 +1,123 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
+)
+
+// Restarter is a member that can restart its PostgreSQL server. The agent implements it. All methods are safe for
+// concurrent use.
+type Restarter interface {
+	// Restart restarts PostgreSQL. It returns when the server is running again or ctx is done. The error is a
+	// *api.Refusal if the request was rejected.
+	Restart(ctx context.Context, r api.RestartRequest) error
+	// ScheduleRestart schedules a restart for r.At. As in Patroni, the request is kept only in memory and in the member
+	// key, so it does not survive an agent restart. The error is a *api.Refusal with Conflict set if a restart is already
+	// scheduled.
+	ScheduleRestart(r api.RestartRequest) error
+}
+
+// ErrRestartScheduledInPause is Patroni's refusal to schedule a restart in maintenance mode.
+var ErrRestartScheduledInPause error = &api.Refusal{Text: "Can't schedule restart in the paused state"}
+
+// RestartOptions is a request for a restart as a Go program states it. Its errors name the public options.
+type RestartOptions struct {
+	At             time.Time
+	IfRole         string
+	IfVersionBelow string
+	IfPending      bool
+	Timeout        time.Duration
+}
+
+// NewRestartRequest validates options for a cluster that may be paused.
+func NewRestartRequest(o RestartOptions, paused bool) (r api.RestartRequest, err error) {
+	invalid := func(format string, args ...any) error {
+		return &api.Refusal{Text: fmt.Sprintf(format, args...), Err: api.ErrInvalid}
+	}
+	r = api.RestartRequest{At: o.At, Role: o.IfRole, Pending: o.IfPending, Timeout: o.Timeout}
+	switch {
+	case !o.At.IsZero() && paused:
+		return r, ErrRestartScheduledInPause
+	case o.IfRole != "" && !IsRestartRole(o.IfRole):
+		return r, invalid("IfRole is %q, expected primary, standby_leader or replica", o.IfRole)
+	case o.Timeout < 0:
+		return r, invalid("Timeout is negative")
+	case o.IfVersionBelow == "":
+		return r, nil
+	}
+	if r.Below, err = ParseVersion(o.IfVersionBelow); err != nil {
+		return r, invalid("%v", err)
+	}
+	return r, nil
+}
+
+// IsRestartRole reports whether a restart may be made conditional on the role.
+func IsRestartRole(role string) bool {
+	return slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader, cluster.RoleReplica}, role)
+}
+
+// CheckRestartTime refuses a restart that is scheduled in the past.
+func CheckRestartTime(at, now time.Time) error {
+	if !at.IsZero() && at.Before(now) {
+		return &api.Refusal{Text: "Cannot schedule restart in the past", Err: api.ErrInvalid}
+	}
+	return nil
+}
+
+// Restart schedules a valid request, or restarts the server and waits until it is running again.
+func Restart(ctx context.Context, m Restarter, r api.RestartRequest) error {
+	if !r.At.IsZero() {
+		return m.ScheduleRestart(r)
+	}
+	err := m.Restart(ctx, r)
+	var refusal *api.Refusal
+	switch {
+	case err == nil || errors.As(err, &refusal):
+		return err
+	case ctx.Err() != nil:
+		return &api.Refusal{Text: "restart status unknown; the restart continues in the background",
+			Err: errors.Join(api.ErrOutcomeUnknown, err)}
+	}
+	return &api.Refusal{Text: "restart failed: " + err.Error(), Err: errors.Join(api.ErrFailed, err)}
+}
+
+// CheckReinitializeRole refuses to reinitialize the leader, or a member of a cluster without a leader, whose data may be
+// the best copy. holdsLease reports whether the member knows itself to be the leader, which c may not show yet.
+func CheckReinitializeRole(c cluster.Cluster, member string, holdsLease bool) error {
+	switch {
+	case holdsLease || c.Leader.Name == member:
+		return &api.Refusal{Text: "I am the leader, can not reinitialize"}
+	case c.Leader.Name == "":
+		return &api.Refusal{Text: "Cluster has no leader, can not reinitialize"}
+	}
+	return nil
+}
+
+// ParseVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
+func ParseVersion(s string) (int, error) {
+	parts := strings.Split(s, ".")
+	var n []int
+	for _, p := range parts {
+		v, err := strconv.Atoi(p)
+		if err != nil || v < 0 || v > 99 {
+			return 0, fmt.Errorf("Invalid PostgreSQL version: %s", humanize.QuoteInput(s))
+		}
+		n = append(n, v)
+	}
+	if len(n) < 2 || len(n) == 2 && n[0] < 10 || len(n) > 3 {
+		return 0, fmt.Errorf("Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: %s", humanize.QuoteInput(s))
+	}
+	if len(n) == 2 {
+		n = []int{n[0], 0, n[1]}
+	}
+	return n[0]*10000 + n[1]*100 + n[2], nil
+}

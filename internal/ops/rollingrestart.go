@@ -1,0 +1,149 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+)
+
+// The simulator runs the functions in this file. They therefore take the time as an argument, and leave the deadline to
+// their callers.
+
+// StartRollingRestart checks a request and stores it in the DCS, from where the members carry it out. A dry run is only
+// checked. now returns the wall clock time.
+func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingRestartRequest, now func() time.Time) (
+	status api.RollingRestartStatus, err error) {
+	err = changeRollingRestart(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
+		r := cluster.RollingRestart{
+			Operation:     cluster.NewOperation(cluster.KindRollingRestart, c.RollingRestart.Key, q.Author, now()),
+			ScheduledAt:   q.At,
+			IfPending:     q.Pending,
+			AllowDegraded: q.AllowDegraded,
+			TimeoutSec:    int(math.Ceil(cmp.Or(q.Timeout, api.DefaultRollingRestartTimeout).Seconds())),
+		}
+		if err := checkRollingRestart(c, r); err != nil {
+			return dcs.Txn{}, err
+		}
+		if q.At.IsZero() {
+			for _, m := range c.Members {
+				r.Members = append(r.Members, m.Name)
+			}
+		}
+		status = api.NewRollingRestartStatus(c, r)
+		if q.DryRun {
+			status.State = api.RollingPlanned
+			return dcs.Txn{}, nil
+		}
+		txn := RollingRestartTxn(r)
+		txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyUpgrade, Version: dcs.Version(c.Upgrade.Version)})
+		return txn, nil
+	})
+	return status, err
+}
+
+// checkRollingRestart returns a *api.Refusal if the new rolling restart r cannot be accepted. A scheduled one needs a
+// healthy cluster only when it is due.
+func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
+	op := policy.OpRollingRestart
+	if !r.ScheduledAt.IsZero() {
+		op = policy.OpScheduledRollingRestart
+	}
+	if why := policy.WhyExcluded(c, op, r.RequestedAt); why != "" {
+		return &api.Refusal{Conflict: true, Text: why}
+	}
+	if why := policy.WhyNoRollingRestart(c, r); why != "" {
+		return &api.Refusal{Text: why}
+	}
+	if !r.ScheduledAt.IsZero() {
+		return nil
+	}
+	if _, ok := c.Member(c.Leader.Name); !ok {
+		return &api.Refusal{Text: "the cluster has no leader; `pgregent explain` shows why"}
+	}
+	if why := policy.WhyMemberNotUp(c); why != "" {
+		return &api.Refusal{Text: why + "; all members must be up, so repair that member first"}
+	}
+	return nil
+}
+
+// CanCancelRollingRestart reports whether r is active, or has failed and can be dismissed.
+func CanCancelRollingRestart(r cluster.RollingRestart) bool {
+	return r.Active() || r.State == cluster.OperationFailed
+}
+
+// CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
+// either. A member that has begun to shut down completes its restart or switchover.
+func CancelRollingRestart(ctx context.Context, access Cluster) (existed bool, err error) {
+	err = changeRollingRestart(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
+		r := c.RollingRestart
+		if existed = CanCancelRollingRestart(r); !existed {
+			return dcs.Txn{}, nil
+		}
+		r.State = cluster.OperationCanceled
+		r.Step = cluster.RestartStep{}
+		return WithdrawStepSwitchover(RollingRestartTxn(r), c), nil
+	})
+	return existed, err
+}
+
+// changeRollingRestart commits the transaction that change derives from the DCS, unless it is empty. It starts over
+// after a concurrent write.
+func changeRollingRestart(ctx context.Context, access Cluster, change func(cluster.Cluster) (dcs.Txn, error)) error {
+	for {
+		snapshot, err := access.ReadSnapshot(ctx)
+		if err != nil {
+			return &api.Refusal{Text: "failed to read from DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
+		}
+		txn, err := change(cluster.FromSnapshot(snapshot))
+		if err != nil || len(txn.Then) == 0 {
+			return err
+		}
+		if err = access.Commit(ctx, txn); !errors.Is(err, dcs.ErrConflict) {
+			return rollingRestartWriteError(err)
+		}
+	}
+}
+
+func rollingRestartWriteError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, dcs.ErrUnknown):
+		return &api.Refusal{Text: fmt.Sprintf("the write to the DCS may or may not have succeeded (%v); check `pgregent list`", err),
+			Err: errors.Join(api.ErrOutcomeUnknown, err)}
+	}
+	return &api.Refusal{Text: "failed to write to DCS: " + err.Error(), Err: errors.Join(api.ErrUnavailable, err)}
+}
+
+// RollingRestartTxn returns the transaction that writes r, provided that the key still has the version in r.
+func RollingRestartTxn(r cluster.RollingRestart) dcs.Txn {
+	return dcs.Txn{
+		If:   []dcs.Cond{{Key: cluster.KeyRollingRestart, Version: dcs.Version(r.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyRollingRestart, cluster.EncodeOperation(r))},
+	}
+}
+
+// WithFailoverKey adds a write of the failover key to txn, provided that the key is still as in c.
+func WithFailoverKey(txn dcs.Txn, c cluster.Cluster, f cluster.Failover) dcs.Txn {
+	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyFailover, Version: dcs.Version(c.Failover.Version)})
+	txn.Then = append(txn.Then, dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f)))
+	return txn
+}
+
+// WithdrawStepSwitchover adds the removal of the switchover request to txn, if the current step in c has made one.
+func WithdrawStepSwitchover(txn dcs.Txn, c cluster.Cluster) dcs.Txn {
+	step, f := c.RollingRestart.Step, c.Failover
+	isOwnRequest := f.Leader == step.Member && f.Candidate == "" && f.Site == "" && f.ScheduledAt.IsZero()
+	if step.Method != cluster.RestartBySwitchover || !isOwnRequest {
+		return txn
+	}
+	return WithFailoverKey(txn, c, cluster.Failover{})
+}
