@@ -236,7 +236,8 @@ func (s *session) advanceToLeader(ctx context.Context, lost []string) error {
 	}
 	switch {
 	case c.Leader.Name == "" && !c.Failover.Requested():
-		err := s.writeFailover(ctx, cluster.Failover{Candidate: name}, c.Failover.Version)
+		err := s.writeKey(ctx, cluster.KeyFailover, cluster.EncodeFailover(cluster.Failover{Candidate: name}), c.Failover.Version,
+			errors.New("another switchover or failover request was made concurrently; nothing was changed"))
 		return errors.Join(fmt.Errorf("the failover has not succeeded: %s", c.Failover.Refused), err)
 	case c.Leader.Name != name:
 		return errors.New("the member has not acquired the lease")

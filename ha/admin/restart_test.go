@@ -1,0 +1,152 @@
+package admin_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/fakepg"
+)
+
+func TestRestartMember(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		plan, err := c.client.PlanRestart(ctx, []string{"pg1", "pg2"}, admin.RestartOptions{})
+		require.NoError(t, err)
+		require.Len(t, plan.Steps, 2)
+		o := admin.RestartOptions{IfRole: callbacks.RolePrimary, IfVersionBelow: "99.1", Timeout: 1500 * time.Millisecond}
+		require.NoError(t, c.client.Restart(ctx, "pg1", o))
+		require.Equal(t, "pg1", c.WaitForLeader())
+
+		requireOnlyClass(t, c.client.Restart(ctx, "pg2", o), admin.ErrConditionsNotMet)
+		requireOnlyClass(t, c.client.Restart(ctx, "pg2", admin.RestartOptions{IfPending: true}), admin.ErrConditionsNotMet)
+		requireOnlyClass(t, c.client.Restart(ctx, "pg9", admin.RestartOptions{}), admin.ErrRejected)
+		for _, o := range []admin.RestartOptions{{IfRole: "witness"}, {IfVersionBelow: "new"}, {Timeout: -1}, {At: time.Now().Add(-time.Hour)}} {
+			_, err := c.client.PlanRestart(ctx, []string{"pg2"}, o)
+			requireOnlyClass(t, err, admin.ErrInvalid)
+			requireOnlyClass(t, c.client.Restart(ctx, "pg2", o), admin.ErrInvalid)
+		}
+
+		c.servers["pg2"].UpdateState(func(s *fakepg.FakeState) { s.StartFailure = "out of memory" })
+		requireOnlyClass(t, c.client.Restart(ctx, "pg2", admin.RestartOptions{}), admin.ErrFailed)
+		c.Kill("pg3")
+		requireOnlyClass(t, c.client.Restart(ctx, "pg3", admin.RestartOptions{}), admin.ErrUnavailable)
+	})
+}
+
+func TestRestartOutlivesItsContext(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		c.servers["pg2"].UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 30 * time.Second })
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		requireOnlyClass(t, c.client.Restart(ctx, "pg2", admin.RestartOptions{}), admin.ErrOutcomeUnknown)
+		requireOnlyClass(t, c.client.Restart(t.Context(), "pg2", admin.RestartOptions{}), admin.ErrBusy)
+		requireOnlyClass(t, c.client.Reinitialize(t.Context(), "pg2", admin.ReinitializeOptions{}), admin.ErrBusy)
+		c.WaitForReplicas()
+	})
+}
+
+func TestScheduledRestartIsCanceled(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		_, err := c.client.PlanCancelRestart(ctx, "pg2")
+		requireOnlyClass(t, err, admin.ErrNothingToCancel)
+		o := admin.RestartOptions{At: time.Now().Add(time.Hour)}
+		require.NoError(t, c.client.Restart(ctx, "pg2", o))
+		requireOnlyClass(t, c.Node("pg2").Restart(ctx, o), admin.ErrRejected)
+		requireOnlyClass(t, c.client.Restart(ctx, "pg2", o), admin.ErrRejected)
+
+		c.WaitFor("the published schedule", func() bool { _, err := c.client.PlanCancelRestart(ctx, "pg2"); return err == nil })
+		require.NoError(t, c.client.CancelRestart(ctx, "pg2"))
+		requireOnlyClass(t, c.client.CancelRestart(ctx, "pg2"), admin.ErrNothingToCancel)
+	})
+}
+
+func TestRollingRestartFollowsItsPlan(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		plan, err := c.client.PlanRollingRestart(ctx, admin.RollingRestartOptions{})
+		require.NoError(t, err)
+		require.Len(t, plan.Steps, 3)
+		require.Equal(t, admin.RollingRestartNone, c.status(t).RollingRestart.State)
+
+		started, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{})
+		require.NoError(t, err)
+		require.Equal(t, plan.Restarts, started.Remaining)
+		require.Contains(t, c.status(t).Operations[0].Author, c.config.Username)
+		_, err = c.client.PlanRestart(ctx, []string{"pg3"}, admin.RestartOptions{})
+		requireOnlyClass(t, err, admin.ErrRejected)
+
+		interrupted, cancel := context.WithCancel(ctx)
+		_, err = c.client.WaitForRollingRestart(interrupted, started, func(admin.Progress) { cancel() })
+		requireOnlyClass(t, err, admin.ErrOutcomeUnknown)
+		require.ErrorIs(t, err, context.Canceled)
+		requireOnlyClass(t, c.client.Restart(ctx, "pg3", admin.RestartOptions{}), admin.ErrRejected)
+
+		ended, err := c.client.WaitForRollingRestart(ctx, started, nil)
+		require.NoError(t, err)
+		for i, step := range plan.Restarts {
+			require.Equal(t, step.Member, ended.Restarted[i])
+		}
+		require.Equal(t, ended, c.status(t).RollingRestart)
+	})
+}
+
+func TestRollingRestartIsCanceled(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		requireOnlyClass(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}), admin.ErrNothingToCancel)
+		_, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{Timeout: -1})
+		requireOnlyClass(t, err, admin.ErrInvalid)
+		scheduled, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
+		require.NoError(t, err)
+		_, err = c.client.PlanRollingRestart(ctx, admin.RollingRestartOptions{})
+		requireOnlyClass(t, err, admin.ErrRejected)
+		_, err = c.client.PlanCancelRollingRestart(ctx)
+		require.NoError(t, err)
+
+		c.Kill("pg1") // Another member handles the request.
+		require.NoError(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}))
+		ended, err := c.client.WaitForRollingRestart(ctx, scheduled, nil)
+		requireOnlyClass(t, err, admin.ErrFailed)
+		require.Equal(t, admin.RollingRestartCanceled, ended.State)
+	})
+}
+
+func TestReinitializeMember(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx, o := t.Context(), admin.ReinitializeOptions{}
+		_, err := c.client.PlanReinitialize(ctx, "pg1", o)
+		requireOnlyClass(t, err, admin.ErrRejected)
+		requireOnlyClass(t, c.client.Reinitialize(ctx, "pg1", o), admin.ErrRejected)
+		requireOnlyClass(t, c.client.CancelReinitialize(ctx, "pg2"), admin.ErrNothingToCancel)
+
+		plan, err := c.client.PlanReinitialize(ctx, "pg2", o)
+		require.NoError(t, err)
+		require.Len(t, plan.Steps, 1)
+		require.NoError(t, c.client.Reinitialize(ctx, "pg2", o))
+		var last []admin.Reinitialization
+		require.NoError(t, c.client.WaitForReinitialize(ctx, []string{"pg2"}, func(all []admin.Reinitialization) { last = all }))
+		require.Equal(t, []admin.Reinitialization{{Member: "pg2", Ended: true}}, last)
+		c.WaitForReplicas()
+
+		require.NoError(t, c.client.Reinitialize(ctx, "pg3", o))
+		c.Kill("pg3")
+		requireOnlyClass(t, c.client.WaitForReinitialize(ctx, []string{"pg3"}, nil), admin.ErrOutcomeUnknown)
+	})
+}
+
+func TestReloadMember(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		_, err := c.client.PlanReload(t.Context(), []string{"pg1", "pg9"})
+		requireOnlyClass(t, err, admin.ErrRejected)
+		result, err := c.client.Reload(t.Context(), "pg2")
+		require.NoError(t, err)
+		require.Positive(t, result.Within)
+		require.Empty(t, result.Warnings)
+	})
+}
