@@ -7,6 +7,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // SetWriteCopy replaces the function that writes the copy of the dynamic configuration. Call it before Run.
@@ -15,6 +16,12 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 	files := disk.disk.(dirDisk)
 	files.writeCopy = f
 	disk.disk = files
+}
+
+// ReadCluster reads the current cluster state from the DCS.
+func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
+	snapshot, err := n.ReadSnapshot(ctx)
+	return cluster.FromSnapshot(snapshot), err
 }
 
 // FenceOptions returns the options passed to the guard.

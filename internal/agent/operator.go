@@ -33,11 +33,6 @@ func (n *Node) Detach() {
 	n.inbox.PostExternal(func() { n.detaching = true })
 }
 
-// ReadCluster reads the current cluster state from the DCS.
-func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
-	return sched.Do(n.host, func() (cluster.Cluster, error) { return n.store.ReadCluster(ctx) })
-}
-
 // ReadSnapshot implements ops.Cluster.
 func (n *Node) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
 	return sched.Do(n.host, func() (dcs.Snapshot, error) { return n.store.Read(ctx) })

@@ -77,11 +77,23 @@ func serveSnapshot(a *API, x *exchange) *textResponse {
 				value = x.visibleConfig(raw)
 			}
 		default:
-			value = []byte(redact.URLs(string(value)))
+			value = []byte(redact.URLs(string(withoutAuthor(value))))
 		}
 		s.Keys = append(s.Keys, DCSKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
 	}
 	return x.writeJSON(s)
+}
+
+// withoutAuthor removes the author from the record of an operation, because it names a user of the API. It returns any other
+// value unchanged.
+func withoutAuthor(value []byte) []byte {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(value, &fields) != nil || fields["author"] == nil {
+		return value
+	}
+	delete(fields, "author")
+	redacted, _ := json.Marshal(fields) // The fields have just been parsed.
+	return redacted
 }
 
 // redactNonce hides the holder's nonce in a lease record.

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // A member serves its last DCS snapshot, without the lease holder's nonce.
@@ -35,6 +36,17 @@ func TestDCSSnapshot(t *testing.T) {
 	n.report.ClusterAt = time.Time{}
 	code, text, _ := call(n, Options{}, http.MethodGet, "/store", "")
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
+}
+
+func TestSnapshotShowsAuthorsOnlyToAdministrators(t *testing.T) {
+	n := primaryNode()
+	n.report.Snapshot.Items = []dcs.Item{{Key: cluster.KeyRollingRestart, Value: []byte(`{"author":"alice","state":"done"}`)}}
+	o := Options{Username: "admin", Password: "secret"}
+	_, text, _ := call(n, o, http.MethodGet, "/store", "")
+	require.Contains(t, text, "done")
+	require.NotContains(t, text, "alice")
+	_, text, _ = call(n, o, http.MethodGet, "/store", "", "admin", "secret")
+	require.Contains(t, text, "alice")
 }
 
 // refusing is a node whose DCS rejects writes.
