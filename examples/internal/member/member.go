@@ -2,6 +2,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"log"
 	"net"
@@ -19,6 +20,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
+// ClusterEnv is the environment variable that names the cluster. The default is orders.
+const ClusterEnv = "CLUSTER"
+
 // Run runs a member until SIGINT or SIGTERM. It takes the command-line arguments of examples/embed and calls change to
 // adjust the configuration.
 func Run(change func(*ha.Config)) {
@@ -26,7 +30,8 @@ func Run(change func(*ha.Config)) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	name, data, listen, api, endpoint := os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
-	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
+	scope := cmp.Or(os.Getenv(ClusterEnv), "orders")
+	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/" + scope})
 	Must(err)
 	if ended, ok := fence.ClosedEpochFromEnv(); ok { // started by the guard after this program was killed
 		control, err := local.ReadControl(data)
@@ -38,12 +43,12 @@ func Run(change func(*ha.Config)) {
 	Must(err)
 	machine, _, err := net.SplitHostPort(api)
 	Must(err)
-	server, err := local.Open(local.Config{Name: name, Scope: "orders", DataDir: data, Listen: listen,
+	server, err := local.Open(local.Config{Name: name, Scope: scope, DataDir: data, Listen: listen,
 		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.Port(listen))), // Listen may be a wildcard address
 		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)
-	c := ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store, Postgres: server,
+	c := ha.Config{Name: name, Scope: scope, APIURL: "http://" + api + "/patroni", Store: store, Postgres: server,
 		Fence: fence.Options{AwaitAgent: time.Second, Release: self}}
 	password := os.Getenv("API_PASSWORD") // the same on all members
 	if password == "" {
