@@ -24,7 +24,7 @@ func TestUnsupportedStateFileIsKept(t *testing.T) {
 				path := filepath.Join(n.stateDir, name)
 				require.NoError(t, os.WriteFile(path, []byte(later), 0o600))
 				before := readFiles(t, n.stateDir)
-				b.startInScope(n, n.scope)
+				b.startInScope(n, "demo")
 				err := ended(t, n)
 				require.ErrorIs(t, err, versioned.ErrUnsupported)
 				require.ErrorContains(t, err, name+" has format version 2")
