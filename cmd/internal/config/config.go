@@ -63,7 +63,8 @@ func Load(path string, environ []string, custom ...configfile.CustomSection) (c 
 }
 
 // Validate is like Load but also checks bootstrap.dcs. If text is not nil, it is used as the contents of the file.
-func Validate(path string, text []byte, environ []string, custom ...configfile.CustomSection) (c *Config, warnings []string, err error) {
+func Validate(path string, text []byte, environ []string,
+	custom ...configfile.CustomSection) (c *Config, warnings []string, err error) {
 	return readFile(path, text, environ, true, custom)
 }
 
@@ -74,7 +75,8 @@ func ReadTree(path string, text []byte, environ []string, custom ...configfile.C
 	return tree, errors.Join(errs...)
 }
 
-func readFile(path string, text []byte, environ []string, all bool, custom []configfile.CustomSection) (c *Config, warnings []string, err error) {
+func readFile(path string, text []byte, environ []string, all bool,
+	custom []configfile.CustomSection) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := configfile.LoadTree(path, text, environ, custom)
 	errs = append(errs, configfile.ReadSecretFiles(tree, false)...)
 	if len(errs) == 0 {

@@ -52,6 +52,7 @@ func TestDefaultConfigFile(t *testing.T) {
 	require.Equal(t, "member", scope(nil))
 	require.Equal(t, "other", scope(nil, "other"), "the store of that file")
 	require.Equal(t, "from-env", scope([]string{"PATRONI_SCOPE=from-env", "PATRONI_ETCD3_HOST=elsewhere"}))
+	require.Equal(t, "argument", scope([]string{"PATRONI_SCOPE=from-env"}, "argument"))
 	require.Equal(t, "example", scope(nil, "-c", dir+"/example.yml"))
 	require.Equal(t, "example", scope([]string{"PATRONICTL_CONFIG_FILE=" + dir + "/example.yml"}))
 	require.Contains(t, scope(nil, "-c", dir+"/none.yml"), "not existing")
