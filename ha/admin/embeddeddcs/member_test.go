@@ -42,7 +42,7 @@ func newMachine(t *testing.T) *machine {
 	require.NoError(t, os.WriteFile(m.file, fmt.Appendf(nil, `scope: demo
 name: pg1
 restapi:
-  connect_address: 127.0.0.1:1
+  connect_address: 127.0.0.3:1
   authentication: {username: api, password_file: %s}
 postgresql: {data_dir: %s/data}
 pki: {dir: %s}
@@ -54,7 +54,7 @@ memory: {}
 	ca, err := secrets.Authority()
 	require.NoError(t, err)
 	require.NoError(t, fileowner.Run(dir, func() error {
-		id := pki.Identity{Name: "pg1", ID: "first", Hosts: []string{"127.0.0.1"}}
+		id := pki.Identity{Name: "pg1", ID: "first", Hosts: []string{"127.0.0.3"}}
 		return errors.Join(m.pki.SaveSecrets(secrets), m.pki.Reissue(ca, id, pki.DefaultLifetime))
 	}))
 
@@ -140,10 +140,10 @@ func TestSetAddress(t *testing.T) {
 
 	previous, err := m.open().SetAddress(ctx, "127.0.0.2")
 	require.NoError(t, err)
-	require.Equal(t, "127.0.0.1", previous)
+	require.Equal(t, "127.0.0.3", previous)
 	id, err := m.pki.Identity()
 	require.NoError(t, err)
-	require.Subset(t, id.Hosts, []string{"127.0.0.1", "127.0.0.2"})
+	require.Subset(t, id.Hosts, []string{"127.0.0.3", "127.0.0.2"})
 	plan, err = m.open().PlanSetAddress(ctx, "127.0.0.2")
 	require.NoError(t, err)
 	require.Empty(t, plan.Steps)
@@ -172,7 +172,7 @@ func TestUnsuitableConfiguration(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	_, err := m.open().Membership(ctx)
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
-	_, err = m.open().PlanRejoin(ctx, "127.0.0.1:1")
+	_, err = m.open().PlanRejoin(ctx, "127.0.0.3:1")
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
 	_, err = m.open().PlanCAStep(ctx, embeddeddcs.CATrust, m.file)
 	require.ErrorIs(t, err, admin.ErrInvalid)
