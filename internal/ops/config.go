@@ -52,6 +52,10 @@ func SetPaused(ctx context.Context, c Cluster, paused bool, author string) error
 	return err
 }
 
+// ErrConfigModified is the refusal of a change that was derived from a configuration which is no longer stored.
+var ErrConfigModified error = &api.Refusal{Text: "the dynamic configuration was modified concurrently; try again",
+	Conflict: true, Err: ClassifyWriteError(dcs.ErrConflict)}
+
 // maxConfigAttempts limits how often a change starts again while other clients keep writing the configuration.
 const maxConfigAttempts = 100
 
@@ -119,8 +123,7 @@ func holdsConfig(ctx context.Context, c Cluster, value []byte) bool {
 
 func configWriteError(err error) error {
 	if errors.Is(err, dcs.ErrConflict) {
-		return &api.Refusal{Text: "the dynamic configuration was modified concurrently; try again", Conflict: true,
-			Err: ClassifyWriteError(err)}
+		return ErrConfigModified
 	}
 	return &api.Refusal{Text: "failed to write the configuration to the DCS: " + err.Error(), Err: ClassifyWriteError(err)}
 }

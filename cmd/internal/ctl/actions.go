@@ -15,7 +15,6 @@ import (
 // actionOptions are the options shared by commands that modify the cluster.
 type actionOptions struct {
 	force, isDryRun bool
-	skipTopology    bool // skip printing the topology, which would be stale after the first half of a swap
 }
 
 func (o *actionOptions) addFlags(a *app, c *cobra.Command) {

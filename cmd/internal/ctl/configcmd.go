@@ -10,18 +10,16 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
-	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/internal/yaml11"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // errNoConfig returns the error for a cluster without a dynamic configuration.
@@ -31,9 +29,10 @@ func (s *session) errNoConfig() error {
 
 func (a *app) showConfigCommand() *cobra.Command {
 	c := a.newReadOnlyCommand("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
-		a.jsonResult = cloneConfig(s.clusterState.Config.Raw)
-		if c := s.clusterState.Config; c.Present { // as in Patroni, an unparsable value counts as empty
-			a.printLine("%s", FormatYAML(cloneConfig(c.Raw)))
+		config := s.status.DynamicConfig()
+		a.jsonResult = config.Values
+		if config.Version != dcs.Absent { // As in Patroni, an unparsable value counts as empty.
+			a.printLine("%s", FormatYAML(config.Values))
 		}
 		return nil
 	})
@@ -58,9 +57,14 @@ func (o configChanges) hasChanges() bool {
 	return len(o.assignments) > 0 || len(o.pgAssignments) > 0 || o.applyFile != "" || o.replaceFile != ""
 }
 
+func (o configChanges) readsStandardInput() bool { return o.applyFile == "-" || o.replaceFile == "-" }
+
 // applyTo returns a copy of before with the changes applied.
 func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, error) {
-	after := cloneConfig(before)
+	after, err := dynconfig.Clone(before)
+	if err != nil {
+		return nil, err
+	}
 	if o.replaceFile != "" {
 		m, err := a.readYAML(o.replaceFile)
 		if err != nil {
@@ -184,46 +188,49 @@ func (a *app) editConfigCommand() *cobra.Command {
 }
 
 func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOptions, quiet bool) error {
-	a, have := s.app, s.clusterState.Config
-	if !have.Present {
+	a, have := s.app, s.status.DynamicConfig() // An unparsable value counts as empty and is replaced.
+	if have.Version == dcs.Absent {
 		return s.errNoConfig()
 	}
-	before := cloneConfig(have.Raw) // an unparsable value counts as empty and is replaced
-	after, err := ch.applyTo(before, a)
+	planFor := func(after map[string]any) (admin.ConfigPlan, error) {
+		change := admin.ConfigChange{Replace: after, IfVersion: have.Version}
+		plan, err := s.admin.PlanConfigChange(ctx, change, admin.ConfigPlanOptions{LocalSettings: s.localSettings()})
+		return plan, rewordConflict(err)
+	}
+	after, err := ch.applyTo(have.Values, a)
 	text := ""
 	switch {
 	case err != nil:
 	case ch.hasChanges():
 		text = FormatYAML(after)
 	default:
-		text, after, err = a.runEditor(ctx, before, s.config.Scope)
+		check := func(edited map[string]any) error { _, err := planFor(edited); return err }
+		text, after, err = a.runEditor(ctx, have.Values, s.config.Scope, check)
 	}
 	if err != nil {
 		return err
 	}
-	// The input may come from GET /config or from show-config during a DCS outage.
-	if after, err = dynconfig.Unredact(after, before); err != nil {
-		return err
-	}
-	if reflect.DeepEqual(before, after) {
+	plan, err := planFor(after)
+	if err == nil && len(plan.Diff) == 0 {
 		if !quiet {
 			a.printOutcome("Not changed")
 		}
 		return nil
 	}
 	if !quiet {
-		a.showDiff(FormatYAML(before), text)
+		a.showDiff(FormatYAML(have.Values), text)
 	}
-	if err := validateChange(before, after); err != nil {
+	if err != nil {
 		return err
 	}
-	a.printConfigWarnings(before, after)
-	s.printOverrideWarnings(before, after)
+	for _, warning := range plan.Warnings {
+		fmt.Fprintln(a.Err, "warning:", warning)
+	}
 	switch {
 	case o.isDryRun:
-		a.printDryRun("write this configuration to the DCS; pgregent config diff shows the effect on each member")
+		a.printDryRun("%s; pgregent config diff shows the effect on each member", plan.Steps[0])
 		return nil
-	case (ch.applyFile == "-" || ch.replaceFile == "-") && !o.force:
+	case ch.readsStandardInput() && !o.force:
 		a.printLine("Use --force option to apply changes")
 		return a.unlessPatronictl(errors.New("the configuration was not changed"))
 	}
@@ -236,14 +243,24 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 			return a.unlessPatronictl(errors.New("the configuration was not changed"))
 		}
 	}
-	value := cluster.EncodeConfig(after)
-	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.changeAuthor(), have.Version, value))
-	err = s.writeKey(ctx, cluster.KeyConfig, value, have.Version, errors.New("Config modification aborted due to concurrent changes"),
-		author)
-	if err == nil {
-		a.printOutcome("Configuration changed")
+	if err := s.admin.ChangeConfig(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version}); err != nil {
+		return rewordConflict(err)
+	}
+	a.printOutcome("Configuration changed")
+	return nil
+}
+
+// rewordConflict returns patronictl's message for a concurrent change of the configuration, and other errors unchanged.
+func rewordConflict(err error) error {
+	if errors.Is(err, dcs.ErrConflict) {
+		return errors.New("Config modification aborted due to concurrent changes")
 	}
 	return err
+}
+
+// localSettings returns the settings of the member that the configuration file describes. The others' are unknown.
+func (s *session) localSettings() map[string]postgres.Settings {
+	return map[string]postgres.Settings{s.config.Name: s.config.LocalSettings}
 }
 
 // changeAuthor identifies the operating system user who runs this command, for the record of a configuration change.
@@ -259,45 +276,10 @@ func (a *app) changeAuthor() string {
 	return fmt.Sprintf("%s on %s (edit-config)", name, host)
 }
 
-// validateChange returns an error if the change introduces invalid values, or an unsupported setting, with which
-// no member could be the leader.
-func validateChange(before, after map[string]any) error {
-	var errs []error
-	for _, f := range dynconfig.ValidateChange(before, after) {
-		errs = append(errs, errors.New(f.Text))
-	}
-	old := dynconfig.Parse(before).Unsupported
-	for _, text := range dynconfig.Parse(after).Unsupported {
-		if !slices.Contains(old, text) {
-			errs = append(errs, errors.New(text))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// printConfigWarnings prints a warning for each newly introduced setting that is clamped or has no effect.
-func (a *app) printConfigWarnings(before, after map[string]any) {
-	old := dynconfig.Parse(before).Warnings
-	for _, w := range dynconfig.Parse(after).Warnings {
-		if !slices.Contains(old, w) {
-			fmt.Fprintln(a.Err, "warning:", w)
-		}
-	}
-}
-
-// printOverrideWarnings prints a warning for each changed parameter that the local member's file overrides.
-func (s *session) printOverrideWarnings(before, after map[string]any) {
-	local := s.config.LocalSettings
-	for _, c := range pgsettings.PlanChange(local, before, after, cluster.RolePrimary, nil).Changes {
-		if _, isLocal := local.Parameters[c.Name]; isLocal && c.Effect == pgsettings.EffectNone {
-			fmt.Fprintf(s.app.Err, "warning: the change of %s has no effect on %s: %s\n", c.Name, s.config.Name, c.Explanation)
-		}
-	}
-}
-
 // runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result
-// is invalid, the temporary file is kept so that the edits are not lost.
-func (a *app) runEditor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
+// cannot be parsed or fails check, the temporary file is kept so that the edits are not lost.
+func (a *app) runEditor(ctx context.Context, before map[string]any, name string,
+	check func(edited map[string]any) error) (string, map[string]any, error) {
 	program := a.getenv("EDITOR")
 	for _, p := range []string{"editor", "vi"} {
 		if _, err := exec.LookPath(p); program == "" && err == nil {
@@ -335,7 +317,7 @@ func (a *app) runEditor(ctx context.Context, before map[string]any, name string)
 	}
 	after, err := parseYAML("edited configuration", b)
 	if err == nil {
-		err = validateChange(before, after)
+		err = check(after)
 	}
 	if err != nil {
 		keep = true

@@ -9,9 +9,8 @@ import (
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/pgsettings"
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 // configCommand returns the config command, which previews changes to the dynamic configuration and generates proxy and
@@ -37,52 +36,34 @@ func (a *app) configDiffCommand() *cobra.Command {
 	return a.withJSON(c)
 }
 
-// memberPlan is the effect of a configuration change on one member.
-type memberPlan struct {
-	Member string `json:"member"`
-	Role   string `json:"role"`
-	pgsettings.Plan
-}
-
 func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
-	a, have := s.app, s.clusterState.Config
-	if !have.Present || have.Err != nil {
+	a, have := s.app, s.status.DynamicConfig()
+	if have.Version == dcs.Absent || have.Unreadable {
 		return s.errNoConfig()
 	}
-	before := cloneConfig(have.Raw)
-	after, err := ch.applyTo(before, a)
+	after, err := ch.applyTo(have.Values, a)
 	if err != nil {
 		return err
 	}
-	a.showDiff(FormatYAML(before), FormatYAML(after))
-	if err := validateChange(before, after); err != nil {
+	a.showDiff(FormatYAML(have.Values), FormatYAML(after))
+	plan, err := s.admin.PlanConfigChange(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version},
+		admin.ConfigPlanOptions{LocalSettings: s.localSettings(), Query: s.queryAsSuperuser})
+	if err != nil {
 		return err
 	}
 	warned := map[string]bool{}
-	plans := []memberPlan{}
-	for _, m := range s.clusterState.Members {
-		server, err := s.fetchParameters(ctx, m)
-		if err != nil {
-			fmt.Fprintf(a.Err, "warning: cannot read the current parameters of %s: %v\n", m.Name, err)
+	for _, m := range plan.Members {
+		if m.QueryErr != nil {
+			fmt.Fprintf(a.Err, "warning: cannot read the current parameters of %s: %v\n", m.Member, m.QueryErr)
 		}
-		var local postgres.Settings
-		if m.Name == s.config.Name {
-			local = s.config.LocalSettings
-		}
-		role := cluster.RoleReplica
-		if m.Name == s.clusterState.Leader.Name {
-			role = cluster.RolePrimary
-		}
-		p := pgsettings.PlanChange(local, before, after, role, server)
-		plans = append(plans, memberPlan{m.Name, role, p})
-		for _, w := range p.Warnings {
+		for _, w := range m.Warnings {
 			if !warned[w] {
 				fmt.Fprintln(a.Err, "warning:", w)
 			}
 			warned[w] = true
 		}
-		a.printLine("%s (%s): %s", m.Name, role, summarizePlan(p))
-		for _, c := range p.Changes {
+		a.printLine("%s (%s): %s", m.Member, m.Role, summarizePlan(m))
+		for _, c := range m.Changes {
 			why := ""
 			if c.Explanation != "" {
 				why = " (" + c.Explanation + ")"
@@ -90,11 +71,11 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 			a.printLine("  %s: %s -> %s: %s%s", c.Name, orUnset(c.Old), orUnset(c.New), c.Effect, why)
 		}
 	}
-	a.jsonResult = plans
+	a.jsonResult = append([]admin.MemberConfigPlan{}, plan.Members...) // The JSON is a list even without members.
 	return nil
 }
 
-func summarizePlan(p pgsettings.Plan) string {
+func summarizePlan(p admin.MemberConfigPlan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"
@@ -113,26 +94,15 @@ func orUnset(s string) string {
 	return strings.ReplaceAll(s, "\n", "; ")
 }
 
-// fetchParameters queries a member's PostgreSQL server for its current settings.
-func (s *session) fetchParameters(ctx context.Context, m cluster.Member) (map[string]pgsettings.Parameter, error) {
-	call, cancel := context.WithTimeout(ctx, memberTimeout)
-	defer cancel()
-	leader, _ := s.status.Member(m.Name)
-	conn, err := s.connectPostgres(call, leader, s.config.PostgreSQL.Superuser.Username,
-		s.config.PostgreSQL.Superuser.Password, "")
+// queryAsSuperuser runs a query on a member's PostgreSQL server and returns the rows as text.
+func (s *session) queryAsSuperuser(ctx context.Context, m admin.Member, sql string) ([][]string, error) {
+	superuser := s.config.PostgreSQL.Superuser
+	conn, err := s.connectPostgres(ctx, m, superuser.Username, superuser.Password, "")
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := queryStrings(call, conn, pgsettings.ParametersQuery)
-	if err != nil {
-		return nil, err
-	}
-	out := map[string]pgsettings.Parameter{}
-	for _, r := range rows {
-		out[r[0]] = pgsettings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4], Altered: r[5] == "true"}
-	}
-	return out, nil
+	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
+	return queryStrings(ctx, conn, sql)
 }
 
 // showDiff prints a unified diff of two texts, in color on a terminal.

@@ -191,7 +191,7 @@ func (s *session) printMembers(extended bool, format string) error {
 		printFooter(s.app.Out, s.status)
 		if !s.app.patronictlMode {
 			s.printRestartNotes()
-			if text := describePromotionLoss(s.clusterState); text != "" {
+			if text := s.status.DescribePromotionLoss(); text != "" {
 				s.app.printNote(" ", text)
 			}
 			if format == "topology" { // list prints problems after querying the members

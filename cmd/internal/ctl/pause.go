@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 func (a *app) pauseCommand(on bool) *cobra.Command {
@@ -29,100 +28,50 @@ func (a *app) pauseCommand(on bool) *cobra.Command {
 	return c
 }
 
-func (s *session) setPaused(ctx context.Context, on, wait, dry bool) error {
+func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error {
 	a := s.app
-	word, state := "resume", "resumed"
+	word, state, unchanged := "resume", "resumed", "Cluster is not paused"
+	makePlan, run := s.admin.PlanResume, s.admin.Resume
 	if on {
-		word, state = "pause", "paused"
+		word, state, unchanged = "pause", "paused", "Cluster is already paused"
+		makePlan, run = s.admin.PlanPause, s.admin.Pause
 	}
-	if s.clusterState.Config.Pause == on {
-		if on {
-			return errors.New("Cluster is already paused")
-		}
-		return errors.New("Cluster is not paused")
+	switch plan, err := makePlan(ctx); {
+	case err != nil:
+		return err
+	case len(plan.Steps) == 0:
+		return errors.New(unchanged)
+	case isDryRun:
+		a.printDryRun("%s", plan.Steps[0])
+		return nil
 	}
-	if name := upgradedPrimary(s.clusterState); name != "" && !on {
-		return fmt.Errorf("the primary on %s has another system identifier than the cluster, so resuming would stop it; if it "+
-			"is the result of pg_upgrade, delete the initialize key from the DCS first, and otherwise stop it", name)
-	}
-	if dry {
-		if on {
-			a.printDryRun("pause the cluster: no member is promoted, started or stopped automatically, and fencing is off")
+
+	o := admin.PauseOptions{Wait: wait, Progress: func(p admin.Progress) {
+		if p.Warning {
+			fmt.Fprintln(a.Err, p.Message)
 		} else {
-			a.printDryRun("resume the cluster: fencing and automatic failover are enabled, and stopped servers are started")
+			a.printLine("'%s' request sent, waiting until it is recognized by all nodes", word)
 		}
-		return nil
+	}}
+	if a.patronictlMode { // patronictl does not treat a timeout as an error, and so does not wait for a failed member to expire.
+		o.WaitTimeout = dynconfig.Parse(s.status.DynamicConfig().Values).LoopWait
 	}
-	var value any
-	if on {
-		value = true
+	var refusal *admin.ResponseError
+	var timeout *admin.PauseTimeoutError
+	switch err := run(ctx, o); {
+	case errors.As(err, &refusal):
+		a.printMemberOutcome(refusal.Member, false, "Failed: %s cluster management status code=%d, (%s)", word,
+			refusal.StatusCode, refusal.Message)
+	case errors.As(err, &timeout):
+		a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(timeout.Members, ", "),
+			int(timeout.Timeout.Seconds()))
+		return a.unlessPatronictl(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
+	case errors.Is(err, admin.ErrNoResponse):
+		return errors.New("Can not find accessible cluster member")
+	case err != nil:
+		return err
+	default:
+		a.printOutcome("Success: cluster management is %s", state)
 	}
-	for _, m := range s.membersLeaderFirst() {
-		code, text, err := s.callMember(ctx, m, http.MethodPatch, "/config", map[string]any{"pause": value}, memberTimeout)
-		switch {
-		case err != nil:
-			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
-			continue
-		case code != http.StatusOK:
-			a.printMemberOutcome(m.Name, false, "Failed: %s cluster management status code=%d, (%s)", word, code, text)
-		case wait:
-			return s.awaitPause(ctx, on, word, state)
-		default:
-			a.printOutcome("Success: cluster management is %s", state)
-		}
-		return nil
-	}
-	return errors.New("Can not find accessible cluster member")
-}
-
-// upgradedPrimary returns a member that runs a primary which the initialize key does not describe, or "".
-func upgradedPrimary(c cluster.Cluster) string {
-	for _, m := range c.Members {
-		isForeign := c.Initialize.Valid() && m.DataMajor != 0
-		if isForeign && m.Role == cluster.RolePrimary && (c.Leader.Name == "" || c.Leader.Name == m.Name) {
-			return m.Name
-		}
-	}
-	return ""
-}
-
-// awaitPause waits for every member to publish the requested pause state. patronictl waits for loop_wait. pgregent
-// treats a timeout as an error, so it also allows the key of a failed member to expire.
-func (s *session) awaitPause(ctx context.Context, on bool, word, state string) error {
-	a, limit := s.app, s.clusterState.Config.LoopWait
-	if !a.patronictlMode {
-		limit += s.clusterState.Config.TTL
-	}
-	known := map[string]bool{}
-	for _, m := range s.clusterState.Members {
-		known[m.Name] = m.APIURL != ""
-	}
-	a.printLine("'%s' request sent, waiting until it is recognized by all nodes", word)
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(limit + time.Second); ; {
-		if err := s.readCluster(ctx); err != nil {
-			return err
-		}
-		var missing []string
-		for _, m := range s.clusterState.Members {
-			if known[m.Name] && m.Pause != on {
-				missing = append(missing, m.Name)
-			}
-		}
-		switch {
-		case len(missing) == 0:
-			a.printOutcome("Success: cluster management is %s", state)
-			return nil
-		case time.Now().After(end):
-			a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(missing, ", "),
-				int(limit.Seconds()))
-			return a.unlessPatronictl(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-	}
+	return nil
 }

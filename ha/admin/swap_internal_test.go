@@ -1,4 +1,4 @@
-package ctl
+package admin
 
 import (
 	"testing"
@@ -26,11 +26,11 @@ func TestWhyCannotTakeOver(t *testing.T) {
 		"cut off":        {func(c *cluster.Cluster) { c.Members[0].Remote.UnreachableSince = time.Now() }, "cannot reach"},
 		"primary leader": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no running standby leader"},
 	} {
-		next := session{clusterState: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
+		next := cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
 			Members: []cluster.Member{{Name: "a", Role: cluster.RoleStandbyLeader, State: cluster.StateRunning}},
-			Config:  cluster.Config{Dynamic: dynconfig.Dynamic{StandbyCluster: true}}}}
-		c.change(&next.clusterState)
-		if why := next.whyCannotTakeOver(from); c.why == "" {
+			Config:  cluster.Config{Dynamic: dynconfig.Dynamic{StandbyCluster: true}}}
+		c.change(&next)
+		if why := whyCannotTakeOver(next, from); c.why == "" {
 			require.Empty(t, why, name)
 		} else {
 			require.Contains(t, why, c.why, name)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 func (a *app) removeCommand() *cobra.Command {
@@ -27,7 +27,7 @@ func (a *app) removeCommand() *cobra.Command {
 			if err := s.confirmRemove(s.config.Scope); err != nil {
 				return err
 			}
-			return s.deleteClusterKeys(ctx)
+			return s.admin.DeleteCluster(ctx, admin.DeleteOptions{Leader: s.status.Leader})
 		})
 	c.Use, c.Args = "remove CLUSTER", cobra.ExactArgs(1)
 	if a.patronictlMode {
@@ -44,7 +44,7 @@ func (s *session) confirmRemove(name string) error {
 		{"Please confirm the cluster name to remove", name, "Cluster names specified do not match"},
 		{fmt.Sprintf("You are about to remove all information in DCS for %s, please type: %q", name, confirmation), confirmation,
 			fmt.Sprintf("You did not exactly type %q", confirmation)},
-		{"This cluster currently is healthy. Please specify the leader name to continue", s.clusterState.Leader.Name,
+		{"This cluster currently is healthy. Please specify the leader name to continue", s.status.Leader,
 			"You did not specify the current leader of the cluster"},
 	} {
 		if q[1] == "" {
@@ -59,23 +59,4 @@ func (s *session) confirmRemove(name string) error {
 		}
 	}
 	return nil
-}
-
-// deleteClusterKeys deletes all current keys of the cluster. A running member may create new ones concurrently.
-func (s *session) deleteClusterKeys(ctx context.Context) error {
-	call, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	snap, err := s.store.Read(call)
-	if err != nil {
-		return err
-	}
-	var txn dcs.Txn
-	for _, it := range snap.Items {
-		txn.Then = append(txn.Then, dcs.Delete(it.Key))
-	}
-	if len(txn.Then) == 0 {
-		return nil
-	}
-	_, err = s.store.Commit(call, txn)
-	return err
 }

@@ -1,0 +1,31 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// awaitEffect reads the DCS at the given interval until check returns true or an error. It is for a change that has already
+// been made, so a failed read or the end of ctx yields ErrOutcomeUnknown.
+func (c *Client) awaitEffect(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		s, err := c.read(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+		case err != nil:
+			return newError(ErrOutcomeUnknown, "%v", err) // Its own class would claim that nothing was changed.
+		}
+		if done, err := check(s); done || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+	}
+}
