@@ -162,7 +162,8 @@ func (o RevertOptions) request() (api.UpgradeRequest, error) {
 }
 
 // RevertUpgrade makes a member that still has the old version the leader. Every commit since the upgrade is lost. It
-// returns when the cluster has a primary; only ctx limits the wait.
+// returns when the cluster has a primary; only ctx limits the wait. In failsafe mode the member needs votes, as in any
+// election, so turn failsafe_mode off if the majority of the members is lost for good.
 //
 // The error wraps [ErrRejected] while the cluster has a leader, and [ErrFailed] if an upgraded member became the leader first.
 func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {

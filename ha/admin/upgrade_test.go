@@ -3,11 +3,19 @@ package admin_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/admin"
 )
+
+// upgradeContext limits a test, because the wait for an upgrade has no timeout of its own.
+func upgradeContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
 
 // awaitUpgradePlan returns the plan of an upgrade once the standbys have published that they stream.
 func (c *observed) awaitUpgradePlan(ctx context.Context, o admin.UpgradeOptions) (plan admin.UpgradePlan) {
@@ -21,7 +29,7 @@ func (c *observed) awaitUpgradePlan(ctx context.Context, o admin.UpgradeOptions)
 
 func TestUpgradeAndCleanUp(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
-		ctx := t.Context()
+		ctx := upgradeContext(t)
 		plan := c.awaitUpgradePlan(ctx, admin.UpgradeOptions{To: 18})
 		require.NotEmpty(t, plan.Steps)
 		require.Positive(t, plan.PredictedOutage)
@@ -54,7 +62,7 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 
 func TestUpgradeRefusals(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
-		ctx := t.Context()
+		ctx := upgradeContext(t)
 		c.awaitUpgradePlan(ctx, admin.UpgradeOptions{To: 18})
 		for _, refused := range []struct {
 			options admin.UpgradeOptions
@@ -99,7 +107,7 @@ func TestUpgradeContinuesAfterTheWaitUntilItIsCanceled(t *testing.T) {
 
 func TestRevertUpgrade(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
-		ctx := t.Context()
+		ctx := upgradeContext(t)
 		options := admin.UpgradeOptions{To: 18, Keep: "pg3"}
 		c.awaitUpgradePlan(ctx, options)
 		before, err := c.client.Status(ctx)
@@ -112,6 +120,8 @@ func TestRevertUpgrade(t *testing.T) {
 		require.ErrorIs(t, err, admin.ErrRejected, "the cluster has a leader")
 		c.Kill("pg1")
 		c.Kill("pg2")
+		// The lost members cannot vote for the kept one.
+		require.NoError(t, c.client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"failsafe_mode": false}}))
 		c.WaitFor("the revert is possible", func() bool {
 			plan, err := c.client.PlanRevertUpgrade(ctx, revert)
 			return err == nil && len(plan.Warnings) == 1

@@ -31,7 +31,7 @@ func (n *fakeNode) OpenUpgradeStream(_ context.Context, id string) (io.ReadClose
 
 // upgradeServer serves a node with the users admin and operator, and returns a client for each user.
 func upgradeServer(t *testing.T) (node *fakeNode, url string, as func(user string) *Client) {
-	node = &fakeNode{cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Initialize: cluster.Initialize{SystemID: "7"},
+	node = &fakeNode{cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Initialize: cluster.Initialize{SystemID: "7711086890896456014"},
 		Members: []cluster.Member{{Name: "a", Role: cluster.RolePrimary, State: cluster.StateRunning, Pgregent: "0.1"}}}}
 	server := httptest.NewServer(NewHandler(node, Options{Username: "admin", Password: "secret",
 		Credentials: []Credential{{"operator", "secret", RoleOperator}}}))
