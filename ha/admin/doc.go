@@ -12,6 +12,13 @@
 // Operations on the files of the member on this machine, such as a restore of the embedded DCS, are in package
 // [github.com/pgregent/pgregent/ha/admin/embeddeddcs].
 //
+// # Observing
+//
+// [Client.Status] reads the members and their roles from the DCS, and [Client.Watch] follows them. [Client.Check] also
+// queries every member, and tells whether the cluster is healthy and a failover would work. [Client.WhatIf] predicts the
+// effect of losing machines, and [Client.Overview] explains the current state and past outages. Package health defines
+// their results. None of them needs direct access to the DCS.
+//
 // # Operations
 //
 // An operation that changes the cluster has a method that carries it out, such as [Client.Switchover], and a method that
