@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// The name suffixes of a cluster's objects (reference section 1.10). The root holds the leader key and the transaction
+// The name suffixes of a cluster's objects. The root holds the leader key and the transaction
 // log; as a ConfigMap it is named <scope>-leader.
 const (
 	rootSuffix     = ""

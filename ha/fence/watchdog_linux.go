@@ -12,7 +12,7 @@ import (
 )
 
 // watchdog resets the machine unless it receives keepalives. It covers a kernel that no longer schedules user
-// processes. It works like Patroni's (reference section 5.22), except that the guard arms it, so it does not depend on
+// processes. It works like Patroni's, except that the guard arms it, so it does not depend on
 // the agent, and it stays armed until PostgreSQL is gone. A nil watchdog is off.
 type watchdog struct {
 	config  Watchdog

@@ -33,7 +33,7 @@ type Runner struct {
 }
 
 // worker delivers events to one callback, in order. A callback with Options.NoRetry has a second worker for reloads, as in
-// Patroni (reference section 5.23).
+// Patroni.
 type worker struct {
 	callbacks.Options
 	callback       callbacks.Callback
