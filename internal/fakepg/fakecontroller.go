@@ -58,10 +58,11 @@ func (f *Fake) walsenders() []postgres.Walsender {
 		from := peer.state.Upstream.Name
 		ok := from != "" && peers[from] == f && peer.catchUpWithUpstream()
 		at := peer.state.LSN
+		replayed := at - peer.state.ReplayLag
 		peer.mu.Unlock()
 		if ok {
 			out = append(out, postgres.Walsender{User: "replicator", ApplicationName: postgres.ApplicationName(name), State: "streaming",
-				Sent: at, Written: at, Flushed: at, Replayed: at})
+				Sent: at, Written: at, Flushed: at, Replayed: replayed})
 		}
 	}
 	return out

@@ -122,7 +122,7 @@ func TestSwitchoverToASynchronousStandby(t *testing.T) {
 		{"quorum", "/switchover", `{"leader":"a","candidate":"b"}`, []string{"c"}, 200, "Successfully switched over"},
 	} {
 		n := primaryNode()
-		n.cluster.Config.SynchronousMode = c.mode
+		n.config = []byte(`{"synchronous_mode":"` + c.mode + `"}`)
 		n.cluster.Sync = cluster.Sync{Leader: "a", Standbys: c.standbys}
 		n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 		code, text, _ := call(n, Options{}, "POST", c.path, c.body)

@@ -123,6 +123,7 @@ func (n *fakeNode) ReadSnapshot(context.Context) (snapshot dcs.Snapshot, _ error
 	for _, m := range c.Members {
 		add("members/"+m.Name, cluster.EncodeMember(m), 1)
 	}
+	add(cluster.KeySync, cluster.EncodeSync(c.Sync), 1)
 	add(cluster.KeyStatus, cluster.EncodeStatus(c.Status), 1)
 	return snapshot, nil
 }

@@ -32,8 +32,11 @@ func (a *API) postRestart(x *exchange) *textResponse {
 	err := ops.Restart(x.req.Context(), a.node, r)
 	x.extendWriteDeadline()
 	var refusal *Refusal
+	isConflict := errors.As(err, &refusal) && refusal.Conflict
 	switch {
-	case errors.As(err, &refusal) && refusal.Conflict:
+	case isConflict && !r.At.IsZero():
+		return &textResponse{http.StatusConflict, "Another restart is already scheduled"}
+	case isConflict:
 		return &textResponse{http.StatusConflict, refusal.Text}
 	case err != nil:
 		return &textResponse{http.StatusServiceUnavailable, err.Error()}
