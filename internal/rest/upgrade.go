@@ -31,7 +31,7 @@ func (a *API) getUpgrade(x *exchange) *textResponse {
 	if c.Upgrade.State == "" {
 		return &textResponse{http.StatusNotFound, "no upgrade has been requested"}
 	}
-	v := upgradeView{Upgrade: c.Upgrade, Progress: map[string]cluster.MemberUpgradeState{}}
+	v := upgradeView{Upgrade: x.visibleUpgrade(c.Upgrade), Progress: map[string]cluster.MemberUpgradeState{}}
 	for _, m := range c.Members {
 		if m.Upgrade.ID == c.Upgrade.ID {
 			v.Progress[m.Name] = m.Upgrade.State
@@ -61,7 +61,15 @@ func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	if err != nil {
 		return failoverErrorResponse(err)
 	}
-	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeOperation(u))
+	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeOperation(x.visibleUpgrade(u)))
+}
+
+// visibleUpgrade returns the record as the caller may see it. The author names a user of the API.
+func (x *exchange) visibleUpgrade(u cluster.Upgrade) cluster.Upgrade {
+	if !x.maySeeSecrets() {
+		u.Author = ""
+	}
+	return u
 }
 
 // readStrictJSON decodes the request body into v. It rejects unknown fields, so that a misspelled dry_run cannot start

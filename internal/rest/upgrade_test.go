@@ -92,4 +92,10 @@ func TestUpgradeRequests(t *testing.T) {
 	}
 	require.Len(t, node.operated, 2)
 	require.Contains(t, string(node.upgrade), `"author":"admin from `)
+	for user, seesAuthor := range map[string]bool{"admin": true, "operator": false} {
+		text, code, err := as(user).Do(t.Context(), "GET", url+"/upgrade", nil)
+		require.NoError(t, err)
+		require.Equal(t, http.StatusOK, code)
+		require.Equal(t, seesAuthor, strings.Contains(text, "admin from"), user)
+	}
 }

@@ -1,14 +1,10 @@
 package ctl
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -163,47 +159,6 @@ func (a *app) confirmAction(force bool, members []admin.Member, action string, a
 		}
 	}
 	return a.confirmOrAbort(question, "Aborted "+what)
-}
-
-// callMember calls a member's REST API at the host of its api_url.
-func (s *session) callMember(ctx context.Context, m cluster.Member, method, path string, body any,
-	timeout time.Duration) (code int, text string, err error) {
-	if m.APIURL == "" {
-		return 0, "", fmt.Errorf("member %s has no api_url in the DCS", m.Name)
-	}
-	u, err := url.Parse(m.APIURL)
-	if err != nil {
-		return 0, "", fmt.Errorf("member %s has an invalid api_url %q: %w", m.Name, m.APIURL, err)
-	}
-	var b []byte
-	if body != nil {
-		if b, err = json.Marshal(body); err != nil {
-			return 0, "", err
-		}
-	}
-	call, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	text, code, err = s.client.Do(call, method, u.Scheme+"://"+u.Host+path, b)
-	if err != nil && call.Err() != nil && ctx.Err() == nil {
-		err = fmt.Errorf("member %s did not respond to %s %s within %v; the request may still be in progress", m.Name, method,
-			path, timeout)
-	}
-	return code, text, err
-}
-
-// membersLeaderFirst returns the members that publish an api_url, starting with the leader.
-func (s *session) membersLeaderFirst() []cluster.Member {
-	var out []cluster.Member
-	for _, m := range s.clusterState.Members {
-		switch {
-		case m.APIURL == "":
-		case m.Name == s.clusterState.Leader.Name:
-			out = append([]cluster.Member{m}, out...)
-		default:
-			out = append(out, m)
-		}
-	}
-	return out
 }
 
 // printResponse prints the result of a request to a member as patronictl does.
