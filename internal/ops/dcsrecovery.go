@@ -1,0 +1,279 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// EtcdRestartTimeout is how long an embedded etcd may take to start and serve requests.
+const EtcdRestartTimeout = time.Minute
+
+// DCSRecovery makes the member on the operator's machine the only voter of an embedded DCS that has lost its majority,
+// and then the leader. It is safe only if the lost machines are off, which it cannot fully verify. See "Losing the majority
+// of the embedded DCS" in docs/safety.md.
+type DCSRecovery struct {
+	Operator
+	Cluster Cluster
+	Machine SurvivingMachine
+	Member  string
+	APIURL  string   // of the member
+	Lost    []string // the operator's statement of which members and witnesses are off
+}
+
+// SurvivingMachine is the machine of a data member whose embedded DCS may have lost its majority.
+type SurvivingMachine interface {
+	// EtcdMembers returns the members of the embedded DCS. It needs no quorum.
+	EtcdMembers(ctx context.Context) ([]EtcdMember, error)
+	// HasQuorum reports whether the embedded DCS serves a linearizable read.
+	HasQuorum(ctx context.Context) bool
+	// LastKnownKeys returns the agent's copy of the DCS or, if it has not read the DCS since it started, the keys that it
+	// has saved.
+	LastKnownKeys(ctx context.Context) dcs.Snapshot
+	// RestartAsOnlyVoter stops etcd and asks the agent to start it without the other members. The request expires after
+	// EtcdRestartTimeout.
+	RestartAsOnlyVoter(ctx context.Context) error
+	// CheckOnlyVoter returns nil once etcd serves requests and has no other members.
+	CheckOnlyVoter(ctx context.Context) error
+}
+
+// RecoveryPlan says what a recovery has left to do.
+type RecoveryPlan struct {
+	Steps    []string
+	Warnings []string
+
+	hasOtherVoters bool
+}
+
+// RecoveryResult describes the cluster after a recovery.
+type RecoveryResult struct {
+	CommitsWait bool // synchronous_mode_strict is on, and the leader has no standby yet
+}
+
+// UnconfirmedError reports that DCSRecovery.Lost does not name all other members. It wraps api.ErrInvalid.
+type UnconfirmedError struct{ Members []string }
+
+// Error names the members.
+func (e *UnconfirmedError) Error() string {
+	return fmt.Sprintf("--lost must name all other members (%s), to confirm that they are off", strings.Join(e.Members, ","))
+}
+
+// Unwrap returns api.ErrInvalid.
+func (e *UnconfirmedError) Unwrap() error { return api.ErrInvalid }
+
+// Plan verifies as much of the operator's statement as this machine can, and changes nothing.
+func (r DCSRecovery) Plan(ctx context.Context) (RecoveryPlan, error) {
+	plan, err := r.plan(ctx)
+	if err != nil {
+		return RecoveryPlan{}, fmt.Errorf("cannot recover on %s: %w", r.Member, err)
+	}
+	return plan, nil
+}
+
+func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
+	switch {
+	case slices.Contains(r.Lost, r.Member):
+		return plan, unchanged(api.ErrInvalid, "--lost names this member itself")
+	case !r.Host.IsListening(ctx, r.APIURL):
+		return plan, unchanged(api.ErrUnavailable, "its agent is not running; start it first")
+	}
+	voters, err := r.Machine.EtcdMembers(ctx)
+	if err != nil {
+		return plan, unchanged(api.ErrUnavailable, "%w", err)
+	}
+	voters = slices.DeleteFunc(voters, func(m EtcdMember) bool { return m.Name == r.Member })
+	plan.hasOtherVoters = len(voters) > 0
+	if plan.hasOtherVoters && r.Machine.HasQuorum(ctx) {
+		return plan, unchanged(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove")
+	}
+	known := cluster.FromSnapshot(r.Machine.LastKnownKeys(ctx))
+	peers := slices.DeleteFunc(known.KnownMembers(true), func(m cluster.Member) bool { return m.Name == r.Member })
+	if err := r.checkAllNamed(voters, peers); err != nil {
+		return plan, err
+	}
+	if err := CheckEtcdOff(ctx, r.Host, voters); err != nil {
+		return plan, err
+	}
+	for _, m := range peers { // An agent or a PostgreSQL can outlive its etcd.
+		if r.Host.IsListening(ctx, m.APIURL) || r.Host.IsListening(ctx, m.ConnURL) {
+			return plan, unchanged(api.ErrRejected, "%s is not off: its REST API or its PostgreSQL accepts connections; "+
+				"stop it first", m.Name)
+		}
+	}
+
+	for _, name := range r.Lost {
+		isWitness := slices.ContainsFunc(voters, func(m EtcdMember) bool { return m.Name == name && m.Witness })
+		wasChecked := slices.ContainsFunc(peers, func(m cluster.Member) bool { return m.Name == name })
+		if !isWitness && !wasChecked {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("The address of the agent of %s is unknown, so it was not checked", name))
+		}
+	}
+	plan.Steps = []string{fmt.Sprintf("remove %s from the embedded DCS without their consent, and make %s the leader",
+		strings.Join(r.Lost, ", "), r.Member)}
+	return plan, nil
+}
+
+// checkAllNamed returns an error unless the operator has named all other members of the DCS and of the cluster as lost.
+func (r DCSRecovery) checkAllNamed(voters []EtcdMember, peers []cluster.Member) error {
+	var others []string
+	for _, m := range voters {
+		others = append(others, m.Name)
+	}
+	for _, m := range peers {
+		others = append(others, m.Name)
+	}
+	slices.Sort(others)
+	isMissing := func(name string) bool { return !slices.Contains(r.Lost, name) }
+	if len(r.Lost) == 0 || slices.ContainsFunc(others, isMissing) {
+		return &UnconfirmedError{Members: slices.Compact(others)}
+	}
+	return nil
+}
+
+// CheckEtcdOff returns an error if the etcd of one of the members accepts connections. It wraps api.ErrRejected.
+func CheckEtcdOff(ctx context.Context, h Host, members []EtcdMember) error {
+	for _, m := range members {
+		for _, url := range m.PeerURLs {
+			if h.IsListening(ctx, url) {
+				return unchanged(api.ErrRejected, "%s is not off: %s accepts connections; stop it first", m.Name, url)
+			}
+		}
+	}
+	return nil
+}
+
+// Run checks the recovery, carries it out, and waits until the member accepts writes.
+func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
+	plan, err := r.Plan(ctx)
+	if err != nil {
+		return RecoveryResult{}, err
+	}
+	for _, warning := range plan.Warnings {
+		r.report("%s", warning)
+	}
+	if plan.hasOtherVoters {
+		if err := r.becomeOnlyVoter(ctx); err != nil {
+			return RecoveryResult{}, incomplete(ctx, fmt.Errorf("restart the embedded etcd as the only voter: %w", err))
+		}
+	}
+	r.report("%s is the only voter of the embedded DCS; waiting for it to become the leader", r.Member)
+	var s State
+	err = Retry(ctx, r.Host, DCSTimeout, func() (err error) {
+		s, err = Read(ctx, r.Cluster)
+		return err
+	})
+	if err != nil {
+		return RecoveryResult{}, incomplete(ctx, err)
+	}
+
+	err = Retry(ctx, r.Host, 3*s.Config.TTL+leaderActionTimeout, func() error { return r.advanceToLeader(ctx) })
+	if err == nil {
+		err = Retry(ctx, r.Host, DCSTimeout, func() error { return r.supersedeLostMembers(ctx) })
+	}
+	cleanup := context.WithoutCancel(ctx)
+	err = errors.Join(err, Retry(cleanup, r.Host, DCSTimeout, func() error { return r.resumeFailsafe(cleanup) }))
+	if err != nil {
+		return RecoveryResult{}, incomplete(ctx, fmt.Errorf("the DCS works again, but the recovery is incomplete; see pgregent "+
+			"explain, and repeat the command: %w", err))
+	}
+	return RecoveryResult{CommitsWait: s.Config.SynchronousModeStrict}, nil
+}
+
+func (r DCSRecovery) becomeOnlyVoter(ctx context.Context) error {
+	if err := r.Machine.RestartAsOnlyVoter(ctx); err != nil {
+		return err
+	}
+	return Retry(ctx, r.Host, EtcdRestartTimeout, func() error { return r.Machine.CheckOnlyVoter(ctx) })
+}
+
+// advanceToLeader takes the next step that makes the member the leader. It returns nil when that is done, and otherwise an
+// error that says what it is waiting for.
+//
+// It does what docs/tasks/repair.md prescribes if the leader and too many replicas have failed. The operator's
+// confirmation replaces the failsafe votes of the lost members, and a manual failover accepts the loss of their WAL.
+func (r DCSRecovery) advanceToLeader(ctx context.Context) error {
+	s, err := Read(ctx, r.Cluster)
+	if err != nil {
+		return err
+	}
+	self, registered := s.Member(r.Member)
+	hasKey := func(name string) bool { _, present := s.Member(name); return present }
+	switch {
+	case !registered:
+		return errors.New("the agent has not registered in the DCS")
+	case s.Config.FailsafeMode:
+		return errors.Join(errors.New("failsafe_mode is still in effect"), r.suspendFailsafe(ctx, s))
+	case s.Leader.Name == "" && !s.Failover.Requested():
+		return errors.Join(fmt.Errorf("the failover has not succeeded: %s", s.Failover.Refused), r.requestFailover(ctx, s))
+	case s.Leader.Name != r.Member:
+		return errors.New("the member has not acquired the lease")
+	case slices.ContainsFunc(r.Lost, hasKey):
+		return errors.New("the keys of the lost members have not expired")
+	case s.Config.StandbyCluster:
+		return nil
+	case !s.Config.SynchronousModeStrict && slices.ContainsFunc(r.Lost, s.Sync.IsVoter):
+		return errors.New("commits still wait for a lost member")
+	}
+	polled := r.Cluster.Ask(ctx, []cluster.Member{self})[0]
+	if agent := polled.Status.Pgregent; agent == nil || !agent.Writable {
+		return errors.Join(errors.New("PostgreSQL does not accept writes"), polled.Err)
+	}
+	return nil
+}
+
+func (r DCSRecovery) requestFailover(ctx context.Context, s State) error {
+	return r.Cluster.Commit(ctx, dcs.Txn{
+		If:   []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(s.Failover.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(cluster.Failover{Candidate: r.Member}))},
+	})
+}
+
+// supersedeLostMembers begins a new incarnation in the lease record. Without that, a lost member that is readmitted and has
+// seen a higher epoch would take this DCS for an outdated one, and write its own copy back (rule R16). The holder keeps
+// its lease.
+func (r DCSRecovery) supersedeLostMembers(ctx context.Context) error {
+	s, err := Read(ctx, r.Cluster)
+	if err != nil {
+		return err
+	}
+	item, _ := s.Snapshot.Item(lease.KeyLease)
+	record, err := lease.ParseRecord(item.Value)
+	if err != nil {
+		return err
+	}
+	value, err := record.WithNewIncarnation().Encode()
+	if err != nil {
+		return err
+	}
+	return r.Cluster.Commit(ctx, dcs.Txn{
+		If:   []dcs.Cond{{Key: lease.KeyLease, Version: item.Version}},
+		Then: []dcs.Op{dcs.Put(lease.KeyLease, value)},
+	})
+}
+
+// suspendFailsafe turns failsafe_mode off, and records that in the same transaction.
+func (r DCSRecovery) suspendFailsafe(ctx context.Context, s State) error {
+	record := cluster.DCSRecovery{
+		Operation: cluster.NewOperation(cluster.KindDCSRecovery, s.DCSRecovery.Key, r.Author, r.Host.Now()),
+		Member:    r.Member,
+	}
+	return writeSetting(ctx, r.Cluster, s, r.Author, "failsafe_mode", false,
+		dcs.Put(cluster.KeyDCSRecovery, cluster.EncodeOperation(record)))
+}
+
+// resumeFailsafe turns failsafe_mode on again if this or an earlier attempt has turned it off.
+func (r DCSRecovery) resumeFailsafe(ctx context.Context) error {
+	s, err := Read(ctx, r.Cluster)
+	if err != nil || !s.DCSRecovery.Present {
+		return err
+	}
+	return writeSetting(ctx, r.Cluster, s, r.Author, "failsafe_mode", true, dcs.Delete(cluster.KeyDCSRecovery))
+}

@@ -1,0 +1,267 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/slotname"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// MemberRemoval removes a decommissioned member. With the embedded DCS, it first takes away the member's vote and its
+// admission, which stops the member. It then asks the leader to drop the member's replication slot. See "Removing a
+// member" in docs/safety.md.
+type MemberRemoval struct {
+	Operator
+	Cluster Cluster
+	Etcd    Membership // nil if the operator has no access to an embedded DCS
+	Member  string
+}
+
+// RemovalPlan says what a removal has left to do.
+type RemovalPlan struct {
+	Vote      bool // the member is in the embedded DCS; its admission and its slot follow
+	Admission bool // the member is admitted to the embedded DCS, but is not in it
+	Slot      bool // the cluster retains a slot for the member, or will once the member has stopped
+	Steps     []string
+
+	remainingVoters int
+}
+
+// RemovalResult says what the cluster still has of a member that was removed.
+type RemovalResult struct {
+	PermanentSlot string // the member's slot, if it is kept because the dynamic configuration lists it
+	Synchronous   bool   // the member is in the sync key until the leader has replaced it
+}
+
+// Plan checks the removal and changes nothing. If the member has just stopped, it waits until its key has expired.
+func (r MemberRemoval) Plan(ctx context.Context) (RemovalPlan, error) {
+	plan, _, err := r.plan(ctx)
+	return plan, err
+}
+
+func (r MemberRemoval) plan(ctx context.Context) (RemovalPlan, State, error) {
+	s, err := Read(ctx, r.Cluster)
+	if err != nil {
+		return RemovalPlan{}, s, err
+	}
+	if r.Etcd != nil {
+		if plan, err := r.planInEtcd(ctx, s); err != nil || plan.Vote || plan.Admission {
+			return plan, s, err
+		}
+	} else if _, isEmbedded := s.Snapshot.Item(cluster.KeyDCSVoters); isEmbedded {
+		// Without its slot but with its vote, the member would count against the quorum and no longer be reported.
+		return RemovalPlan{}, s, r.refuse(errors.New("the cluster uses the embedded DCS, whose members cannot be changed " +
+			"from here; run pgregent member remove on a data member, or use package embeddeddcs there"))
+	}
+
+	// The key of a member outlives its agent by up to ttl, even after a graceful stop.
+	m, present := s.Member(r.Member)
+	mayBeStopped := present && r.Member != s.Leader.Name
+	switch {
+	case r.Etcd != nil: // An interrupted removal may have taken its vote a moment ago.
+		s, err = r.awaitDeparture(ctx, s)
+	case mayBeStopped && !r.Host.IsListening(ctx, m.APIURL):
+		r.report("Waiting for the DCS key of %s to expire", r.Member)
+		s, err = r.awaitDeparture(ctx, s)
+	}
+	if err != nil {
+		return RemovalPlan{}, s, err
+	}
+	if err := r.checkSlotRemovable(ctx, s); err != nil {
+		return RemovalPlan{}, s, r.refuse(err)
+	}
+	return RemovalPlan{Slot: true, Steps: []string{r.describeSlotStep()}}, s, nil
+}
+
+func (r MemberRemoval) describeSlotStep() string {
+	return fmt.Sprintf("drop the replication slot %s on all members and stop reporting %s as missing",
+		slotname.ForMember(r.Member), r.Member)
+}
+
+func (r MemberRemoval) refuse(reason error) error {
+	return unchanged(api.ErrRejected, "cannot remove member %s: %w", r.Member, reason)
+}
+
+// Run checks the removal, carries it out, and waits until the leader has dropped the slot.
+func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
+	plan, s, err := r.plan(ctx)
+	if err != nil {
+		return RemovalResult{}, err
+	}
+	if !plan.Vote && !plan.Admission {
+		return r.dropSlot(ctx, s)
+	}
+	if err := r.removeFromEtcd(ctx, plan); err != nil {
+		return RemovalResult{}, err
+	}
+	result, err := r.dropSlotAfterDeparture(ctx, s)
+	if err != nil {
+		return result, incomplete(ctx, fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err))
+	}
+	return result, nil
+}
+
+func (r MemberRemoval) dropSlotAfterDeparture(ctx context.Context, s State) (RemovalResult, error) {
+	s, err := r.awaitDeparture(ctx, s)
+	if err != nil || !r.isKnown(s) {
+		return RemovalResult{}, err
+	}
+	if err := r.checkSlotRemovable(ctx, s); err != nil {
+		return RemovalResult{}, r.refuse(err)
+	}
+	return r.dropSlot(ctx, s)
+}
+
+// awaitDeparture gives the member the time to stop, and its key the time to expire. It returns the state after that,
+// whether or not the member is gone.
+func (r MemberRemoval) awaitDeparture(ctx context.Context, s State) (State, error) {
+	var readErr error
+	_ = Retry(ctx, r.Host, 2*s.Config.TTL+DCSTimeout, func() error {
+		if s, readErr = Read(ctx, r.Cluster); readErr != nil {
+			return readErr
+		}
+		if _, present := s.Member(r.Member); present {
+			return errors.New("its member key still exists")
+		}
+		return r.checkNotStreaming(ctx, s)
+	})
+	if readErr == nil && ctx.Err() != nil {
+		return s, unchanged(api.ErrUnavailable, "%w", ctx.Err())
+	}
+	return s, readErr
+}
+
+// checkSlotRemovable returns the reason why the member's slot cannot be dropped now, or nil.
+func (r MemberRemoval) checkSlotRemovable(ctx context.Context, s State) error {
+	slot := slotname.ForMember(r.Member)
+	leader, _ := s.Member(s.Leader.Name)
+	owner := slices.IndexFunc(s.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
+	switch {
+	case s.Leader.Name == r.Member:
+		return errors.New("it is the leader; run pgregent switchover, then stop it")
+	case owner >= 0 && s.Members[owner].Name != r.Member:
+		return fmt.Errorf("its replication slot %s is also that of member %s", slot, s.Members[owner].Name)
+	case owner >= 0:
+		return errors.New("it is running; stop its agent first")
+	case s.Leader.Name == "":
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+	case s.Config.Pause:
+		return errors.New("the cluster is paused, so no slot is dropped; run pgregent resume first")
+	case leader.Pgregent == "":
+		return fmt.Errorf("the leader %s does not run pgregent; the slot is dropped after member_slots_ttl", s.Leader.Name)
+	}
+	if err := r.checkNotExcluded(s); err != nil {
+		return err
+	}
+	if !r.isKnown(s) {
+		return errors.New("the cluster has no record of it; check the name with pgregent list")
+	}
+	return r.checkNotStreaming(ctx, s)
+}
+
+// checkNotExcluded returns an error if another operation keeps the removal from beginning. The record of an earlier attempt
+// to remove the same member does not.
+func (r MemberRemoval) checkNotExcluded(s State) error {
+	c := s.Cluster
+	if r.isRequested(s) {
+		c.MemberRemoval = cluster.MemberRemoval{}
+	}
+	if why := policy.WhyExcluded(c, policy.OpMemberRemoval, r.Host.Now()); why != "" {
+		return errors.New(why)
+	}
+	return nil
+}
+
+func (r MemberRemoval) checkNotStreaming(ctx context.Context, s State) error {
+	for _, polled := range r.Cluster.Ask(ctx, s.Members) {
+		if slices.Contains(polled.Status.Streams, postgres.ApplicationName(r.Member)) {
+			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first", polled.Member)
+		}
+	}
+	return nil
+}
+
+// isRequested reports whether the leader has been asked to drop the member's slot, and has not finished.
+func (r MemberRemoval) isRequested(s State) bool {
+	return s.MemberRemoval.Active() && s.MemberRemoval.Member == r.Member
+}
+
+// isKnown reports whether the member has a key, a slot, an entry in the failsafe list or an unfinished removal.
+func (r MemberRemoval) isKnown(s State) bool {
+	_, present := s.Member(r.Member)
+	_, listed := s.Failsafe.Members[r.Member]
+	isFailsafeVoter := listed && s.Config.FailsafeMode
+	hasSlot := slices.Contains(s.Status.RetainSlots, slotname.ForMember(r.Member))
+	return present || isFailsafeVoter || hasSlot || r.isRequested(s)
+}
+
+// dropSlot asks the leader to drop the slot, and waits until it has done so and has taken the member off the failsafe list.
+func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, error) {
+	if !r.isRequested(s) {
+		if err := r.requestSlotDrop(ctx, s); err != nil {
+			return RemovalResult{}, err
+		}
+	}
+	timeout := leaderActionTimeout + 5*s.Config.LoopWait // Each of the leader's steps takes one HA cycle.
+	deadline := r.Host.Now().Add(timeout)
+	for {
+		s, err := Read(ctx, r.Cluster)
+		if err != nil {
+			return RemovalResult{}, &api.Refusal{Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err()),
+				Text: fmt.Sprintf("the removal of %s was requested, but its result is unknown: %v", r.Member, err)}
+		}
+		switch _, present := s.Member(r.Member); {
+		case present:
+			return RemovalResult{}, incomplete(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
+		case !r.isKnown(s):
+			return r.result(s), nil
+		case r.Host.Now().After(deadline):
+			return RemovalResult{}, &api.Refusal{Err: api.ErrOutcomeUnknown,
+				Text: fmt.Sprintf("the leader has not removed %s after %v, and the request remains pending; "+
+					"check the leader's problems and version with pgregent list --verbose", r.Member, timeout)}
+		}
+		if err := r.Host.Sleep(ctx, operatorPollInterval); err != nil {
+			return RemovalResult{}, incomplete(ctx, err)
+		}
+	}
+}
+
+// requestSlotDrop writes the record, unless the member has returned or another removal was requested since s was read.
+func (r MemberRemoval) requestSlotDrop(ctx context.Context, s State) error {
+	previous := s.MemberRemoval.Key
+	record := cluster.MemberRemoval{
+		Operation: cluster.NewOperation(cluster.KindMemberRemoval, previous, r.Author, r.Host.Now()),
+		Member:    r.Member,
+	}
+	err := r.Cluster.Commit(ctx, dcs.Txn{
+		If: []dcs.Cond{
+			{Key: cluster.MembersPrefix + r.Member, Version: dcs.Absent},
+			{Key: cluster.KeyMemberRemoval, Version: dcs.Version(previous.Version)},
+		},
+		Then: []dcs.Op{dcs.Put(cluster.KeyMemberRemoval, cluster.EncodeOperation(record))},
+	})
+	switch {
+	case errors.Is(err, dcs.ErrConflict):
+		return unchanged(api.ErrRejected, "%s has rejoined, or another removal was requested concurrently; nothing was changed",
+			r.Member)
+	case err != nil:
+		return &api.Refusal{Text: err.Error(), Err: ClassifyWriteError(err)}
+	}
+	return nil
+}
+
+func (r MemberRemoval) result(s State) RemovalResult {
+	result := RemovalResult{Synchronous: s.Sync.IsVoter(r.Member)}
+	slot := slotname.ForMember(r.Member)
+	if _, isPermanent := s.Config.Slots[slot]; isPermanent {
+		result.PermanentSlot = slot
+	}
+	return result
+}

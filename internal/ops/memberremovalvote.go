@@ -1,0 +1,138 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// Membership changes the members of the embedded DCS from the machine of one of them.
+type Membership interface {
+	// EtcdMembers returns the members and their health. It needs no quorum.
+	EtcdMembers(ctx context.Context) ([]EtcdMember, error)
+	// CheckCredentials returns an error if this machine's credentials do not allow it to complete the removal of a member.
+	CheckCredentials(name string) error
+	// RemoveMember removes a member, which stops its agent. etcd can refuse that for several seconds, so RemoveMember
+	// retries. It calls check before each attempt, and returns its error.
+	RemoveMember(ctx context.Context, name string, check func() error) error
+	// IsAdmitted reports whether a machine may join under the name.
+	IsAdmitted(ctx context.Context, name string) (bool, error)
+	// RevokeAdmission frees a name for another join, and locks out a machine that is still joining under it.
+	RevokeAdmission(ctx context.Context, name string) error
+}
+
+// minFaultTolerantVoters is the number of voters with which the embedded DCS survives the loss of one.
+const minFaultTolerantVoters = 3
+
+// planInEtcd plans the removal of a member that the embedded DCS knows. The plan is empty for any other name.
+func (r MemberRemoval) planInEtcd(ctx context.Context, s State) (RemovalPlan, error) {
+	members, err := r.Etcd.EtcdMembers(ctx)
+	if err != nil {
+		return RemovalPlan{}, unchanged(api.ErrUnavailable, "%w", err)
+	}
+	plan := RemovalPlan{Slot: r.isKnown(s)}
+	if slices.ContainsFunc(members, func(m EtcdMember) bool { return m.Name == r.Member }) {
+		remaining := slices.DeleteFunc(members, func(m EtcdMember) bool { return m.Name == r.Member || m.Learner })
+		if err := r.checkVoteRemovable(s, remaining); err != nil {
+			return RemovalPlan{}, r.refuse(err)
+		}
+		plan.Vote = true
+		plan.remainingVoters = len(remaining)
+		plan.Steps = []string{fmt.Sprintf("remove %s from the embedded DCS, which stops it if it is running, and drop its "+
+			"replication slot", r.Member)}
+		return plan, nil
+	}
+
+	switch plan.Admission, err = r.Etcd.IsAdmitted(ctx, r.Member); {
+	case err != nil:
+		return RemovalPlan{}, unchanged(api.ErrUnavailable, "%w", err)
+	case !plan.Admission:
+		return RemovalPlan{}, nil
+	}
+	if err := r.checkNotNeeded(s); err != nil { // A member can become the leader before it has a vote.
+		return RemovalPlan{}, r.refuse(err)
+	}
+	plan.Steps = []string{fmt.Sprintf("revoke the access of %s to the embedded DCS", r.Member)}
+	if plan.Slot {
+		plan.Steps = append(plan.Steps, r.describeSlotStep())
+	}
+	return plan, nil
+}
+
+// checkVoteRemovable returns the reason why the member cannot leave the embedded DCS now, or nil. remaining holds the
+// other voters.
+func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error {
+	if err := r.checkNotNeeded(s); err != nil {
+		return err
+	}
+	if err := r.Etcd.CheckCredentials(r.Member); err != nil {
+		return err
+	}
+	healthy := len(slices.DeleteFunc(slices.Clone(remaining), func(m EtcdMember) bool { return !m.Healthy }))
+	if healthy <= len(remaining)/2 {
+		return fmt.Errorf("only %d of the other %d voters are healthy, so the DCS would lose its quorum; "+
+			"repair or remove the unhealthy ones first (see pgregent member list)", healthy, len(remaining))
+	}
+	return nil
+}
+
+// checkNotNeeded returns an error if the member is the leader or may be about to become it, or if the cluster is paused. A
+// removed leader cannot release its lease, and may have commits that no other member has.
+func (r MemberRemoval) checkNotNeeded(s State) error {
+	hasData := r.isKnown(s) || s.Sync.IsVoter(r.Member)
+	switch {
+	case s.Leader.Name == r.Member:
+		return errors.New("it is the leader; run pgregent switchover first")
+	case !hasData:
+		return nil
+	case s.Leader.Name == "":
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+	}
+	if err := r.checkNotExcluded(s); err != nil {
+		return err
+	}
+	if s.Config.Pause {
+		return errors.New("the cluster is paused; run pgregent resume first")
+	}
+	return nil
+}
+
+// removeFromEtcd takes away the member's vote and then its admission. Each of the two steps is atomic.
+func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) error {
+	if plan.Vote {
+		// etcd may refuse the change for several seconds, which is long enough for a switchover or a failover.
+		err := r.Etcd.RemoveMember(ctx, r.Member, func() error {
+			s, err := Read(ctx, r.Cluster)
+			if err != nil {
+				return err
+			}
+			if err := r.checkNotNeeded(s); err != nil {
+				return r.refuse(err)
+			}
+			return nil
+		})
+		if err != nil { // An attempt that timed out may have been applied.
+			return &api.Refusal{Text: err.Error(), Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err())}
+		}
+	}
+
+	// The connection to the removed member may break during a request.
+	err := Retry(ctx, r.Host, DCSTimeout, func() error { return r.Etcd.RevokeAdmission(ctx, r.Member) })
+	switch {
+	case err != nil && plan.Vote:
+		return incomplete(ctx, fmt.Errorf("%w; its vote is removed, so run the command again", err))
+	case err != nil:
+		return incomplete(ctx, err)
+	case !plan.Vote:
+		return nil
+	}
+	r.report("Removed %s from the embedded DCS, which now has %d voters", r.Member, plan.remainingVoters)
+	if plan.remainingVoters < minFaultTolerantVoters {
+		r.report("With fewer than %d voters, the cluster does not survive the loss of a machine. Add a member or a witness.",
+			minFaultTolerantVoters)
+	}
+	return nil
+}
