@@ -73,6 +73,8 @@ type oracle struct {
 	supersededSystemID string // the system identifier from before a committed upgrade
 	revertAccepted     bool   // an operator has asked to return to it
 
+	hadFailsafeMode bool // whether failsafe_mode was on when the embedded DCS was last recovered
+
 	lastWritable acquisition // the latest acquisition under which a server accepted writes
 	lastAcked    acquisition // the latest acquisition under which a write was acknowledged
 }
@@ -220,7 +222,7 @@ func (n *Node) isExemptFromFencing() bool {
 // checkPauseIsRecorded checks the part of I2 that applies to a pause: while a guard has no deadline, the record of its
 // epoch cannot expire.
 func (w *World) checkPauseIsRecorded(n *Node) {
-	rec, err := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
+	rec, err := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value)
 	ownRecord := err == nil && rec.Nonce == n.guard.nonce && rec.Epoch == n.guard.epoch()
 	if ownRecord && !rec.Paused && !w.exempt(exemptRecordOverwritten, w.oracle.isRecordByOperator) {
 		w.reportViolation("I2", "the guard of %s has no deadline, although the record of epoch %d can expire", n.host, rec.Epoch)
@@ -261,7 +263,7 @@ func (n *Node) fenceBound() time.Duration {
 
 // checkPatroniLeader checks G2: no pgregent member accepts writes while a Patroni member holds the leader key.
 func (w *World) checkPatroniLeader(n *Node) {
-	se := w.store.sessions[w.store.item(lease.KeyLeader).Session]
+	se := n.currentStore().sessions[n.currentStore().item(lease.KeyLeader).Session]
 	if se == nil || !se.isPatroni || se.host == n || w.exempt(exemptRevoked, n.isRevoked()) || n.isExemptFromFencing() {
 		return
 	}
@@ -301,26 +303,27 @@ func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 }
 
 // checkStore checks a change to the DCS.
-func (w *World) checkStore(by *Node, before []dcs.Item) {
+func (w *World) checkStore(s *store, by *Node, before []dcs.Item) {
 	old := dcs.Snapshot{Items: before}
 	was, _ := old.Item(lease.KeyLease)
-	is := w.store.item(lease.KeyLease)
+	is := s.item(lease.KeyLease)
 	if was.Version != is.Version && by == nil {
 		w.onRecordOverwritten()
 	} else if was.Version != is.Version && is.Version != dcs.Absent {
 		w.checkLeaseRecord(old, was, is)
 	}
-	if w.store.item(cluster.KeyUpgrade).Version == w.store.revision {
-		if u := cluster.FromSnapshot(w.store.snapshot()).Upgrade; u.Committed() {
+	w.checkAbandonedStore(s, by, old)
+	if s.item(cluster.KeyUpgrade).Version == s.revision {
+		if u := cluster.FromSnapshot(s.snapshot()).Upgrade; u.Committed() {
 			w.oracle.supersededSystemID = u.OldSystemID
 		}
 	}
 	key, _ := old.Item(lease.KeyLeader)
-	if key.Version == dcs.Absent && by != nil && by.isPatroni && w.store.item(lease.KeyLeader).Version != dcs.Absent {
+	if key.Version == dcs.Absent && by != nil && by.isPatroni && s.item(lease.KeyLeader).Version != dcs.Absent {
 		w.recordForcedFailover(by, old)
 	}
-	if key.Version != w.store.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {
-		if se := w.store.sessions[key.Session]; se != nil && se.isPatroni && se.host != by {
+	if key.Version != s.item(lease.KeyLeader).Version && by != nil && !by.isPatroni {
+		if se := s.sessions[key.Session]; se != nil && se.isPatroni && se.host != by {
 			w.reportViolation("G4", "%s removed the leader key of %s, whose session is still valid", by.host, se.host.host)
 		}
 	}
@@ -509,7 +512,7 @@ func (w *World) holderOf(rec lease.Record) *Node {
 // initialize key.
 func (w *World) isNewCluster(n *Node, before dcs.Snapshot) bool {
 	it, _ := before.Item(cluster.KeyInitialize)
-	se := w.store.sessions[it.Session]
+	se := n.currentStore().sessions[it.Session]
 	return it.Version == dcs.Absent || se != nil && se.host == n
 }
 

@@ -18,7 +18,7 @@ func (w *World) onPrimaryWritable(n *Node) {
 		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
 	w.checkVersion(n)
-	if w.standbyClusterSince != 0 && !w.decoder.Decode(w.store.snapshot()).Config.StandbyCluster {
+	if w.standbyClusterSince != 0 && !w.decoder.Decode(n.currentStore().snapshot()).Config.StandbyCluster {
 		w.standbyClusterSince = 0 // A restore of the DCS has removed the section, and no member has written it back.
 	}
 	this := acquisition{n, n.pg.epoch}
@@ -172,9 +172,9 @@ func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	if !n.Writable() || g.dead || !g.hasOpenEpoch() {
 		return
 	}
-	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
-	key := w.store.item(lease.KeyLeader)
-	se := w.store.sessions[key.Session]
+	rec, err := lease.ParseRecord(n.currentStore().item(lease.KeyLease).Value)
+	key := n.currentStore().item(lease.KeyLeader)
+	se := n.currentStore().sessions[key.Session]
 	if err != nil || rec.Nonce != g.nonce || rec.Epoch != g.epoch() || rec.State != lease.StateHeld || se == nil ||
 		se.host != n {
 		return

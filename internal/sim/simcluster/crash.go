@@ -36,7 +36,7 @@ func (a *agent) crashedWALTip() *walRecord {
 	if a.lastReason != policy.ReasonCrashFailover {
 		return nil
 	}
-	it := a.w.store.item(cluster.KeySync)
+	it := a.store.dcs.item(cluster.KeySync)
 	if cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync.Leader != "" {
 		return nil
 	}

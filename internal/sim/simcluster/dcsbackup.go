@@ -19,5 +19,5 @@ func (w *World) restoreDCS(backup []dcs.Item) {
 	s.revision++
 	clear(s.sessions)
 	w.oracle.leaderKeyRemovedAt = w.now
-	w.onStoreChanged(nil, before)
+	w.onStoreChanged(s, nil, before)
 }

@@ -23,7 +23,7 @@
 // one left. A data directory that is not in use has standby.signal, so a manually started server is a replica.
 //
 // The DCS is external and always available, unless the cluster has the embedded DCS. That one needs a raft leader, and
-// therefore a majority of the machines.
+// therefore a majority of the machines. During a move there is a second DCS.
 //
 // The invariants of docs/protocol.md are checked after every event. Each situation in which one does not apply is an
 // Exemption.
@@ -189,6 +189,19 @@
 //	promote-remote r           promotes the remote server
 //	demote-remote r a          it is shut down cleanly, and started as a replica of a
 //	standby-cluster r          sets standby_cluster in the dynamic configuration; off removes it
+//
+// Commands that start a maintenance command of package ops on a node, one at a time
+//
+//	remove-member a c          on a: pgregent member remove c
+//	move-dcs a embedded        on a: pgregent dcs move, to the DCS named embedded, external or external2. A cluster begins
+//	                           in one of the first two. The agent is started again a second after it has exited.
+//	abort-move b               on b: pgregent dcs move --abort
+//	recover-dcs c a b          on c: pgregent dcs recover --lost a,b
+//	kill-operator 3            the next of these is killed before its third step, that is, a write to a DCS or an action
+//	                           on its machine; kill-operator 3 after: when that step has taken effect
+//	await-operator             runs until it has ended; the output has a line "operator: STEP" for each step
+//	rejoin a                   after kill or stop: a removed member is readmitted to the embedded DCS, and started
+//	via a                      from now on, the commands that affect the DCS use the one in a's configuration file
 //
 // Commands that affect the network
 //

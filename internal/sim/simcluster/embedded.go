@@ -13,7 +13,7 @@ const (
 )
 
 // raft models the availability of the embedded DCS, whose voters run on the members' machines. The contents are those
-// of store. A voter's own data is never lost or rolled back.
+// of its store. A voter's own data is never lost or rolled back. A World has at most one embedded DCS at a time.
 type raft struct {
 	voters     []*Node       // empty if the DCS is external
 	leader     *Node         // nil while there is none
@@ -25,13 +25,13 @@ type raft struct {
 // roster returns the agent's Config.Roster, which only the cluster of init and join has. A member counts as admitted
 // from the first start of its agent. The call takes no time, because it is modeled as part of the preceding DCS read.
 func (a *agent) roster() func(context.Context) ([]string, error) {
-	if len(a.w.raft.voters) == 0 || a.n.credential == nil {
+	if !a.store.dcs.isEmbedded || a.n.credential == nil {
 		return nil
 	}
 	return func(context.Context) (names []string, _ error) {
 		a.checkYields("Roster")
 		for _, n := range a.w.nodes {
-			if n.agentCount > 0 && !n.isWitness {
+			if n.agentCount > 0 && !n.isWitness && !n.etcd.isRevoked {
 				names = append(names, n.name)
 			}
 		}
@@ -55,9 +55,6 @@ func (w *World) reachesMajority(n *Node) bool {
 	return n.isEtcdRunning() && votes > len(w.raft.voters)/2
 }
 
-// isDCSDown reports whether the DCS is embedded and has no raft leader.
-func (w *World) isDCSDown() bool { return len(w.raft.voters) > 0 && w.raft.leader == nil }
-
 // reachesRaftLeader reports whether n reaches a voter that is in contact with the raft leader.
 func (w *World) reachesRaftLeader(n *Node) bool {
 	leader := w.raft.leader
@@ -72,6 +69,9 @@ func (w *World) updateRaft() {
 	if len(r.voters) == 0 {
 		return
 	}
+	for _, n := range w.nodes {
+		n.updateMembership()
+	}
 	if r.leader != nil && !w.reachesMajority(r.leader) {
 		w.logf(nil, "dcs: no raft leader")
 		r.leader = nil
@@ -85,6 +85,7 @@ func (w *World) updateRaft() {
 		w.handOverRaftLeadership()
 	}
 	for _, n := range w.nodes {
+		n.replicateEtcd()
 		n.deliverMissedWatchEvent()
 	}
 }
@@ -121,8 +122,9 @@ func (w *World) handOverRaftLeadership() {
 // setRaftLeader installs a raft leader. Like etcd, it restarts the ttl of every session.
 func (w *World) setRaftLeader(n *Node) {
 	w.raft.leader, w.raft.electionAt, w.raft.colocatedSince = n, 0, w.now
-	for _, se := range w.store.sessions {
-		w.store.renewSession(se)
+	s := w.stores[embeddedDCS]
+	for _, se := range s.sessions {
+		s.renewSession(se)
 	}
 }
 

@@ -23,6 +23,7 @@ type guard struct {
 	killingGeneration int           // the generation of the postmaster for which SIGKILL is pending
 	pendingResponses  []func()      // pending responses
 	agent             *agent        // the connected agent
+	agentStore        *store        // the DCS of the agent that connected last
 }
 
 // killDelay is how long a process still exists after SIGKILL.

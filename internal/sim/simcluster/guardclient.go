@@ -257,7 +257,7 @@ func (c *guardClient) Close() error {
 // recordGrantDeadline records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
 // requested before the node learned of a lower ttl, and last for the ttl in the record.
 func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
-	rec, _ := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
+	rec, _ := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value)
 	ttl := max(t.TTL, time.Duration(rec.TTL))
 	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil &&
 		t.Deadline <= t.Sent+lease.Validity(ttl) &&

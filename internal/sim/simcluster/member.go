@@ -41,6 +41,7 @@ type agent struct {
 	currentSecond          time.Duration
 	decisionCount          int // number of decisions so far
 	stopRequested          bool
+	detachRequested        bool
 	loop                   *coroutine    // runs the HA loop
 	lastWake               time.Duration // of the last decision
 	readsAtReplaceDecision int           // the number of DCS reads when it first decided to replace its data, or -1
@@ -49,7 +50,7 @@ type agent struct {
 func (n *Node) startAgent() {
 	a := &agent{process: process{n: n, heldByScenario: n.w.haLoopsHeld}, w: n.w, readsAtReplaceDecision: -1}
 	a.host = &coroutineHost{p: &a.process}
-	a.store = &storeClient{a: a}
+	a.store = &storeClient{a: a, dcs: n.configuredStore}
 	n.agent = a
 	if n.isPatroni {
 		a.runPatroni()
@@ -91,6 +92,9 @@ func (n *Node) startAgent() {
 		}
 		if a.stopRequested {
 			n.stopEtcd()
+		}
+		if a.detachRequested {
+			n.scheduleAgentRestart()
 		}
 		a.postAfter(0, n.KillAgent)
 	})

@@ -10,9 +10,12 @@ func (w *World) canReach(a, b *Node) bool {
 	return !a.isolated && !b.isolated && a.cutPeersMask&(1<<b.index) == 0
 }
 
-func (n *Node) canReachDCS() bool {
-	if len(n.w.raft.voters) > 0 {
-		return !n.cutFromDCS && n.w.reachesRaftLeader(n)
+// canReachDCS reports whether the node can reach the DCS that it uses.
+func (n *Node) canReachDCS() bool { return n.canReachStore(n.currentStore()) }
+
+func (n *Node) canReachStore(s *store) bool {
+	if s.isEmbedded {
+		return !n.cutFromDCS && !n.etcd.isRemoved && n.w.reachesRaftLeader(n)
 	}
 	return !n.cutFromDCS && !n.isolated
 }

@@ -44,6 +44,10 @@ type Node struct {
 	isWitness        bool          // the node only votes in the embedded DCS
 	swappedAt        time.Duration // when Patroni last replaced pgregent, or the reverse; 0: never
 
+	configuredStore *store // the DCS in its configuration file, which the agent reads when it starts
+	previousStore   *store // the DCS in the file that a move has replaced, or nil
+	etcd            etcdMember
+
 	etcdStopped        bool          // its etcd was stopped with the agent
 	stateDiskHungUntil time.Duration // writes to the state directory do not return before this time
 	stateDiskDelay     time.Duration // the duration of each such write
@@ -99,7 +103,7 @@ func (w *World) AddNode(host, member string, patroni bool) *Node {
 	n := &Node{
 		w: w, host: host, name: member, index: w.nodeCount, clockRate: 1,
 		clockBase: time.Duration(w.nodeCount+1) * 1000 * time.Second, clockAnchor: w.now,
-		isPatroni: patroni,
+		isPatroni: patroni, configuredStore: w.store,
 	}
 	n.disk.dataState = postgres.DataEmpty
 	w.nodes = append(w.nodes, n)
@@ -170,7 +174,9 @@ func (n *Node) Start() {
 		n.w.logf(n, "agent refuses to start: %v", err)
 		return
 	}
-	n.etcdStopped = false
+	if !n.startEtcd() {
+		return
+	}
 	if n.isRemote || n.isWitness {
 		n.poweredOff = false
 		return
@@ -187,6 +193,14 @@ func (n *Node) Start() {
 	}
 }
 
+// currentStore returns the DCS that the node's agent uses, or will use when it starts.
+func (n *Node) currentStore() *store {
+	if n.agent != nil {
+		return n.agent.store.dcs
+	}
+	return n.configuredStore
+}
+
 // deliverWatch notifies the agent of a DCS change, and wakes its HA loop if that watches the key.
 func (n *Node) deliverWatch(before []dcs.Item) {
 	wakes, follows := n.watchedKeyChanged(before), n.w.opt.WatchCache && !n.isPatroni
@@ -195,7 +209,7 @@ func (n *Node) deliverWatch(before []dcs.Item) {
 	case !n.canReachDCS():
 		n.missedWatchEvent = n.missedWatchEvent || wakes
 	case follows:
-		a, now, record := n.agent, n.w.store.currentState(), n.onlyLeaseRecordChanged(before)
+		a, now, record := n.agent, n.currentStore().currentState(), n.onlyLeaseRecordChanged(before)
 		a.postAfter(n.w.networkDelay(), func() {
 			a.store.updateCache(now)
 			if wakes && a.onDCSChange != nil {
@@ -222,7 +236,7 @@ func (n *Node) onlyLeaseRecordChanged(before []dcs.Item) bool {
 		return false
 	}
 	rest := slices.Clone(before)
-	rest[i] = n.w.store.item(lease.KeyLease)
+	rest[i] = n.currentStore().item(lease.KeyLease)
 	return !n.watchedKeyChanged(rest)
 }
 
@@ -244,7 +258,7 @@ func (n *Node) watchedKeyChanged(before []dcs.Item) bool {
 			continue
 		}
 		it, _ := old.Item(key)
-		if it.Version != n.w.store.item(key).Version {
+		if it.Version != n.currentStore().item(key).Version {
 			return true
 		}
 	}

@@ -13,6 +13,7 @@ import (
 func (n *Node) Kill() {
 	n.KillAgent()
 	n.endReleaser()
+	n.endOperator()
 	why := "killed"
 	if n.endGuard() {
 		why = "host failure"

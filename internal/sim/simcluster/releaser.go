@@ -13,6 +13,7 @@ import (
 // onAgentConnected is called when an agent connects.
 func (g *guard) onAgentConnected(a *agent) {
 	g.agent = a
+	g.agentStore = a.store.dcs
 	g.rules.AgentConnected(g.n.w.opt.AgentGracePeriod)
 }
 
@@ -31,7 +32,7 @@ func (g *guard) startReleaser(e fencerules.ReleaseLease) {
 	n, w := g.n, g.n.w
 	n.endReleaser()
 	a := &agent{process: process{n: n}, w: w}
-	a.host, a.store = &coroutineHost{p: &a.process}, &storeClient{a: a}
+	a.host, a.store = &coroutineHost{p: &a.process}, &storeClient{a: a, dcs: g.agentStore}
 	n.releaser = a
 	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
 	a.host.Go(func() {

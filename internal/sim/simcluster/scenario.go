@@ -99,7 +99,8 @@ func (s *Scenario) lookupCommand(name string) func(*arguments) {
 	case s.w == nil:
 		panic(commandError{errNoWorld})
 	}
-	for _, table := range []map[string]func(*arguments){s.timeCommands(), s.nodeCommands(), s.storeCommands()} {
+	tables := []map[string]func(*arguments){s.timeCommands(), s.nodeCommands(), s.storeCommands(), s.maintenanceCommands()}
+	for _, table := range tables {
 		if do, ok := table[name]; ok {
 			return do
 		}
@@ -151,6 +152,8 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 	}
 	if embedded {
+		s.w.store.isEmbedded = true
+		s.w.stores = map[string]*store{embeddedDCS: s.w.store}
 		s.w.raft.voters = slices.Clone(s.w.nodes)
 		s.w.setRaftLeader(s.w.nodes[0])
 	}

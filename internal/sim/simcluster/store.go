@@ -21,6 +21,10 @@ type store struct {
 	revision     dcs.Version
 	sessions     map[string]*session
 	sessionCount int
+	allSessions  map[string]*session // including those that have expired
+
+	isEmbedded  bool // it is available only while World.raft has a leader
+	isAbandoned bool // a member has moved from it to another DCS, and the move has not been aborted
 }
 
 type session struct {
@@ -31,7 +35,9 @@ type session struct {
 	isPatroni bool
 }
 
-func newStore(w *World) *store { return &store{w: w, sessions: map[string]*session{}} }
+func newStore(w *World) *store {
+	return &store{w: w, sessions: map[string]*session{}, allSessions: map[string]*session{}}
+}
 
 func (s *store) snapshot() dcs.Snapshot { return dcs.Snapshot{Items: s.items} }
 
@@ -81,7 +87,7 @@ func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
 			res.Versions[op.Key] = s.revision
 		}
 	}
-	s.w.onStoreChanged(by, before)
+	s.w.onStoreChanged(s, by, before)
 	return res, nil
 }
 
@@ -105,6 +111,7 @@ func (s *store) openSession(n *Node, ttl time.Duration, patroni bool) *session {
 	s.sessionCount++
 	se := &session{id: "s" + strconv.Itoa(s.sessionCount), ttl: ttl, host: n, isPatroni: patroni}
 	s.sessions[se.id] = se
+	s.allSessions[se.id] = se
 	s.renewSession(se)
 	s.scheduleExpiry(se)
 	return se
@@ -118,7 +125,7 @@ func (s *store) scheduleExpiry(se *session) {
 		if s.sessions[se.id] != se {
 			return
 		}
-		if s.w.isDCSDown() { // Only a raft leader expires sessions.
+		if s.isEmbedded && s.w.raft.leader == nil { // Only a raft leader expires sessions.
 			s.renewSession(se)
 		}
 		if s.w.now < se.expiresAt {
@@ -157,12 +164,13 @@ func (s *store) expireSession(id string) {
 	}
 	s.items = kept
 	s.revision++
-	s.w.onStoreChanged(nil, before)
+	s.w.onStoreChanged(s, nil, before)
 }
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
 	a                   *agent
+	dcs                 *store
 	sessionID           string        // the most recent session
 	lastRenewalSentAt   time.Duration // when the last session request was sent, on the node's clock
 	sawStandbyClusterAt time.Duration // when a read last returned the configuration of a standby cluster
@@ -209,11 +217,11 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 		if late {
 			latency += w.randomDuration(0, 0, w.opt.Net.LateBy)
 		}
-		if !n.canReachDCS() || w.chance(w.opt.Net.LoseRequest) {
+		if !n.canReachStore(s.dcs) || w.chance(w.opt.Net.LoseRequest) {
 			return
 		}
 		w.scheduleAfter(latency, func() {
-			if !late && !n.canReachDCS() { // a late request was in flight before the link was cut
+			if !late && !n.canReachStore(s.dcs) { // a late request was in flight before the link was cut
 				return
 			}
 			r := perform()
@@ -225,7 +233,7 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 			case n.repliesToLose > 0 && r.result.Versions != nil:
 				n.repliesToLose--
 				w.logf(n, "DCS response lost")
-			case n.canReachDCS() && !w.chance(w.opt.Net.LoseReply):
+			case n.canReachStore(s.dcs) && !w.chance(w.opt.Net.LoseReply):
 				s.a.postAfter(back, func() {
 					got = r
 					respond()
@@ -243,8 +251,8 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	s.a.checkYields("Store.Read")
 	r := s.call(ctx, func() dcsReply {
-		return dcsReply{stateAfter: s.a.w.store.currentState(),
-			snap: s.a.w.store.snapshot()}
+		return dcsReply{stateAfter: s.dcs.currentState(),
+			snap: s.dcs.snapshot()}
 	})
 	if s.lastReadFailed = r.err != nil; !s.lastReadFailed {
 		s.updateCache(r.stateAfter)
@@ -264,9 +272,9 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 	r := s.call(ctx, func() (r dcsReply) {
 		s.a.w.oracle.applyingStep = on
 		s.a.w.writeHistory.recordDCSWrite(s.a)
-		r.result, r.err = s.a.w.store.commit(s.a.n, txn)
+		r.result, r.err = s.dcs.commit(s.a.n, txn)
 		s.a.w.oracle.applyingStep = nil
-		r.stateAfter = s.a.w.store.currentState()
+		r.stateAfter = s.dcs.currentState()
 		return r
 	})
 	if r.err == nil {
@@ -283,7 +291,7 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	s.a.checkYields("Store.OpenSession")
 	s.lastRenewalSentAt = s.a.n.clock()
-	r := s.call(ctx, func() dcsReply { return dcsReply{session: s.a.w.store.openSession(s.a.n, ttl, s.a.patroni != nil)} })
+	r := s.call(ctx, func() dcsReply { return dcsReply{session: s.dcs.openSession(s.a.n, ttl, s.a.patroni != nil)} })
 	if r.err != nil {
 		return nil, r.err
 	}

@@ -100,10 +100,10 @@ func (n *Node) EndSession() {
 		return
 	}
 	id := n.agent.store.sessionID
-	if id != "" && n.w.store.item(lease.KeyLeader).Session == id {
+	if id != "" && n.currentStore().item(lease.KeyLeader).Session == id {
 		n.w.oracle.leaderKeyRemovedAt = n.w.now
 	}
-	n.w.store.expireSession(id)
+	n.currentStore().expireSession(id)
 }
 
 // patchConfig changes the dynamic configuration, as PATCH /config does.
@@ -238,7 +238,7 @@ func (w *World) soleLeader() *Node {
 			primary = n
 		}
 	}
-	if primary == nil || string(w.store.item(lease.KeyLeader).Value) != primary.name {
+	if primary == nil || string(primary.currentStore().item(lease.KeyLeader).Value) != primary.name {
 		return nil
 	}
 	return primary

@@ -110,7 +110,7 @@ func (n *Node) admitClients() {
 // wait for standbys, or strict mode has been applied, after which they must always wait. In a standby cluster only the remote cluster's commits count.
 func (w *World) recordDurable(n *Node, r *walRecord) {
 	t := &w.oracle
-	c := w.decoder.Decode(w.store.snapshot())
+	c := w.decoder.Decode(n.currentStore().snapshot())
 	isNew := t.lastDurableCommit == nil || !t.lastDurableCommit.contains(r)
 	t.isStrictModeApplied = c.Config.SynchronousModeStrict && (t.isStrictModeApplied || n.pg.acks.Count > 0)
 	isSynchronous := c.Sync.Leader != "" || n.pg.acks.Count > 0 || t.isStrictModeApplied
@@ -118,7 +118,7 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 		return
 	}
 	// A Patroni member may continue briefly after losing its key, and the commits that it acknowledges then are lost.
-	se := w.store.sessions[w.store.item(lease.KeyLeader).Session]
+	se := n.currentStore().sessions[n.currentStore().item(lease.KeyLeader).Session]
 	if w.exempt(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
 		return
 	}

@@ -75,7 +75,10 @@ type World struct {
 	now        time.Duration
 	seq        uint64
 	queue      eventQueue
-	store      *store
+	store      *store            // the DCS that scenario commands address
+	stores     map[string]*store // by the names that the command move-dcs accepts
+	operator   *operator         // the current or last maintenance command
+	nextKill   killPoint         // where the next maintenance command is killed
 	raft       raft
 	nodeCount  int             // including retired nodes
 	decoder    cluster.Decoder // shared, because all members read the same DCS
@@ -118,6 +121,7 @@ func NewWorld(opt Options) *World {
 	}
 	w := &World{opt: opt, eventHash: 14695981039346656037, appliedExemptions: map[Exemption]bool{}}
 	w.store = newStore(w)
+	w.stores = map[string]*store{externalDCS: w.store}
 	w.oracle.releasedNonceByEpoch, w.oracle.revoked = map[uint64]string{}, map[acquisition]bool{}
 	w.oracle.writeOrder = map[recordID]int{}
 	w.oracle.holderByEpoch, w.oracle.acquisitionOrder = map[uint64]epochHolder{}, map[acquisition]int{}
@@ -258,10 +262,12 @@ func (w *World) chance(p float64) bool {
 }
 
 // onStoreChanged checks a DCS change against the invariants and notifies the watchers.
-func (w *World) onStoreChanged(by *Node, before []dcs.Item) {
-	w.checkStore(by, before)
+func (w *World) onStoreChanged(s *store, by *Node, before []dcs.Item) {
+	w.checkStore(s, by, before)
 	for _, n := range w.nodes {
-		n.deliverWatch(before)
+		if n.currentStore() == s {
+			n.deliverWatch(before)
+		}
 	}
 }
 
@@ -293,5 +299,6 @@ func (w *World) Close() {
 			n.agent.terminate()
 		}
 		n.endReleaser()
+		n.endOperator()
 	}
 }
