@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/failsafe"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/versioned"
 )
 
@@ -22,7 +22,7 @@ func (n *Node) checkStoredFormats() error {
 		format versioned.Format
 	}{
 		{n.stateDir, n.cfg.StateDir, lineage.StateFormat},
-		{n.stateDir, n.cfg.StateDir, dcsstate.KnownStateFormat},
+		{n.stateDir, n.cfg.StateDir, knownstate.Format},
 		{n.stateDir, n.cfg.StateDir, failsafe.VoterFormat},
 		{n.stateDir, n.cfg.StateDir, failsafe.PeersFormat},
 		{n.deps.DataDisk, "the data directory", failsafe.DisconnectFormat},

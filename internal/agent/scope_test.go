@@ -8,10 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
@@ -118,7 +118,7 @@ func TestFormerMemberStartsIndependentCluster(t *testing.T) {
 	inFailsafeCluster(t, func(t *testing.T, b *bubble) {
 		former := b.leader()
 		shutDown(t, former)
-		require.NoError(t, os.Remove(filepath.Join(former.stateDir, dcsstate.KnownStateFile)))
+		require.NoError(t, os.Remove(filepath.Join(former.stateDir, knownstate.File)))
 		b.startInScope(former, "copy")
 		b.until("the member accepts writes", time.Minute, func() bool { return former.node.Report().Writable })
 	})

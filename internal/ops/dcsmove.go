@@ -22,7 +22,7 @@ type DCSMove struct {
 	APIURL  string // of the member
 
 	From Cluster
-	// To is the new DCS. If that is embedded and has not been created yet, a read fails at once.
+	// To is the new DCS. If that is embedded and has not been created yet, a read fails.
 	To           Cluster
 	ToKind       string // the name of the new DCS's section in the configuration file, such as "etcd3"
 	ToEmbedded   bool
@@ -193,9 +193,15 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the new DCS: %w", err)
 	}
-	from, err := m.pause(ctx)
+	from, err := Read(ctx, m.From)
 	if err != nil {
-		return err
+		return fmt.Errorf("the current DCS: %w", err)
+	}
+	if !from.Config.Pause {
+		if err := SetPaused(ctx, m.From, true, m.Author); err != nil {
+			return err
+		}
+		m.report("Success: cluster management is paused")
 	}
 	err = Retry(ctx, m.Host, 2*from.Config.TTL+DCSTimeout, func() (err error) {
 		if from, err = Read(ctx, m.From); err != nil {
@@ -212,19 +218,6 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 		}
 	}
 	return m.markMoved(ctx, from)
-}
-
-// pause pauses the cluster in the previous DCS, and returns its state before that.
-func (m DCSMove) pause(ctx context.Context) (State, error) {
-	from, err := Read(ctx, m.From)
-	if err != nil || from.Config.Pause {
-		return from, err
-	}
-	if err := writeSetting(ctx, m.From, from, m.Author, "pause", true); err != nil {
-		return from, fmt.Errorf("pause the cluster: %w", err)
-	}
-	m.report("Success: cluster management is paused")
-	return from, nil
 }
 
 // checkFrozen returns an error unless the member holds a lease that cannot expire, and no other member is about to

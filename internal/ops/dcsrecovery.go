@@ -108,6 +108,9 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 				"stop it first", m.Name)
 		}
 	}
+	if ctx.Err() != nil {
+		return plan, unchanged(api.ErrUnavailable, "%w", ctx.Err())
+	}
 
 	for _, name := range r.Lost {
 		isWitness := slices.ContainsFunc(voters, func(m EtcdMember) bool { return m.Name == name && m.Witness })
@@ -146,6 +149,9 @@ func CheckEtcdOff(ctx context.Context, h Host, members []EtcdMember) error {
 				return unchanged(api.ErrRejected, "%s is not off: %s accepts connections; stop it first", m.Name, url)
 			}
 		}
+	}
+	if ctx.Err() != nil { // A canceled attempt to connect does not show that nothing listens.
+		return unchanged(api.ErrUnavailable, "%w", ctx.Err())
 	}
 	return nil
 }
@@ -265,8 +271,7 @@ func (r DCSRecovery) suspendFailsafe(ctx context.Context, s State) error {
 		Operation: cluster.NewOperation(cluster.KindDCSRecovery, s.DCSRecovery.Key, r.Author, r.Host.Now()),
 		Member:    r.Member,
 	}
-	return writeSetting(ctx, r.Cluster, s, r.Author, "failsafe_mode", false,
-		dcs.Put(cluster.KeyDCSRecovery, cluster.EncodeOperation(record)))
+	return r.setFailsafeMode(ctx, s, false, dcs.Put(cluster.KeyDCSRecovery, cluster.EncodeOperation(record)))
 }
 
 // resumeFailsafe turns failsafe_mode on again if this or an earlier attempt has turned it off.
@@ -275,5 +280,11 @@ func (r DCSRecovery) resumeFailsafe(ctx context.Context) error {
 	if err != nil || !s.DCSRecovery.Present {
 		return err
 	}
-	return writeSetting(ctx, r.Cluster, s, r.Author, "failsafe_mode", true, dcs.Delete(cluster.KeyDCSRecovery))
+	return r.setFailsafeMode(ctx, s, true, dcs.Delete(cluster.KeyDCSRecovery))
+}
+
+func (r DCSRecovery) setFailsafeMode(ctx context.Context, s State, on bool, record dcs.Op) error {
+	change := ConfigChange{Patch: map[string]any{"failsafe_mode": on}, Author: r.Author, With: []dcs.Op{record}}
+	_, err := WriteConfig(ctx, r.Cluster, s.Config, change)
+	return err
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -17,18 +16,12 @@ import (
 	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
-	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// KnownStateFile holds a knownState in the state directory.
-const KnownStateFile = "dcs-state.json"
-
-// KnownStateFormat is the format of KnownStateFile. Its version must also change with that of the lease record.
-var KnownStateFormat = versioned.Format{Name: KnownStateFile, Version: 1}
-
-// memberRetention is how long a member's key must be absent before the member is dropped from knownState.Members.
+// memberRetention is how long a member's key must be absent before the member is dropped from State.Members.
 const memberRetention = time.Hour
 
 // trackedKeys are the permanent keys that decide durability and elections.
@@ -37,36 +30,7 @@ var trackedKeys = []string{
 	cluster.KeyUpgrade,
 }
 
-// knownState is this member's copy of the newest DCS content that it has read. The lease record dates it.
-type knownState struct {
-	Scope    string            `json:"scope"`
-	SystemID string            `json:"system_id"`
-	Lease    lease.Record      `json:"lease,omitzero"`
-	Keys     map[string]string `json:"keys"`              // the values of trackedKeys; an absent key has no entry
-	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
-
-	// PatroniLed reports whether the last leader ran Patroni, so that Lease is obsolete.
-	PatroniLed bool `json:"patroni_led,omitempty"`
-	// MembersComplete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that
-	// may have been restored.
-	MembersComplete bool `json:"members_complete,omitempty"`
-}
-
-// SavedSnapshot returns the keys in the contents of a KnownStateFile. It is empty if they are unreadable.
-func SavedSnapshot(contents []byte) dcs.Snapshot {
-	var state knownState
-	_ = KnownStateFormat.Unmarshal(contents, &state)
-	return state.snapshot()
-}
-
-func (s *knownState) snapshot() (snap dcs.Snapshot) {
-	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
-		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: []byte(s.Keys[key]), Version: 1})
-	}
-	return snap
-}
-
-// Tracker maintains the knownState and saves it in the background.
+// Tracker maintains the knownstate.State and saves it in the background.
 //
 // It does not save every renewal. It saves a change of content, and again at the next stamp, so that the saved stamp
 // is greater than that of any backup that lacks the change.
@@ -76,7 +40,7 @@ type Tracker struct {
 	log  *slog.Logger
 	disk component.Disk
 
-	knownState
+	knownstate.State
 
 	memberLastSeenAt map[string]time.Duration // by member: when its key was last present
 	lastChangeStamp  lease.Stamp              // the stamp of the last change, until a greater one has been saved
@@ -98,19 +62,19 @@ func newTracker(env component.Env) *Tracker {
 
 // Load reads the state that an earlier process saved. Without a usable file the member starts with no state.
 func (t *Tracker) Load() {
-	b, err := t.disk.Load(KnownStateFile)
+	b, err := t.disk.Load(knownstate.File)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	var state knownState
+	var state knownstate.State
 	if err == nil {
-		err = KnownStateFormat.Unmarshal(b, &state)
+		err = knownstate.Format.Unmarshal(b, &state)
 	}
 	if err != nil {
-		t.log.Warn("ignoring unreadable copy of the DCS state", "file", KnownStateFile, "error", err)
+		t.log.Warn("ignoring unreadable copy of the DCS state", "file", knownstate.File, "error", err)
 		return
 	}
-	t.knownState = state
+	t.State = state
 	if t.isFromAnotherScope() {
 		t.log.Warn("scope has changed since the agent last ran", "scope", t.self.Scope, "saved_scope", t.Scope)
 	}
@@ -127,7 +91,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 		return // The DCS is empty or the cluster is being created. The last state remains the newest.
 	}
 	if c.Initialize.Valid() && c.Initialize.SystemID != t.SystemID {
-		t.knownState = knownState{SystemID: c.Initialize.SystemID}
+		t.State = knownstate.State{SystemID: c.Initialize.SystemID}
 	}
 	changed := t.Scope != t.self.Scope
 	t.Scope = t.self.Scope
@@ -158,7 +122,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 // that the new cluster supersedes the copies of the other members.
 func (t *Tracker) Forget() {
 	t.dirty = t.dirty || t.SystemID != ""
-	t.knownState = knownState{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
+	t.State = knownstate.State{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
 }
 
 // SetHasClusterData sets whether the local data directory is still that of the cluster in the copy. Only then does this
@@ -284,14 +248,14 @@ func (t *Tracker) Save(ctx context.Context) {
 		defer func() { t.saving = false }()
 		for t.dirty {
 			t.dirty = false
-			b, err := KnownStateFormat.Marshal(t.knownState)
+			b, err := knownstate.Format.Marshal(t.State)
 			if err == nil {
-				err = t.disk.Save(ctx, KnownStateFile, b)
+				err = t.disk.Save(ctx, knownstate.File, b)
 			}
 			if err != nil {
 				t.dirty = true
-				t.log.Log(ctx, t.logLimiter.Level(KnownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
-					"file", KnownStateFile, "error", err)
+				t.log.Log(ctx, t.logLimiter.Level(knownstate.File, t.host.Now()), "failed to save the copy of the DCS state",
+					"file", knownstate.File, "error", err)
 				return
 			}
 		}

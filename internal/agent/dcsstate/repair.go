@@ -17,16 +17,6 @@ import (
 // A member whose copy is newer writes that copy back before it uses anything that it has read (rule R16), so all other rules
 // can assume that the DCS never goes backwards.
 
-// SupersedeTxn returns the transaction that begins a new incarnation with the lease record in snap. Members of an
-// abandoned majority then accept this DCS, however many leaders they have had since. The holder keeps its lease.
-func SupersedeTxn(snap dcs.Snapshot) (dcs.Txn, error) {
-	record, err := storedRecord(snap)
-	if err != nil {
-		return dcs.Txn{}, err
-	}
-	return replaceRecordTxn(snap, record.WithNewIncarnation())
-}
-
 func storedRecord(snap dcs.Snapshot) (lease.Record, error) {
 	item, _ := snap.Item(lease.KeyLease)
 	return lease.ParseRecord(item.Value)
@@ -97,7 +87,7 @@ func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 
 // isRequest reports whether the copy of a key is something that an operator can withdraw.
 func (t *Tracker) isRequest(key string) bool {
-	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.snapshot()).Upgrade.Cancelable()
+	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.Snapshot()).Upgrade.Cancelable()
 }
 
 // outdatedKeyOps returns the changes to the keys in snap, which are as old as its lease record, stored.

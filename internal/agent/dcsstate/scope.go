@@ -3,6 +3,7 @@ package dcsstate
 import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/knownstate"
 )
 
 // A member can be restarted under another scope. Its saved state then describes other keys than the ones that it reads.
@@ -40,6 +41,6 @@ func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local dynconfig.Dynamic
 	startsStandbyCluster := config.StandbyCluster && !wasStandbyCluster
 	if c.Initialize.Valid() || startsStandbyCluster {
 		t.log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)
-		t.knownState = knownState{}
+		t.State = knownstate.State{}
 	}
 }

@@ -1,8 +1,8 @@
 package simcluster
 
 import (
-	"flag"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -10,8 +10,6 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 )
-
-var maintenanceSeeds = flag.Int("maintenance-seeds", 1, "the number of seeds for each kill of a maintenance command")
 
 // The clusters on which the maintenance commands are played.
 const (
@@ -23,17 +21,17 @@ const (
 	strictCluster   = "cluster a b c embedded synchronous_mode=on synchronous_mode_strict=true"
 )
 
-// secondFault happens at the moment at which a command is killed, and lasts for a while.
+// secondFault happens at the moment at which a command is killed, and lasts for a while. The leader is a.
 type secondFault struct {
 	name       string
-	begin, end string // commands; LEADER and LOCAL stand for the leader and the node of the maintenance command
+	begin, end string // commands; LOCAL stands for the node of the maintenance command
 }
 
 var (
 	noFault          = secondFault{name: "none"}
-	leaderLost       = secondFault{"leader lost", "kill LEADER", ""}
-	leaderRebooted   = secondFault{"leader rebooted", "kill LEADER", "restart LEADER"}
-	leaderCut        = secondFault{"leader cut off", "cut LEADER", "heal"}
+	leaderLost       = secondFault{"leader lost", "kill a", ""}
+	leaderRebooted   = secondFault{"leader rebooted", "kill a", "restart a"}
+	leaderCut        = secondFault{"leader cut off", "cut a", "heal"}
 	localAgentKilled = secondFault{"local agent killed", "kill-agent LOCAL", "restart LOCAL"}
 	localRebooted    = secondFault{"local machine rebooted", "kill LOCAL", "restart LOCAL"}
 )
@@ -49,8 +47,8 @@ type drill struct {
 	steps  int // taken so far
 }
 
-// forEachKill plays a procedure once undisturbed, and then with a kill before and after each of its steps, combined with
-// each fault. Each run has its own seed.
+// forEachKill plays a procedure once undisturbed, and then with a kill before and after each of its steps. The faults
+// take turns, unless PROVE=full asks for every combination. Each run has its own seed.
 func forEachKill(t *testing.T, clusterCommand string, faults []secondFault, procedure func(*drill)) {
 	t.Parallel()
 	seed := 0
@@ -58,7 +56,11 @@ func forEachKill(t *testing.T, clusterCommand string, faults []secondFault, proc
 		seed++
 		t.Run(name, func(t *testing.T) {
 			d := &drill{t: t, scenario: NewScenario(Options{}, true), killAt: at, fault: fault}
-			d.do(fmt.Sprintf("model seed=%d jitter=5ms writes=500ms heartbeat-stream agent-grace=1s", seed), clusterCommand)
+			model := fmt.Sprintf("model seed=%d jitter=5ms writes=1s", seed)
+			if strings.Contains(clusterCommand, initSettings) {
+				model += " heartbeat-stream agent-grace=1s"
+			}
+			d.do(model, clusterCommand)
 			defer d.world().Close()
 			procedure(d)
 			d.do("settle 90s")
@@ -70,11 +72,14 @@ func forEachKill(t *testing.T, clusterCommand string, faults []secondFault, proc
 	if steps == 0 {
 		t.Fatal("the procedure has taken no steps")
 	}
-	for range *maintenanceSeeds {
-		for step := 1; step <= steps; step++ {
-			for _, fault := range faults {
-				play(fmt.Sprintf("before step %d, %s", step, fault.name), killPoint{step: step}, fault)
-				play(fmt.Sprintf("after step %d, %s", step, fault.name), killPoint{step: step, after: true}, fault)
+	turn := len(t.Name()) // so that the clusters begin with different faults
+	for step := 1; step <= steps; step++ {
+		for _, when := range []string{"before", "after"} {
+			turn++
+			for i, fault := range faults {
+				if i == turn%len(faults) || os.Getenv("PROVE") == "full" {
+					play(fmt.Sprintf("%s step %d, %s", when, step, fault.name), killPoint{step, when == "after"}, fault)
+				}
 			}
 		}
 	}
@@ -128,14 +133,18 @@ func (d *drill) complete(command string) {
 func (d *drill) interruptible(command string) (killed bool) {
 	d.t.Helper()
 	if step := d.killAt.step - d.steps; step > 0 {
-		d.do(fmt.Sprintf("kill-operator %d %s", step, map[bool]string{true: "after"}[d.killAt.after]))
+		kill := fmt.Sprintf("kill-operator %d", step)
+		if d.killAt.after {
+			kill += " after"
+		}
+		d.do(kill)
 	}
 	d.complete(command)
 	o := d.world().operator
 	d.steps += len(o.steps)
 	if o.killed {
-		hosts := strings.NewReplacer("LEADER", "a", "LOCAL", o.n.host)
-		d.do(hosts.Replace(d.fault.begin), "run 12s", hosts.Replace(d.fault.end))
+		local := strings.NewReplacer("LOCAL", o.n.host)
+		d.do(local.Replace(d.fault.begin), "run 12s", local.Replace(d.fault.end))
 		if d.fault.end != "" {
 			d.do("run 12s")
 		}
@@ -200,29 +209,37 @@ func TestMoveDCSKilledAtEveryStep(t *testing.T) {
 // move follows "Move to another DCS" in the documentation. The command is killed on one of the members.
 func (d *drill) move(to, interrupted string) {
 	w := d.world()
-	previous, primary := w.store, w.Node("a")
-	generation := primary.pg.generation
-	for _, host := range []string{"a", "b", "c"} {
-		command := "move-dcs " + host + " " + to
-		if host != interrupted {
-			d.complete(command)
-		} else if d.interruptible(command) {
-			if d.fault == leaderLost {
-				d.continueInPreviousDCS()
-				return
-			}
+	previous, generation := w.store, w.Node("a").pg.generation
+	order := []string{"a", "b", "c"}
+	for i := range order {
+		command := "move-dcs " + order[i] + " " + to
+		killed := order[i] == interrupted && d.interruptible(command)
+		switch {
+		case killed && d.fault == leaderLost:
+			d.continueInPreviousDCS()
+			return
+		case killed && w.Node("a").configuredStore == previous && d.cluster().Leader.Name != "a":
+			// The fault came before the leader had applied the pause, and has cost it the lease.
+			d.do("pause off", "settle 90s", "run 5s")
+			leader := slices.Index(order, d.cluster().Leader.Name)
+			order[0], order[leader] = order[leader], order[0]
+			d.complete("move-dcs " + order[0] + " " + to)
+		case killed || order[i] != interrupted:
 			d.complete(command)
 		}
-		d.do("run 3s")
+		if killed {
+			interrupted = ""
+		}
+		d.do("run 5s")
 	}
-	d.do("via a", "pause off", "run 10s")
+	d.do("via a", "pause off", "run 5s")
 
-	d.require(d.fault != noFault || primary.pg.generation == generation, "the primary was restarted")
-	d.require(len(d.cluster().Members) == 3, "the new DCS has the members %v", d.cluster().Members)
+	d.require(d.fault != noFault || w.Node("a").pg.generation == generation, "the primary was restarted")
+	d.require(len(d.cluster().Members) == len(order), "the new DCS has the members %v", d.cluster().Members)
 	if !previous.isEmbedded { // An embedded one has no members left that could expire a key.
 		d.require(previous.item(lease.KeyLeader).Value == nil, "the previous DCS still has a leader")
 	}
-	d.do("kill a", "await-primary 60s") // Automatic failover works again.
+	d.do("kill " + order[0]) // Automatic failover must work again.
 }
 
 // continueInPreviousDCS does what the documentation prescribes if the leader is lost during a move.

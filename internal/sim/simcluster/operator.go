@@ -186,8 +186,8 @@ func (c operatorAccess) Ask(ctx context.Context, members []cluster.Member) (resu
 		call, cancel := c.o.host.Within(ctx, timeout)
 		status, err := peers{c.o.agent}.Status(call, m.APIURL)
 		cancel()
-		if err != nil { // The response may have been lost.
-			status = api.Status{}
+		if err != nil {
+			status = api.Status{} // The model fills it in even if the response is lost.
 		}
 		results = append(results, api.PollResult{Member: m.Name, Status: status, Err: err})
 	}

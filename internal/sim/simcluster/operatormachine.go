@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -82,7 +82,7 @@ func (m *operatorMachine) LastKnownKeys(context.Context) dcs.Snapshot {
 	if n.agent != nil && len(n.agent.node.Report().Snapshot.Items) > 0 {
 		return n.agent.node.Report().Snapshot
 	}
-	return dcsstate.SavedSnapshot(n.stateFiles[dcsstate.KnownStateFile])
+	return knownstate.SavedSnapshot(n.stateFiles[knownstate.File])
 }
 
 func (m *operatorMachine) RestartAsOnlyVoter(context.Context) error {

@@ -16,12 +16,11 @@ import (
 // store models the DCS: a linearizable map of versioned keys, with sessions. Every request is applied atomically.
 // Delays and losses are part of the network model.
 type store struct {
-	w            *World
-	items        []dcs.Item // sorted by key; copied on write, so a snapshot is a slice header
-	revision     dcs.Version
-	sessions     map[string]*session
-	sessionCount int
-	allSessions  map[string]*session // including those that have expired
+	w           *World
+	items       []dcs.Item // sorted by key; copied on write, so a snapshot is a slice header
+	revision    dcs.Version
+	sessions    map[string]*session
+	allSessions map[string]*session // including those that have expired
 
 	isEmbedded  bool // it is available only while World.raft has a leader
 	isAbandoned bool // a member has moved from it to another DCS, and the move has not been aborted
@@ -108,8 +107,8 @@ func (s *store) apply(op dcs.Op) {
 }
 
 func (s *store) openSession(n *Node, ttl time.Duration, patroni bool) *session {
-	s.sessionCount++
-	se := &session{id: "s" + strconv.Itoa(s.sessionCount), ttl: ttl, host: n, isPatroni: patroni}
+	s.w.sessionCount++
+	se := &session{id: "s" + strconv.Itoa(s.w.sessionCount), ttl: ttl, host: n, isPatroni: patroni}
 	s.sessions[se.id] = se
 	s.allSessions[se.id] = se
 	s.renewSession(se)
@@ -328,7 +327,7 @@ func (s *storeSession) TTL() time.Duration { return s.session.ttl }
 func (s *storeSession) Renew(ctx context.Context) error {
 	s.store.a.checkYields("Session.Renew")
 	s.store.lastRenewalSentAt = s.store.a.n.clock()
-	return s.store.call(ctx, func() dcsReply { return dcsReply{err: s.store.a.w.store.renewSessionByID(s.session.id)} }).err
+	return s.store.call(ctx, func() dcsReply { return dcsReply{err: s.store.dcs.renewSessionByID(s.session.id)} }).err
 }
 
 func (s *storeSession) Renewed() (ago time.Duration, ok bool) { return 0, false }

@@ -90,6 +90,7 @@ type World struct {
 	appliedExemptions   map[Exemption]bool
 	oracle              oracle
 	writeHistory        writeHistory
+	sessionCount        int // of all DCSs, so that a session ID is unique among them
 	systemIDCount       uint64
 	haLoopsHeld         bool
 	standbyClusterSince time.Duration   // when the cluster became a standby cluster, or 0
