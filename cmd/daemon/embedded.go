@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/detach"
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
@@ -67,7 +68,7 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 	defer cancel()
 	if pid, ok := fence.FindPostmaster(d.config.PostgreSQL.DataDir); ok && !d.config.IsWitness() {
 		d.log.Warn("stopping PostgreSQL because this member was removed from the cluster", "pid", pid)
-		if err := signalAndWait(ctx, pid, syscall.SIGINT); err != nil { // a fast shutdown
+		if err := detach.SignalAndWait(ctx, pid, syscall.SIGINT); err != nil { // a fast shutdown
 			return fmt.Errorf("stop PostgreSQL (PID %d): %w", pid, err)
 		}
 	}

@@ -76,7 +76,6 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			return rest.NewClient(o), err
 		},
 		AdminConfig: adminConfig,
-		DetachAgent: detachAgent,
 		OpenDCS:     o.openClientStore,
 	}
 	if f, ok := out.(*os.File); ok {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -60,7 +59,7 @@ func (a access) Commit(ctx context.Context, txn dcs.Txn) error {
 
 // Ask implements ops.Cluster.
 func (a access) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
-	return a.poll(ctx, members)
+	return a.rest.Poll(ctx, members)
 }
 
 // hasDCS reports whether the client has direct access to the DCS. Without it, the client cannot write to the DCS, and
@@ -228,22 +227,6 @@ func leaderFirst(c cluster.Cluster) (members []cluster.Member) {
 		}
 	}
 	return members
-}
-
-// poll queries the members concurrently and returns their statuses in the same order.
-func (c *Client) poll(ctx context.Context, members []cluster.Member) []api.PollResult {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	results := make([]api.PollResult, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() {
-			status, err := c.rest.Status(ctx, m.APIURL)
-			results[i] = api.PollResult{Member: m.Name, Status: status, Err: err}
-		})
-	}
-	wg.Wait()
-	return results
 }
 
 // response is a member's response to a request.

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -69,7 +70,7 @@ func New(c Config) (*Client, error) {
 	}
 	c.Members = slices.Clone(c.Members)
 	if c.Author == "" {
-		c.Author = defaultAuthor()
+		c.Author = ops.DefaultAuthor()
 	}
 	if c.TLS == nil {
 		c.TLS = &tls.Config{}

@@ -50,7 +50,7 @@ func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, er
 	if len(members) == 0 {
 		return nil, newError(ErrRejected, "cluster %s has no members; check its name", status.Cluster)
 	}
-	results := c.poll(ctx, members)
+	results := c.rest.Poll(ctx, members)
 	for _, r := range results {
 		if !errors.Is(r.Err, rest.ErrNoStatus) {
 			continue

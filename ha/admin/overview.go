@@ -31,7 +31,7 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	}
 	s := status.state()
 	members := s.KnownMembers(s.Config.FailsafeMode)
-	results := c.poll(ctx, members)
+	results := c.rest.Poll(ctx, members)
 	if o.History {
 		c.addEvents(ctx, members, results)
 	}

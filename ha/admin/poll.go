@@ -50,7 +50,7 @@ func (c *Client) Poll(ctx context.Context, members ...Member) []LiveStatus {
 		records[i] = cluster.Member{Name: m.Name, APIURL: m.APIURL}
 	}
 	statuses := make([]LiveStatus, len(members))
-	for i, result := range c.poll(ctx, records) {
+	for i, result := range c.rest.Poll(ctx, records) {
 		statuses[i] = newLiveStatus(result)
 	}
 	return statuses

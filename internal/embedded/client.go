@@ -7,8 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -198,4 +201,23 @@ func (c *Client) SaveSnapshot(ctx context.Context, path string) error {
 		return fmt.Errorf("save a snapshot of the embedded etcd: %w", err)
 	}
 	return nil
+}
+
+// ReadKeys returns the cluster's keys, like a read of the store from OpenStore. It is for a client whose certificate is
+// not in a file.
+func (c *Client) ReadKeys(ctx context.Context) (dcs.Snapshot, error) {
+	prefix := c.config.Prefix + "/"
+	response, err := c.Get(ctx, prefix, clientv3.WithPrefix())
+	if err != nil {
+		return dcs.Snapshot{}, err
+	}
+	var snapshot dcs.Snapshot
+	for _, kv := range response.Kvs {
+		item := dcs.Item{Key: strings.TrimPrefix(string(kv.Key), prefix), Value: kv.Value, Version: dcs.Version(kv.ModRevision)}
+		if kv.Lease != 0 {
+			item.Session = strconv.FormatInt(kv.Lease, 16)
+		}
+		snapshot.Items = append(snapshot.Items, item)
+	}
+	return snapshot, nil
 }

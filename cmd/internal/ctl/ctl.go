@@ -45,8 +45,6 @@ type Env struct {
 	NewClient  func(c *config.Config) (*rest.Client, error)
 	// AdminConfig returns the credentials and TLS settings of the file's ctl section.
 	AdminConfig func(c *config.Config) (admin.Config, error)
-	// DetachAgent makes the agent of the local member exit as `pgregent detach` does, if it is running.
-	DetachAgent func(ctx context.Context, c *config.Config) (pid int, err error)
 	// CustomSections are the configuration sections that a custom build adds.
 	CustomSections []configfile.CustomSection
 }
@@ -271,7 +269,7 @@ func (s *session) openForChange(ctx context.Context) error {
 	}
 	if s.clusterState.Moved() {
 		s.close()
-		return errMoved
+		return admin.ErrMoved
 	}
 	return nil
 }

@@ -3,12 +3,10 @@ package ctl
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
-	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // dcsCommand returns the command that groups the operations on the DCS itself. patronictl has no equivalent.
@@ -93,18 +91,6 @@ func (a *app) restoreDCS(ctx context.Context, file string, force bool) error {
 			m.DCSAddress())
 	default:
 		a.printOutcome("Success: start %s", m.Name())
-	}
-	return nil
-}
-
-// checkEtcdOff returns an error if the etcd of one of the members is running.
-func checkEtcdOff(ctx context.Context, members embedded.Members) error {
-	for _, m := range members {
-		for _, url := range m.PeerURLs {
-			if isListening(ctx, url) {
-				return fmt.Errorf("%s is not off: %s accepts connections; stop it first", etcdMemberName(m), url)
-			}
-		}
 	}
 	return nil
 }

@@ -1,24 +1,15 @@
 package ctl
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"net"
-	"net/url"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
-	"github.com/pgregent/pgregent/internal/configfile"
 )
 
 // This file supports the commands that act on the member on this machine.
-
-// errExternalDCS is the error of a command that needs the embedded DCS.
-var errExternalDCS = errors.New("the configuration file has no " + configfile.EmbeddedSection + " section; this command is for the embedded DCS")
 
 var errNotLocal = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
 
@@ -60,44 +51,9 @@ func (a *app) confirmWarnings(plan admin.Plan, question, otherwise string) error
 	return a.confirmOrAbort(strings.Join(plan.Warnings, "\n")+"\n"+question, otherwise)
 }
 
-// localSession returns a session for the member on this machine. It does not connect to the DCS.
-func (a *app) localSession() (*session, error) {
-	s, err := a.newSession("")
-	if err == nil && (s.config.Name == "" || a.configFile() == "" || a.dcsURL != "") {
-		err = errNotLocal
-	}
-	return s, err
-}
-
-// isListening reports whether the host and port of a URL accept a connection. Unlike a request, this also detects a
-// process that is stalled or waits for a quorum.
-func isListening(ctx context.Context, address string) bool {
-	u, err := url.Parse(address)
-	if err != nil {
-		return false
-	}
-	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", u.Host)
-	if err != nil {
-		return false
-	}
-	_ = conn.Close()
-	return true
-}
-
-// retry calls f until it returns nil. After the timeout it returns the last error.
-func retry(ctx context.Context, timeout time.Duration, f func() error) error {
-	expired := time.After(timeout)
-	for {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-expired:
-			return fmt.Errorf("timed out after %v: %w", timeout, err)
-		case <-time.After(250 * time.Millisecond):
-		}
+// printSteps prints the steps of a plan for --dry-run.
+func (a *app) printSteps(steps []string) {
+	for _, step := range steps {
+		a.printDryRun("%s", step)
 	}
 }

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
-	"github.com/pgregent/pgregent/internal/embedded"
 )
 
 // memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
@@ -50,9 +48,6 @@ func (a *app) memberListCommand() *cobra.Command {
 	}
 	return c
 }
-
-// etcdMemberName returns the name by which the commands refer to a member. One that has never started has only a URL.
-func etcdMemberName(m embedded.Member) string { return cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")) }
 
 func etcdMemberRow(m embeddeddcs.EtcdMember) []any {
 	kind, vote, state := "data", "voter", "healthy"

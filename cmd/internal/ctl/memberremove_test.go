@@ -1,7 +1,6 @@
 package ctl_test
 
 import (
-	"net/http"
 	"strings"
 	"testing"
 
@@ -35,35 +34,12 @@ func TestMemberRemoveWaitsForKeyOfStoppedMember(t *testing.T) {
 	require.Contains(t, out, "Waiting for")
 }
 
-func TestMemberRemoveRefusals(t *testing.T) {
-	for _, c := range []struct {
-		args, want string
-		arrange    func(*fixture)
-	}{
-		{"pg1 --force", "it is the leader", nil},
-		{"pg2 --force", "it is running", nil},
-		{"PG2 --force", "also that of member pg2", nil},
-		{"pg9 --force", "no record of it", nil},
-		{"pg3", "nothing was changed", nil},
-		{"pg3", "Aborted", func(f *fixture) { f.input = "n\n" }},
-		{"pg3 --force", "no leader", func(f *fixture) { f.commit(dcs.Delete("leader")) }},
-		{"pg3 --force", "paused", func(f *fixture) { f.put("config", `{"pause":true}`) }},
-		{"pg3 --force", "does not run pgregent", func(f *fixture) { f.put("members/pg1", `{"role":"primary"}`) }},
-		{"pg3 --force", "removal of pg4", func(f *fixture) { f.put(cluster.KeyMemberRemoval, `{"format":1,"state":"running","member":"pg4"}`) }},
-		{"pg3 --force", "has rejoined", func(f *fixture) { f.afterRead = func() { f.put("members/pg3", "{}") } }},
-		{"pg3 --force", "still streaming from pg1", func(f *fixture) {
-			f.respond = func(string, string) (int, string) {
-				return http.StatusOK, `{"format":1,"state":"running","replication":[{"application_name":"pg3","state":"streaming"}]}`
-			}
-		}},
-	} {
+func TestMemberRemoveNeedsConfirmation(t *testing.T) {
+	for input, want := range map[string]string{"": "nothing was changed", "n\n": "Aborted"} {
 		f := newFixture(t)
-		if c.arrange != nil {
-			c.arrange(f)
-		}
-		before := f.get(cluster.KeyMemberRemoval)
-		_, err := f.run("member remove " + c.args)
-		require.ErrorContains(t, err, c.want)
-		require.Equal(t, before, f.get(cluster.KeyMemberRemoval), c.want)
+		f.input = input
+		_, err := f.run("member remove pg3")
+		require.ErrorContains(t, err, want)
+		require.Empty(t, f.get(cluster.KeyMemberRemoval))
 	}
 }

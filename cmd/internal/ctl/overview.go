@@ -34,7 +34,7 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 func (s *session) printMemberWarnings(o health.Overview) {
 	a := s.app
 	if s.status.Moved {
-		a.printNote(" "+a.colorize(yellow, "Warning:")+" ", errMoved.Error())
+		a.printNote(" "+a.colorize(yellow, "Warning:")+" ", admin.ErrMoved.Error())
 	}
 	for _, m := range o.Members {
 		if m.Reachable {

@@ -38,7 +38,7 @@ func (a *app) forEachCluster(ctx context.Context, names []string, f func(*sessio
 func (a *app) forEachClusterOrMoved(ctx context.Context, names []string, f func(*session) error) error {
 	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, func(s *session) error {
 		if s.status.Moved && len(s.status.Members) > 0 {
-			return errMoved
+			return admin.ErrMoved
 		}
 		return f(s)
 	})

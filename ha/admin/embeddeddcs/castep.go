@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/fileowner"
 	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -174,7 +175,7 @@ func (m *Member) activateCAChange(ctx context.Context, change caChange, progress
 		}
 	}
 	restarted := false
-	return retry(ctx, caStepTimeout, func() error {
+	return ops.Retry(ctx, ops.SystemHost{}, caStepTimeout, func() error {
 		servers, err := m.inspectServers(ctx, c.state)
 		if err != nil {
 			return err

@@ -8,6 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -15,16 +17,18 @@ import (
 // memberTimeout limits a request that a member serves at once.
 const memberTimeout = 10 * time.Second
 
-// connection is an operation's access to the DCS and to the members' REST APIs.
+// connection is one operation's access to the DCS and to the members' REST APIs. It implements ops.Cluster, but is not
+// safe for concurrent use.
 type connection struct {
-	store dcs.Store
-	rest  *rest.Client
-	state ops.State // as read by connect
+	openDCS func(context.Context) (dcs.Store, error)
+	store   dcs.Store // nil until the DCS has been opened
+	rest    *rest.Client
+	state   ops.State // as read by connect
 }
 
-// connect opens and reads the DCS, with the passwords and certificates that the member has now. It refuses a DCS that the
-// cluster has left.
-func (m *Member) connect(ctx context.Context) (*connection, error) {
+// newConnection returns a connection with the passwords and certificates that the member has now. It opens the DCS when
+// that is first used.
+func (m *Member) newConnection() (*connection, error) {
 	config, err := admin.LoadConfig(m.path, m.options)
 	if err != nil {
 		return nil, err
@@ -33,18 +37,22 @@ func (m *Member) connect(ctx context.Context) (*connection, error) {
 		return nil, newError(admin.ErrNoDCS, "this operation needs the DCS; add a backend for the %s section to "+
 			"LoadOptions.Backends", m.file.DCSSectionName())
 	}
-	opening, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
-	defer cancel()
-	store, err := config.OpenDCS(opening)
+	return &connection{openDCS: config.OpenDCS, rest: rest.NewClient(rest.ClientOptions{Username: config.Username,
+		Password: config.Password, TLS: config.TLS, RequireTLS: config.RequireTLS})}, nil
+}
+
+// connect opens and reads the DCS. It refuses a DCS that the cluster has left.
+func (m *Member) connect(ctx context.Context) (*connection, error) {
+	c, err := m.newConnection()
 	if err != nil {
+		return nil, err
+	}
+	if err := c.open(ctx); err != nil {
 		return nil, classify(admin.ErrUnavailable, err)
 	}
-	c := &connection{store: store, rest: rest.NewClient(rest.ClientOptions{Username: config.Username,
-		Password: config.Password, TLS: config.TLS, RequireTLS: config.RequireTLS})}
-
 	reading, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
-	snapshot, err := store.Read(reading)
+	snapshot, err := c.store.Read(reading)
 	if err != nil {
 		c.close()
 		return nil, newError(admin.ErrUnavailable, "cannot read the DCS: %w", err)
@@ -57,7 +65,47 @@ func (m *Member) connect(ctx context.Context) (*connection, error) {
 	return c, nil
 }
 
+// open opens the DCS unless it is open.
+func (c *connection) open(ctx context.Context) error {
+	if c.store != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	store, err := c.openDCS(ctx)
+	if err == nil {
+		c.store = store
+	}
+	return err
+}
+
+// ReadSnapshot implements ops.Cluster.
+func (c *connection) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+	if err := c.open(ctx); err != nil {
+		return dcs.Snapshot{}, err
+	}
+	return c.store.Read(ctx)
+}
+
+// Commit implements ops.Cluster.
+func (c *connection) Commit(ctx context.Context, txn dcs.Txn) error {
+	if err := c.open(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	_, err := c.store.Commit(ctx, txn)
+	return err
+}
+
+// Ask implements ops.Cluster.
+func (c *connection) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+	return c.rest.Poll(ctx, members)
+}
+
 func (c *connection) close() {
 	c.rest.CloseIdleConnections()
-	_ = c.store.Close()
+	if c.store != nil {
+		_ = c.store.Close()
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // EtcdMember is a member of the embedded DCS.
@@ -65,15 +66,22 @@ func (m *Member) Membership(ctx context.Context) (Membership, error) {
 // etcdMemberName returns the name by which operators refer to a member. One that has never started has only a URL.
 func etcdMemberName(m embedded.Member) string { return cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")) }
 
-// checkEtcdOff returns an error if the etcd of one of the members is running.
-func checkEtcdOff(ctx context.Context, members embedded.Members) error {
+func toOpsMembers(members embedded.Members) (converted []ops.EtcdMember) {
 	for _, m := range members {
-		for _, url := range m.PeerURLs {
-			if isListening(ctx, url) {
-				return newError(admin.ErrRejected, "%s is not off: %s accepts connections; stop it first", etcdMemberName(m), url)
-			}
-		}
+		converted = append(converted, ops.EtcdMember{Name: etcdMemberName(m), PeerURLs: m.PeerURLs, Learner: m.Learner,
+			Witness: m.Witness, Healthy: m.Healthy})
 	}
-	// A canceled attempt to connect does not show that nothing listens.
-	return classify(admin.ErrUnavailable, ctx.Err())
+	return converted
+}
+
+// localEtcd is the member's embedded DCS. It implements ops.Membership and ops.SurvivingMachine.
+type localEtcd struct {
+	member     *Member
+	connection *connection
+}
+
+// EtcdMembers implements ops.Membership and ops.SurvivingMachine.
+func (l localEtcd) EtcdMembers(ctx context.Context) ([]ops.EtcdMember, error) {
+	members, err := embedded.ListMembers(ctx, *l.member.etcd)
+	return toOpsMembers(members), err
 }

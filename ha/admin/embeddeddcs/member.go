@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -105,5 +106,5 @@ func (m *Member) checkStopped(ctx context.Context) error {
 
 // agentListens reports whether the member's REST API accepts connections. A witness has none.
 func (m *Member) agentListens(ctx context.Context) bool {
-	return !m.file.IsWitness() && isListening(ctx, m.file.APIURL())
+	return !m.file.IsWitness() && ops.SystemHost{}.IsListening(ctx, m.file.APIURL())
 }

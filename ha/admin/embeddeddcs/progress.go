@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/ops"
 )
 
 // report sends a step of an operation on the member to progress, unless that is nil.
@@ -13,4 +14,10 @@ func (m *Member) report(progress admin.ProgressFunc, format string, args ...any)
 	if progress != nil {
 		progress(admin.Progress{Member: m.Name(), Message: fmt.Sprintf(format, args...)})
 	}
+}
+
+// operator returns this process as the operator of a multi-step operation.
+func (m *Member) operator(progress admin.ProgressFunc) ops.Operator {
+	return ops.Operator{Host: ops.SystemHost{}, Author: ops.DefaultAuthor(),
+		Progress: func(message string) { m.report(progress, "%s", message) }}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -80,7 +81,7 @@ func (m *Member) partsToRestore(ctx context.Context, b backupFile) (parts Restor
 	parts.DCS = m.etcd != nil && len(b.Snapshot) > 0
 	if parts.DCS {
 		others, _ := embedded.KnownMembers(*m.etcd) // The list may be lost along with the data.
-		if err := checkEtcdOff(ctx, others); err != nil {
+		if err := ops.CheckEtcdOff(ctx, ops.SystemHost{}, toOpsMembers(others)); err != nil {
 			return parts, err
 		}
 	}

@@ -99,7 +99,7 @@ func (m *Member) runningServers(ctx context.Context) (servers []tlsServer, err e
 		return nil, err
 	}
 	defer c.close()
-	err = retry(ctx, ops.DCSTimeout, func() (err error) {
+	err = ops.Retry(ctx, ops.SystemHost{}, ops.DCSTimeout, func() (err error) {
 		servers, err = m.inspectServers(ctx, c.state)
 		return err
 	})

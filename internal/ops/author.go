@@ -1,4 +1,4 @@
-package admin
+package ops
 
 import (
 	"os"
@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// defaultAuthor returns the default of Config.Author.
-func defaultAuthor() string {
+// DefaultAuthor identifies the user and the host of this process, for the records that an operation writes.
+func DefaultAuthor() string {
 	name := "uid " + strconv.Itoa(os.Getuid())
 	if u, err := user.Current(); err == nil {
 		name = u.Username

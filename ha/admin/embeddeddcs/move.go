@@ -1,0 +1,169 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// previousConfigSuffix is appended to the name of the configuration file that a move replaces.
+const previousConfigSuffix = ".before-move"
+
+// MoveOptions configures [Member.Move].
+type MoveOptions struct {
+	// To is the path of a copy of the member's configuration file that has the section of the new DCS. It is required.
+	// Only the settings that a client uses are checked, so make sure that the agent can start with it. If the new DCS is
+	// external, the member must have been opened with its backend.
+	To string
+	// Progress receives the steps of the move.
+	Progress admin.ProgressFunc
+}
+
+// MovePlan is the plan of [Member.Move].
+type MovePlan struct {
+	admin.Plan
+	// BeginsMove reports whether the member is the leader, whose move pauses the cluster and copies its keys. There is no
+	// automatic failover from then until all members have moved and the cluster is resumed.
+	BeginsMove bool
+}
+
+// PlanMove returns the plan of [Member.Move].
+func (m *Member) PlanMove(ctx context.Context, o MoveOptions) (MovePlan, error) {
+	move, machine, err := m.newMove(o)
+	if err != nil {
+		return MovePlan{}, err
+	}
+	defer machine.close()
+	plan, err := move.Plan(ctx)
+	return MovePlan{Plan: admin.Plan{Steps: plan.Steps}, BeginsMove: plan.CopiesKeys}, err
+}
+
+// Move moves the member to another DCS while PostgreSQL keeps running. One of the two may be embedded. Move the leader
+// first, then each other member, and then resume the cluster.
+//
+// It replaces the member's configuration file, keeps the previous one with the suffix ".before-move", and makes the agent
+// exit. The service manager or the caller must start the agent again. m still describes the previous file afterward.
+//
+// If the error wraps [admin.ErrFailed] or [admin.ErrOutcomeUnknown], or the caller is killed, call Move again with the same
+// options. The cluster may be paused until then.
+func (m *Member) Move(ctx context.Context, o MoveOptions) error {
+	move, machine, err := m.newMove(o)
+	if err != nil {
+		return err
+	}
+	defer machine.close()
+	return move.Run(ctx)
+}
+
+func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
+	machine, err := m.loadMove(o)
+	if err != nil {
+		return ops.DCSMove{}, nil, err
+	}
+	if machine.source, err = machine.from.newConnection(); err != nil {
+		return ops.DCSMove{}, nil, err
+	}
+	if machine.destination, err = machine.to.newConnection(); err != nil {
+		return ops.DCSMove{}, nil, fmt.Errorf("%s: %w", o.To, err)
+	}
+	move := ops.DCSMove{
+		Operator:     m.operator(o.Progress),
+		Machine:      machine,
+		Member:       m.Name(),
+		APIURL:       machine.to.file.APIURL(),
+		From:         machine.source,
+		FromEmbedded: machine.from.etcd != nil,
+		To:           machine.destination,
+		ToKind:       machine.to.file.DCSSectionName(),
+		ToEmbedded:   machine.to.etcd != nil,
+	}
+	if move.ToEmbedded {
+		move.To = embeddedDestination{machine.destination, machine.to}
+	}
+	return move, machine, nil
+}
+
+// loadMove reads the configuration files from before and after the move.
+func (m *Member) loadMove(o MoveOptions) (*movingMachine, error) {
+	if err := m.checkLocal(); err != nil {
+		return nil, err
+	}
+	if o.To == "" {
+		return nil, newError(admin.ErrInvalid, "MoveOptions.To is empty; set it to the member's new configuration file")
+	}
+	current, currentErr := os.ReadFile(m.path)
+	next, nextErr := os.ReadFile(o.To)
+	if err := errors.Join(currentErr, nextErr); err != nil {
+		return nil, classify(admin.ErrInvalid, err)
+	}
+	to, err := Open(o.To, m.options)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", o.To, err)
+	}
+	machine := &movingMachine{path: m.path, next: next, from: m, to: to, progress: o.Progress, isReplaced: bytes.Equal(current, next)}
+	if machine.isReplaced {
+		if machine.from, err = Open(m.path+previousConfigSuffix, m.options); err != nil {
+			return nil, newError(admin.ErrInvalid, "%s does not differ from %s", o.To, m.path)
+		}
+	}
+	if err := checkSameMember(machine.from, to); err != nil {
+		return nil, newError(admin.ErrInvalid, "%s: %w", o.To, err)
+	}
+	return machine, nil
+}
+
+func checkSameMember(from, to *Member) error {
+	isSame := from.Name() == to.Name() && from.Cluster() == to.Cluster() && from.file.StateDir() == to.file.StateDir()
+	switch {
+	case from.file.IsWitness() || to.file.IsWitness():
+		return errors.New("a witness does not move; stop it after the members have left the embedded DCS")
+	case !isSame:
+		return errors.New("name, scope and the directories of PostgreSQL must not change")
+	case from.etcd != nil && to.etcd != nil:
+		return errors.New("both files use the embedded DCS")
+	}
+	return nil
+}
+
+// PlanAbortMove returns the plan of [Member.AbortMove].
+func (m *Member) PlanAbortMove(ctx context.Context) (admin.Plan, error) {
+	abort, c, err := m.newMoveAbort()
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	defer c.close()
+	steps, err := abort.Plan(ctx)
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	return admin.Plan{Steps: steps, Warnings: []string{"If a member runs on the new DCS, there can be two primaries."}}, nil
+}
+
+// AbortMove makes the previous DCS usable again after the leader was lost during a move. Call it on a member that has not
+// moved. The cluster stays paused and has no leader, so follow it with a failover, and then resume the cluster.
+//
+// All members that have moved must be off and stay off, or there can be two primaries. AbortMove refuses if one of them
+// accepts a connection, but it knows their addresses only in failsafe mode.
+func (m *Member) AbortMove(ctx context.Context) error {
+	abort, c, err := m.newMoveAbort()
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	return abort.Run(ctx)
+}
+
+func (m *Member) newMoveAbort() (ops.DCSMoveAbort, *connection, error) {
+	if err := m.checkLocal(); err != nil {
+		return ops.DCSMoveAbort{}, nil, err
+	}
+	c, err := m.newConnection()
+	return ops.DCSMoveAbort{Operator: m.operator(nil), From: c}, c, err
+}

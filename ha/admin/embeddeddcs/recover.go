@@ -1,0 +1,161 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/knownstate"
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// RecoverOptions configures [Member.Recover].
+type RecoverOptions struct {
+	// Lost names all other members and witnesses. It is the caller's statement that they are off.
+	Lost []string
+	// Progress receives the steps of the recovery.
+	Progress admin.ProgressFunc
+}
+
+// RecoverResult describes the cluster after a recovery.
+type RecoverResult struct {
+	// CommitsWait reports whether commits wait until a standby has joined, because synchronous_mode_strict is on.
+	CommitsWait bool
+}
+
+// UnconfirmedError reports that [RecoverOptions.Lost] does not name all other members. It wraps [admin.ErrInvalid].
+type UnconfirmedError struct {
+	Members []string // all names that are required, sorted
+
+	err error
+}
+
+// Error returns a message that names the members.
+func (e *UnconfirmedError) Error() string { return e.err.Error() }
+
+// Unwrap returns [admin.ErrInvalid].
+func (e *UnconfirmedError) Unwrap() error { return admin.ErrInvalid }
+
+// PlanRecover returns the plan of [Member.Recover]. Its warnings name the lost members that could not be checked.
+func (m *Member) PlanRecover(ctx context.Context, o RecoverOptions) (admin.Plan, error) {
+	recovery, c, err := m.newRecovery(o)
+	if err != nil {
+		return admin.Plan{}, err
+	}
+	defer c.close()
+	plan, err := recovery.Plan(ctx)
+	return admin.Plan{Steps: plan.Steps, Warnings: plan.Warnings}, publicRecoveryError(err)
+}
+
+// Recover makes the running member the only voter of an embedded DCS that has lost its majority, and then the leader. It
+// returns when the member accepts writes. Commits that have not reached it are lost.
+//
+// The lost machines must be off or otherwise unable to start pgregent. If they run where they cannot reach this member,
+// there can be two primaries. Recover refuses if the DCS has a quorum or a lost member accepts a connection, but it cannot
+// tell a lost machine from a partition.
+//
+// If the error wraps [admin.ErrFailed] or [admin.ErrOutcomeUnknown], or the caller is killed, call Recover again. Until
+// then, failsafe_mode may be off.
+func (m *Member) Recover(ctx context.Context, o RecoverOptions) (RecoverResult, error) {
+	recovery, c, err := m.newRecovery(o)
+	if err != nil {
+		return RecoverResult{}, err
+	}
+	defer c.close()
+	result, err := recovery.Run(ctx)
+	return RecoverResult(result), publicRecoveryError(err)
+}
+
+func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *connection, error) {
+	if err := m.checkLocal(); err != nil {
+		return ops.DCSRecovery{}, nil, err
+	}
+	if err := m.checkMaySurvive(); err != nil {
+		return ops.DCSRecovery{}, nil, fmt.Errorf("cannot recover on %s: %w", m.Name(), err)
+	}
+	c, err := m.newConnection()
+	return ops.DCSRecovery{Operator: m.operator(o.Progress), Cluster: c, Machine: localEtcd{m, c}, Member: m.Name(),
+		APIURL: m.file.APIURL(), Lost: o.Lost}, c, err
+}
+
+func (m *Member) checkMaySurvive() error {
+	switch {
+	case m.etcd == nil:
+		return ErrExternalDCS
+	case m.file.IsWitness():
+		return newError(admin.ErrRejected, "a witness has no data; use a member with PostgreSQL, or restore a backup")
+	case embedded.Removed(*m.etcd):
+		return newError(admin.ErrRejected, "%w, which continues elsewhere; run pgregent member rejoin", embedded.ErrRemoved)
+	}
+	return nil
+}
+
+func publicRecoveryError(err error) error {
+	var unconfirmed *ops.UnconfirmedError
+	if errors.As(err, &unconfirmed) {
+		return &UnconfirmedError{Members: unconfirmed.Members, err: err}
+	}
+	return err
+}
+
+// HasQuorum implements ops.SurvivingMachine.
+func (l localEtcd) HasQuorum(ctx context.Context) bool {
+	client, err := embedded.Dial(ctx, *l.member.etcd)
+	if err == nil {
+		_ = client.Close()
+	}
+	return err == nil
+}
+
+// LastKnownKeys implements ops.SurvivingMachine.
+func (l localEtcd) LastKnownKeys(ctx context.Context) dcs.Snapshot {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	cached, _ := l.connection.rest.DCSSnapshot(ctx, l.member.file.APIURL())
+	if snapshot := cached.Snapshot(); len(snapshot.Items) > 0 {
+		return snapshot
+	}
+	saved, _ := os.ReadFile(filepath.Join(l.member.file.StateDir(), knownstate.File))
+	return knownstate.SavedSnapshot(saved)
+}
+
+// RestartAsOnlyVoter implements ops.SurvivingMachine.
+func (l localEtcd) RestartAsOnlyVoter(ctx context.Context) error {
+	e := *l.member.etcd
+	return seeLog(e, fileowner.Run(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
+}
+
+// CheckOnlyVoter implements ops.SurvivingMachine.
+func (l localEtcd) CheckOnlyVoter(ctx context.Context) error {
+	e := *l.member.etcd
+	client, err := embedded.DialURLs(ctx, e, []string{e.ClientURL()})
+	if err != nil {
+		return seeLog(e, err)
+	}
+	defer func() { _ = client.Close() }()
+	members, err := client.Members(ctx)
+	if err != nil {
+		return seeLog(e, err)
+	}
+	// The saved list decides which endpoints clients use.
+	if known, _ := embedded.KnownMembers(e); len(members) != 1 || len(known) != 1 {
+		return seeLog(e, errors.New("it still has other members"))
+	}
+	return nil
+}
+
+// seeLog adds the path of etcd's log to err, unless that is nil.
+func seeLog(e embedded.Config, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w; see %s", err, e.LogFile())
+}

@@ -1,0 +1,99 @@
+//go:build linux
+
+package embeddeddcs
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// RemoveMemberPlan is the plan of [Member.RemoveMember].
+type RemoveMemberPlan struct {
+	admin.Plan
+	// Vote reports whether the member is in the embedded DCS, as a voter or a learner.
+	Vote bool
+	// Admission reports whether it is not, but is admitted to join it.
+	Admission bool
+	// Slot reports whether the cluster retains a replication slot for it, or will once it has stopped.
+	Slot bool
+}
+
+// PlanRemoveMember returns the plan of [Member.RemoveMember]. If an earlier removal has just taken the member's vote, it
+// waits for up to twice the ttl until the member has stopped.
+func (m *Member) PlanRemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (RemoveMemberPlan, error) {
+	removal, c, err := m.newRemoval(ctx, name, o)
+	if err != nil {
+		return RemoveMemberPlan{}, err
+	}
+	defer c.close()
+	plan, err := removal.Plan(ctx)
+	return RemoveMemberPlan{Plan: admin.Plan{Steps: plan.Steps}, Vote: plan.Vote, Admission: plan.Admission, Slot: plan.Slot}, err
+}
+
+// RemoveMember removes the named member or witness from the embedded DCS, and then drops its replication slot like
+// [admin.Client.RemoveMember]. If it is running, it stops, and it does not start again until it has called
+// [Member.Rejoin]. Its data directory is not touched. After an interruption, a second call continues the removal.
+//
+// The error wraps [admin.ErrRejected] if the member is the leader or may become it, or if the DCS would lose its quorum.
+func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (admin.RemoveMemberResult, error) {
+	removal, c, err := m.newRemoval(ctx, name, o)
+	if err != nil {
+		return admin.RemoveMemberResult{}, err
+	}
+	defer c.close()
+	result, err := removal.Run(ctx)
+	return admin.RemoveMemberResult(result), err
+}
+
+func (m *Member) newRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *connection, error) {
+	switch {
+	case m.etcd == nil:
+		return ops.MemberRemoval{}, nil, ErrExternalDCS
+	case name == "":
+		return ops.MemberRemoval{}, nil, newError(admin.ErrInvalid, "the name of the member to remove is empty")
+	}
+	c, err := m.connect(ctx)
+	return ops.MemberRemoval{Operator: m.operator(o.Progress), Cluster: c, Etcd: localEtcd{m, c}, Member: name}, c, err
+}
+
+// CheckCredentials implements ops.Membership.
+func (l localEtcd) CheckCredentials(name string) error {
+	switch f := l.member.file; {
+	case f.PKI.Dir == "": // The operator's own certificates need no admission.
+	case name == f.Name:
+		return errors.New("its certificate would be refused before the removal is complete; run the command on another member")
+	case f.IsWitness():
+		return errors.New("a witness cannot change the DCS; run the command on a data member")
+	}
+	return nil
+}
+
+// RemoveMember implements ops.Membership.
+func (l localEtcd) RemoveMember(ctx context.Context, name string, check func() error) error {
+	client, err := embedded.Dial(ctx, *l.member.etcd)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	return client.RemoveIf(ctx, name, check)
+}
+
+// IsAdmitted implements ops.Membership.
+func (l localEtcd) IsAdmitted(ctx context.Context, name string) (bool, error) {
+	return embedded.HasAdmission(ctx, *l.member.etcd, name)
+}
+
+// RevokeAdmission implements ops.Membership.
+func (l localEtcd) RevokeAdmission(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	if err := join.ReleaseName(ctx, l.connection.store, name); err != nil {
+		return err
+	}
+	return embedded.Revoke(ctx, *l.member.etcd, name)
+}

@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/internal/ops"
+)
+
+// RemoveMemberOptions configures [Client.RemoveMember].
+type RemoveMemberOptions struct {
+	// Progress receives the steps that take time, such as the wait for the member's key to expire.
+	Progress ProgressFunc
+}
+
+// RemoveMemberResult says what the cluster still has of a member that was removed.
+type RemoveMemberResult struct {
+	// PermanentSlot names the member's replication slot if that is kept, because the setting slots lists it.
+	PermanentSlot string
+	// Synchronous reports whether the member still counts as a synchronous standby, until the leader has replaced it.
+	Synchronous bool
+}
+
+// PlanRemoveMember returns the plan of [Client.RemoveMember]. If the member has just stopped, it waits for up to twice the
+// ttl until the member's key has expired.
+func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (Plan, error) {
+	removal, err := c.newRemoval(ctx, name, o)
+	if err != nil {
+		return Plan{}, err
+	}
+	plan, err := removal.Plan(ctx)
+	return Plan{Steps: plan.Steps}, err
+}
+
+// RemoveMember drops the replication slot of a decommissioned member on all other members, and stops reporting it as
+// missing. It returns when the leader has done so. The member must be stopped, and rejoins the cluster if it is started
+// again. After an interruption, a second call continues the removal.
+//
+// It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
+// because the member would keep its vote. Use Member.RemoveMember of package embeddeddcs there.
+func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
+	removal, err := c.newRemoval(ctx, name, o)
+	if err != nil {
+		return RemoveMemberResult{}, err
+	}
+	result, err := removal.Run(ctx)
+	return RemoveMemberResult(result), err
+}
+
+func (c *Client) newRemoval(ctx context.Context, name string, o RemoveMemberOptions) (ops.MemberRemoval, error) {
+	switch {
+	case name == "":
+		return ops.MemberRemoval{}, newError(ErrInvalid, "the name of the member to remove is empty")
+	case !c.hasDCS():
+		return ops.MemberRemoval{}, ErrNoDCS
+	}
+	operator := ops.Operator{Host: ops.SystemHost{}, Author: c.config.Author, Progress: o.Progress.reportStep}
+	if c.config.Transport != nil {
+		operator.Host = transportHost{client: c}
+	}
+	_, err := c.readForChange(ctx)
+	return ops.MemberRemoval{Operator: operator, Cluster: access{c}, Member: name}, err
+}
+
+// transportHost is the ops.Host of a client that reaches members only through Config.Transport.
+type transportHost struct {
+	ops.SystemHost
+	client *Client
+}
+
+// IsListening implements ops.Host for the URL of a REST API.
+func (h transportHost) IsListening(ctx context.Context, url string) bool {
+	return h.client.Poll(ctx, Member{APIURL: url})[0].Err == nil
+}

@@ -1,0 +1,138 @@
+package ops
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// The simulator plays whole removals, moves and recoveries. The tests here cover the refusals.
+
+// removalFixture is a cluster whose leader pg1 retains a slot for the absent pg3. It implements Cluster and Host.
+type removalFixture struct {
+	t            *testing.T
+	store        dcs.Store
+	now          time.Time
+	streams      []string // the standbys that each member reports
+	beforeCommit func()
+	commits      int
+}
+
+func newRemovalFixture(t *testing.T) *removalFixture {
+	f := &removalFixture{t: t, store: memory.NewServer(dcs.Boottime()).Open("/service/demo"), now: time.Now()}
+	f.put("config", `{"ttl":8,"loop_wait":2,"retry_timeout":3}`)
+	f.put("leader", "pg1")
+	f.put("status", `{"retain_slots":["pg1","pg2","pg3"]}`)
+	f.put("members/pg1", `{"api_url":"http://pg1/patroni","pgregent":"1"}`)
+	f.put("members/pg2", `{"api_url":"http://pg2/patroni","pgregent":"1"}`)
+	return f
+}
+
+func (f *removalFixture) apply(op dcs.Op) {
+	_, err := f.store.Commit(f.t.Context(), dcs.Txn{Then: []dcs.Op{op}})
+	require.NoError(f.t, err)
+}
+
+func (f *removalFixture) put(key, value string) { f.apply(dcs.Put(key, []byte(value))) }
+
+func (f *removalFixture) putRemoval(member string) {
+	operation := cluster.NewOperation(cluster.KindMemberRemoval, cluster.Key{}, "", f.now)
+	f.put(cluster.KeyMemberRemoval, string(cluster.EncodeOperation(cluster.MemberRemoval{Operation: operation, Member: member})))
+}
+
+func (f *removalFixture) removal(member string) MemberRemoval {
+	return MemberRemoval{Operator: Operator{Host: f}, Cluster: f, Member: member}
+}
+
+func (f *removalFixture) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+	return f.store.Read(ctx)
+}
+
+func (f *removalFixture) Commit(ctx context.Context, txn dcs.Txn) error {
+	if f.beforeCommit != nil {
+		f.beforeCommit()
+	}
+	_, err := f.store.Commit(ctx, txn)
+	if err == nil {
+		f.commits++
+	}
+	return err
+}
+
+func (f *removalFixture) Ask(_ context.Context, members []cluster.Member) (results []api.PollResult) {
+	for _, m := range members {
+		results = append(results, api.PollResult{Member: m.Name, Status: api.Status{Streams: f.streams}})
+	}
+	return results
+}
+
+func (f *removalFixture) Now() time.Time { return f.now }
+
+func (f *removalFixture) Sleep(_ context.Context, d time.Duration) error {
+	f.now = f.now.Add(d)
+	return nil
+}
+
+func (f *removalFixture) IsListening(context.Context, string) bool { return true }
+
+func TestMemberRemovalRefusals(t *testing.T) {
+	for _, c := range []struct {
+		member, want string
+		arrange      func(*removalFixture)
+	}{
+		{"pg1", "it is the leader", nil},
+		{"pg2", "it is running", nil},
+		{"PG2", "also that of member pg2", nil},
+		{"pg9", "no record of it", nil},
+		{"pg3", "no leader", func(f *removalFixture) { f.apply(dcs.Delete("leader")) }},
+		{"pg3", "paused", func(f *removalFixture) { f.put("config", `{"pause":true}`) }},
+		{"pg3", "does not run pgregent", func(f *removalFixture) { f.put("members/pg1", `{"role":"primary"}`) }},
+		{"pg3", "removal is in progress", func(f *removalFixture) { f.putRemoval("pg4") }},
+		{"pg3", "switchover", func(f *removalFixture) { f.put("failover", `{"leader":"pg1"}`) }},
+		{"pg3", "embedded DCS", func(f *removalFixture) { f.put(cluster.KeyDCSVoters, "{}") }},
+		{"pg3", "has rejoined", func(f *removalFixture) { f.beforeCommit = func() { f.put("members/pg3", "{}") } }},
+		{"pg3", "still streaming from pg1", func(f *removalFixture) { f.streams = []string{"pg3"} }},
+	} {
+		f := newRemovalFixture(t)
+		if c.arrange != nil {
+			c.arrange(f)
+		}
+		_, err := f.removal(c.member).Run(t.Context())
+		require.ErrorContains(t, err, c.want)
+		require.ErrorIs(t, err, api.ErrRejected, c.want)
+		require.Zero(t, f.commits, c.want)
+	}
+}
+
+func TestRepeatedMemberRemovalWaitsForTheFirst(t *testing.T) {
+	f := newRemovalFixture(t)
+	f.putRemoval("pg3")
+	_, err := f.removal("pg3").Run(t.Context())
+	require.ErrorIs(t, err, api.ErrOutcomeUnknown, "the fixture has no leader that would carry it out")
+	require.Zero(t, f.commits)
+}
+
+func TestNextLeaderKeepsItsVote(t *testing.T) {
+	f := newRemovalFixture(t)
+	check := func(member string) error {
+		s, err := Read(t.Context(), f)
+		require.NoError(t, err)
+		return f.removal(member).checkNotNeeded(s)
+	}
+	require.Error(t, check("pg1"))
+	require.NoError(t, check("pg2"))
+
+	f.put("failover", `{"leader":"pg1"}`)
+	require.Error(t, check("pg2"), "the leader may choose pg2")
+	require.NoError(t, check("witness"))
+
+	f.put("failover", string(cluster.EncodeFailover(cluster.Failover{Leader: "pg1", ScheduledAt: f.now.Add(time.Hour)})))
+	require.NoError(t, check("pg2"))
+}

@@ -1,0 +1,29 @@
+package rest
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+)
+
+// pollTimeout limits a status request, which a member serves from memory.
+const pollTimeout = 2 * time.Second
+
+// Poll queries the members concurrently and returns their statuses in the same order. It waits at most 2 seconds.
+func (c *Client) Poll(ctx context.Context, members []cluster.Member) []api.PollResult {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	results := make([]api.PollResult, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			status, err := c.Status(ctx, m.APIURL)
+			results[i] = api.PollResult{Member: m.Name, Status: status, Err: err}
+		})
+	}
+	wg.Wait()
+	return results
+}
