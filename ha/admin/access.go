@@ -20,7 +20,6 @@ import (
 
 const (
 	memberTimeout = 10 * time.Second // limits a request that a member serves at once
-	statusTimeout = 2 * time.Second  // limits a status request, which a member serves from memory
 	// nextMemberDelay is how long a read through one member may take before the next member is asked as well.
 	nextMemberDelay = 300 * time.Millisecond
 )

@@ -12,10 +12,10 @@ import (
 
 func TestRemoveMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := hatest.Start(t, hatest.Options{Members: []string{"a", "b", "c"}})
+		c := hatest.Start(t, hatest.Options{})
 		leader := c.WaitForLeader()
 		c.WaitForReplicas()
-		gone := map[string]string{"a": "b", "b": "c", "c": "a"}[leader]
+		gone := map[string]string{"pg1": "pg2", "pg2": "pg3", "pg3": "pg1"}[leader]
 		client := c.Admin()
 		var o admin.RemoveMemberOptions
 

@@ -185,6 +185,14 @@ func codeBugs() []codeBug {
 			scenario("dcs_emptied_pause_without_restore.txt")},
 		{"a record that was written back needs no confirmation", "internal/policy/confirmation.go",
 			"case doubt.StateLost && !forced:", "case false:", scenario("dcs_emptied_successor_down.txt")},
+		{"a DCS move does not mark the previous DCS", "internal/ops/dcsmove.go", "return m.markMoved(ctx, from)", "return nil",
+			scenario("move_member_left_behind.txt")},
+		{"a DCS move does not wait for the pause", "internal/ops/dcsmove.go", "case !isLeasePaused || hasUnpausedMember:",
+			"case false && (!isLeasePaused || hasUnpausedMember):", scenario("move_member_left_behind.txt")},
+		{"a DCS recovery does not supersede the lost members", "internal/ops/dcsrecovery.go", "record.WithNewIncarnation().Encode()",
+			"record.Encode()", scenario("recovery_lost_member_knows_more.txt")},
+		{"a DCS recovery forgets failsafe_mode", "internal/ops/dcsrecovery.go", "r.setFailsafeMode(ctx, s, true,",
+			"r.setFailsafeMode(ctx, s, false,", scenario("recovery_killed_failsafe_off.txt")},
 	}
 }
 
