@@ -248,7 +248,11 @@ func (d *drill) continueInPreviousDCS() {
 		d.complete("abort-move b")
 	}
 	if d.cluster().Leader.Name == "" {
-		d.do("failover b", "await-primary 60s")
+		candidate := "b"
+		if d.world().Node("b").PostgresStopped() { // A paused member does not start it after a reboot.
+			candidate = "c"
+		}
+		d.do("failover "+candidate, "await-primary 60s")
 	}
 	d.do("pause off")
 }
@@ -277,6 +281,8 @@ func TestRecoverDCSKilledAtEveryStep(t *testing.T) {
 		// The survivor's etcd and WAL lack two changes of the leader.
 		{"init, outdated replica survives", initCluster, "c", "a b",
 			[]string{"cut c", "failover b", "run 15s", "failover a", "run 15s", "kill a b", "heal"}},
+		// The survivor has been replaced as the leader. The commits since then are lost with the other machines' disks.
+		{"init, outdated leader survives", initCluster, "a", "b c", []string{"cut a", "run 15s", "kill b c", "wipe b c", "heal"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			forEachKill(t, c.cluster, []secondFault{noFault, localAgentKilled, localRebooted}, func(d *drill) {
