@@ -233,7 +233,7 @@ func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cl
 // describeRejectedChange returns the problem of a member that has started with its last working settings, or "". A change
 // that was rejected is no longer pending either.
 func (c *Client) describeRejectedChange(ctx context.Context, before cluster.Member) string {
-	agent := c.poll(ctx, []cluster.Member{before})[0].Status.Pgregent
+	agent := c.rest.Poll(ctx, []cluster.Member{before})[0].Status.Pgregent
 	if agent == nil {
 		return ""
 	}

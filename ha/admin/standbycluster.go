@@ -150,7 +150,7 @@ func pointsToMember(c cluster.Cluster, to dynconfig.Remote) bool {
 // demotionWarnings warns of possible data loss if no remote standby streams from the leader.
 func (c *Client) demotionWarnings(ctx context.Context, s ops.State) []string {
 	leader, _ := s.Member(s.Leader.Name)
-	polled := c.poll(ctx, []cluster.Member{leader})[0]
+	polled := c.rest.Poll(ctx, []cluster.Member{leader})[0]
 	isRemote := func(name string) bool { _, isMember := s.Member(name); return !isMember }
 	if polled.Err != nil || slices.ContainsFunc(polled.Status.Streams, isRemote) {
 		return nil

@@ -88,7 +88,7 @@ func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (L
 
 // pollKnownMembers also polls the members that are only in the failsafe list.
 func (c *Client) pollKnownMembers(ctx context.Context, s ops.State) []api.PollResult {
-	return c.poll(ctx, s.KnownMembers(s.Config.FailsafeMode))
+	return c.rest.Poll(ctx, s.KnownMembers(s.Config.FailsafeMode))
 }
 
 func (p *LeaderChangePlan) setLoss(loss *WALLoss) {
@@ -110,7 +110,7 @@ func (c *Client) unreadySlots(ctx context.Context, s ops.State, f cluster.Failov
 	if len(s.Config.Slots)+len(s.Status.UndeclaredSlots) == 0 {
 		return nil, nil
 	}
-	statuses := c.poll(ctx, s.Members)
+	statuses := c.rest.Poll(ctx, s.Members)
 	_, best := evaluateCandidates(s, f, statuses)
 	next := health.Forecast{Leader: cmp.Or(f.Candidate, best)}
 	if i := slices.IndexFunc(statuses, func(r api.PollResult) bool { return r.Member == next.Leader }); i >= 0 {
@@ -133,7 +133,7 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	}
 	c.addShutdownImpact(ctx, s, request.Failover, &plan)
 
-	statuses := c.poll(ctx, s.Members)
+	statuses := c.rest.Poll(ctx, s.Members)
 	isScheduled := !request.ScheduledAt.IsZero()
 	if why := whyLeaderCannotHandOver(leader, statuses); why != "" && !isScheduled {
 		return plan, newError(ErrRejected, "%s", why)
@@ -188,7 +188,7 @@ func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leader
 	if err := ops.ValidateLeaderChange(request.kind, request.Failover, s.Config.Pause, time.Now()); err != nil {
 		return err
 	}
-	poll := func(members []cluster.Member) []api.PollResult { return c.poll(ctx, members) }
+	poll := func(members []cluster.Member) []api.PollResult { return c.rest.Poll(ctx, members) }
 	if err := ops.CheckLeaderChange(s.Cluster, request.kind, request.Failover, time.Now(), poll); err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func whyLeaderCannotHandOver(leader string, statuses []api.PollResult) string {
 func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate string) bool {
 	m, _ := s.Member(candidate)
 	members := []cluster.Member{m}
-	first := c.poll(ctx, members)[0].Status
+	first := c.rest.Poll(ctx, members)[0].Status
 	if s.Config.StandbyCluster || api.HasReplayed(first.Replayed, first.Received) {
 		return false
 	}
@@ -236,7 +236,7 @@ func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate strin
 			return false
 		case <-time.After(outcomePollInterval):
 		}
-		if c.poll(ctx, members)[0].Status.Replayed > first.Replayed {
+		if c.rest.Poll(ctx, members)[0].Status.Replayed > first.Replayed {
 			return false
 		}
 	}

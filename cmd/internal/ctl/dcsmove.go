@@ -57,7 +57,7 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) err
 			return err
 		}
 		if o.isDryRun {
-			a.printSteps(plan.Steps)
+			a.printSteps(plan.Plan)
 			return nil
 		}
 		if plan.BeginsMove {
@@ -86,7 +86,7 @@ func (a *app) abortMove(ctx context.Context, o actionOptions) error {
 		return err
 	}
 	if o.isDryRun {
-		a.printSteps(plan.Steps)
+		a.printSteps(plan)
 		return nil
 	}
 	if !o.force {

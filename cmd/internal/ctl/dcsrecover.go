@@ -52,7 +52,7 @@ func (a *app) recoverDCS(ctx context.Context, lost []string, o actionOptions) er
 			a.printLine("%s", warning)
 		}
 		if o.isDryRun {
-			a.printSteps(plan.Steps)
+			a.printSteps(plan)
 			return nil
 		}
 		question := fmt.Sprintf("%s becomes the only voter and the leader. Commits that have not reached it are lost.\n"+

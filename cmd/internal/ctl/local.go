@@ -50,10 +50,3 @@ func (a *app) confirmWarnings(plan admin.Plan, question, otherwise string) error
 	}
 	return a.confirmOrAbort(strings.Join(plan.Warnings, "\n")+"\n"+question, otherwise)
 }
-
-// printSteps prints the steps of a plan for --dry-run.
-func (a *app) printSteps(steps []string) {
-	for _, step := range steps {
-		a.printDryRun("%s", step)
-	}
-}

@@ -55,7 +55,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 			return err
 		}
 		if o.isDryRun {
-			a.printSteps(plan.Steps)
+			a.printSteps(plan.Plan)
 			return nil
 		}
 		for _, question := range removalQuestions(plan, name, client.Name()) {
