@@ -28,7 +28,12 @@ func TestMemberRemove(t *testing.T) {
 func TestMemberRemoveWaitsForKeyOfStoppedMember(t *testing.T) {
 	f := newFixture(t)
 	f.put("members/pg3", `{"state":"stopped","api_url":"http://127.0.0.1:1/patroni"}`)
-	f.afterRead = func() { f.commit(dcs.Delete("members/pg3")) }
+	reads := 0
+	f.afterRead = func() {
+		if reads++; reads == 5 { // More reads than the checks need, so the key expires during the wait.
+			f.commit(dcs.Delete("members/pg3"))
+		}
+	}
 	out, err := f.run("member remove pg3 --dry-run")
 	require.NoError(t, err)
 	require.Contains(t, out, "Waiting for")
