@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -48,7 +49,7 @@ func TestSlowCheckpointsAreRefused(t *testing.T) {
 		leader := b.leader()
 		server := leader.fake.Process()
 		err := <-b.requestSlowSwitchover(12 * time.Second)
-		require.ErrorIs(t, err, rest.ErrFailed)
+		require.ErrorIs(t, err, api.ErrFailed)
 		require.ErrorContains(t, err, "primary_stop_timeout")
 		require.ErrorContains(t, leader.node.Restart(t.Context(), rest.RestartRequest{}), "primary_stop_timeout")
 		require.Same(t, server, leader.fake.Process())
@@ -69,7 +70,7 @@ func TestCancelSwitchover(t *testing.T) {
 		}
 		result := b.requestSlowSwitchover(time.Minute)
 		require.Equal(t, http.StatusOK, cancel())
-		require.ErrorIs(t, <-result, rest.ErrFailed)
+		require.ErrorIs(t, <-result, api.ErrFailed)
 		<-time.After(2 * time.Minute)
 		require.True(t, leader.fake.WriteWAL(1))
 		require.Equal(t, http.StatusNotFound, cancel())

@@ -10,12 +10,10 @@ import (
 // Errors that classify a [Refusal], and the error of [Client.Status] for a response without a status. Package api
 // documents them.
 var (
-	ErrInvalid        = api.ErrInvalid
-	ErrRejected       = api.ErrRejected
-	ErrUnavailable    = api.ErrUnavailable
-	ErrFailed         = api.ErrFailed
-	ErrOutcomeUnknown = api.ErrOutcomeUnknown
-	ErrNoStatus       = api.ErrNoStatus
+	ErrInvalid     = api.ErrInvalid
+	ErrRejected    = api.ErrRejected
+	ErrUnavailable = api.ErrUnavailable
+	ErrNoStatus    = api.ErrNoStatus
 )
 
 // failoverErrorResponse returns Patroni's response to a switchover or failover request that ended with err.

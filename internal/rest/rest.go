@@ -53,7 +53,6 @@ type (
 	Phase               = api.Phase
 	Status              = api.Status
 	PgregentStatus      = api.PgregentStatus
-	FailsafeStatus      = api.FailsafeStatus
 	Fence               = api.Fence
 	PollResult          = api.PollResult
 	Overview            = health.Overview
