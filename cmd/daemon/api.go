@@ -18,7 +18,6 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/join"
@@ -149,9 +148,4 @@ func peerOptions(c configfile.Ctl) (rest.ClientOptions, error) {
 		return rest.ClientOptions{}, err
 	}
 	return rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t, RequireTLS: c.RequireTLS}, nil
-}
-
-func adminConfig(c *config.Config) (admin.Config, error) {
-	t, err := c.Ctl.TLS()
-	return admin.Config{Username: c.Ctl.Username, Password: c.Ctl.Password, TLS: t, RequireTLS: c.Ctl.RequireTLS}, err
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/demo"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // Options customizes the program. The zero value is the stock pgregent.
@@ -71,12 +70,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), CustomSections: o.extensionSections(),
 		MemberConfigGlob: "/etc/pgregent/*.yml",
 		UserConfigGlob:   setup.UserConfigGlob(),
-		NewClient: func(c *config.Config) (*rest.Client, error) {
-			o, err := peerOptions(c.Ctl)
-			return rest.NewClient(o), err
-		},
-		AdminConfig: adminConfig,
-		OpenDCS:     o.openClientStore,
+		AdminConfig:      config.AdminConfigFunc(o.openClientStore),
 	}
 	if f, ok := out.(*os.File); ok {
 		env.IsTerminal = term.IsTerminal(int(f.Fd()))

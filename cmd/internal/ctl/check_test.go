@@ -17,7 +17,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // runWithoutCluster runs a command while neither the DCS nor a member is reachable.
@@ -25,9 +24,8 @@ func runWithoutCluster(t *testing.T, args ...string) (string, error) {
 	var out bytes.Buffer
 	env := ctl.Env{
 		In: strings.NewReader(""), Out: &out, Err: &out,
-		Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
-		OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") },
-		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		Environ:     []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") }),
 	}
 	root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	root.AddCommand(ctl.Commands(env, false)...)

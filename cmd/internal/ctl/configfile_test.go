@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // TestDefaultConfigFile checks that a command defaults to the file of the machine's only member, but only if no other
@@ -34,11 +33,10 @@ func TestDefaultConfigFile(t *testing.T) {
 		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
 			MemberConfigGlob: dir + "/*.yml",
 			Environ:          append(environ, "HOME="+home),
-			OpenDCS: func(_ context.Context, c *config.Config) (dcs.Store, error) {
+			AdminConfig: config.AdminConfigFunc(func(_ context.Context, c *config.Config) (dcs.Store, error) {
 				found = c.Scope
 				return nil, wg
-			},
-			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+			}),
 		}, false)...)
 		root.SetArgs(append([]string{"show-config"}, args...))
 		if err := root.ExecuteContext(t.Context()); !errors.Is(err, wg) {

@@ -22,11 +22,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // Env holds the dependencies that the main program provides to the commands.
@@ -41,20 +38,11 @@ type Env struct {
 	UserConfigGlob string
 	// IsTerminal reports whether Out is a terminal, which enables colors and clearing the screen.
 	IsTerminal bool
-	OpenDCS    func(ctx context.Context, c *config.Config) (dcs.Store, error)
-	NewClient  func(c *config.Config) (*rest.Client, error)
-	// AdminConfig returns the credentials and TLS settings of the file's ctl section.
+	// AdminConfig returns the configuration of a client for the cluster that a file describes, with access to its DCS.
 	AdminConfig func(c *config.Config) (admin.Config, error)
 	// CustomSections are the configuration sections that a custom build adds.
 	CustomSections []configfile.CustomSection
 }
-
-// Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
-const (
-	dcsTimeout          = 10 * time.Second
-	memberTimeout       = 10 * time.Second
-	leaderChangeTimeout = 90 * time.Second
-)
 
 // app holds the state of one invocation.
 type app struct {
@@ -203,14 +191,10 @@ func (a *app) getenv(name string) string { return configfile.LookupEnv(a.Environ
 
 // session is a connection to one cluster's DCS and members.
 type session struct {
-	app          *app
-	config       *config.Config
-	admin        *admin.Client
-	status       admin.Status // as of the last read
-	store        dcs.Store
-	client       *rest.Client
-	snap         dcs.Snapshot
-	clusterState cluster.Cluster // decoded from snap
+	app    *app
+	config *config.Config
+	admin  *admin.Client
+	status admin.Status // as of the last read
 }
 
 // openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured
@@ -234,32 +218,16 @@ func (a *app) newSession(name string) (*session, error) {
 		return nil, err
 	}
 	c.Ctl.Insecure = c.Ctl.Insecure || a.insecure
-	s := &session{app: a, config: c}
-	if s.client, err = a.NewClient(c); err != nil {
+	settings, err := a.AdminConfig(c)
+	if err != nil {
 		return nil, err
 	}
-	if s.admin, err = a.newAdmin(c); err != nil {
-		return nil, err
-	}
-	return s, nil
-}
-
-// newAdmin returns a client for the cluster that a configuration file describes.
-func (a *app) newAdmin(c *config.Config) (client *admin.Client, err error) {
-	var settings admin.Config
-	if a.AdminConfig != nil {
-		if settings, err = a.AdminConfig(c); err != nil {
-			return nil, err
-		}
-	}
-	settings.Cluster = c.Scope
 	settings.NoFollowUp = a.patronictlMode
-	settings.EmbeddedDCS = c.Embedded != nil
-	settings.OpenDCS = func(ctx context.Context) (dcs.Store, error) { return a.OpenDCS(ctx, c) }
-	if c.RestAPI.ConnectAddress != "" {
-		settings.Members = []string{c.RestAPI.URL()}
+	client, err := admin.New(settings)
+	if err != nil {
+		return nil, err
 	}
-	return admin.New(settings)
+	return &session{app: a, config: c, admin: client}, nil
 }
 
 // openForChange is like open, but refuses a DCS that the cluster has left.
@@ -267,71 +235,29 @@ func (s *session) openForChange(ctx context.Context) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
-	if s.clusterState.Moved() {
+	if s.status.Moved {
 		s.close()
 		return admin.ErrMoved
 	}
 	return nil
 }
 
+// open reads the cluster for the first time. It closes the session if that fails.
 func (s *session) open(ctx context.Context) error {
-	call, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	store, err := s.app.OpenDCS(call, s.config)
+	err := s.readCluster(ctx)
 	if err != nil {
-		return err
-	}
-	s.store = store
-	if err := s.readCluster(ctx); err != nil {
 		s.close()
-		return err
 	}
-	return nil
+	return err
 }
 
-func (s *session) close() {
-	if s.admin != nil {
-		_ = s.admin.Close()
-	}
-	if s.store != nil {
-		_ = s.store.Close()
-	}
-}
+func (s *session) close() { _ = s.admin.Close() }
 
-// readCluster refreshes the cluster state from the DCS.
+// readCluster refreshes the status from the DCS. After a failure it keeps the previous one.
 func (s *session) readCluster(ctx context.Context) error {
-	if s.admin != nil {
-		status, err := s.admin.Status(ctx)
-		if err == nil {
-			s.setStatus(status)
-		}
-		return err
-	}
-	call, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	snap, err := s.store.Read(call)
-	if err != nil {
-		return fmt.Errorf("cannot read the DCS: %w", err)
-	}
-	s.snap, s.clusterState = snap, cluster.FromSnapshot(snap)
-	return nil
-}
-
-func (s *session) setStatus(status admin.Status) {
-	s.status = status
-	s.snap, s.clusterState = status.Snapshot, cluster.FromSnapshot(status.Snapshot)
-}
-
-// writeKey sets a key if it still has the given version, and otherwise returns the error conflict. The
-// operations in extraOps are part of the same transaction.
-func (s *session) writeKey(ctx context.Context, key string, value []byte, version uint64, conflict error,
-	extraOps ...dcs.Op) error {
-	call, cancel := context.WithTimeout(ctx, dcsTimeout)
-	defer cancel()
-	_, err := s.store.Commit(call, dcs.Txn{If: []dcs.Cond{{Key: key, Version: dcs.Version(version)}},
-		Then: append([]dcs.Op{dcs.Put(key, value)}, extraOps...)})
-	if errors.Is(err, dcs.ErrConflict) {
-		return conflict
+	status, err := s.admin.Status(ctx)
+	if err == nil {
+		s.status = status
 	}
 	return err
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // runAgainstMember runs a command in a cluster whose DCS holds keys and one member b with the given REST API.
@@ -45,9 +44,8 @@ func runAgainstMember(t *testing.T, keys map[string]string, api http.HandlerFunc
 	var out bytes.Buffer
 	root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
-		Environ:   []string{"PATRONICTL_CONFIG_FILE=" + file},
-		OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return store, nil },
-		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		Environ:     []string{"PATRONICTL_CONFIG_FILE=" + file},
+		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return store, nil }),
 	}, false)...)
 	root.SetArgs(args)
 	err = root.ExecuteContext(t.Context())

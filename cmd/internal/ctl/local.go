@@ -1,10 +1,12 @@
 package ctl
 
 import (
+	"context"
 	"errors"
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
 )
@@ -17,7 +19,7 @@ var errNotLocal = errors.New("this command acts on the member on this machine; n
 func (a *app) openMember() (m *embeddeddcs.Member, err error) {
 	err = a.readConfigFile(func(file string) (err error) {
 		m, err = embeddeddcs.Open(file, admin.LoadOptions{
-			Backends: config.Backends(a.CustomSections, a.OpenDCS),
+			Backends: config.Backends(a.CustomSections, a.openDCS),
 			Environ:  append([]string{}, a.Environ...), // never nil, which would select the process's environment
 			DCSURL:   a.dcsURL,
 			Insecure: a.insecure,
@@ -25,6 +27,15 @@ func (a *app) openMember() (m *embeddeddcs.Member, err error) {
 		return err
 	})
 	return m, err
+}
+
+// openDCS opens the DCS that a configuration file describes.
+func (a *app) openDCS(ctx context.Context, c *config.Config) (dcs.Store, error) {
+	settings, err := a.AdminConfig(c)
+	if err != nil {
+		return nil, err
+	}
+	return settings.OpenDCS(ctx)
 }
 
 // localMember is like openMember, but requires the member's own configuration file.

@@ -25,7 +25,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // fixture is a cluster with the leader pg1, the replica pg2, and a retained slot for the absent member pg3.
@@ -101,10 +100,9 @@ func (f *fixture) root(stdout, stderr io.Writer) *cobra.Command {
 	root.AddCommand(ctl.Commands(ctl.Env{
 		In: strings.NewReader(f.input), Out: stdout, Err: stderr, IsTerminal: f.terminal,
 		Environ: append([]string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"}, f.environ...),
-		OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
+		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) {
 			return observedStore{f.server.Open("/service/demo"), f.afterRead}, nil
-		},
-		NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		}),
 	}, false)...)
 	return root
 }

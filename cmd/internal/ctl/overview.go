@@ -1,33 +1,13 @@
 package ctl
 
 import (
-	"context"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/rest"
 )
-
-// fetchStatuses queries the members concurrently and returns their statuses in the same order.
-func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) []rest.PollResult {
-	all := make([]rest.PollResult, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() {
-			call, cancel := context.WithTimeout(ctx, 2*time.Second)
-			defer cancel()
-			st, err := s.client.Status(call, m.APIURL)
-			all[i] = rest.PollResult{Member: m.Name, Status: st, Err: err}
-		})
-	}
-	wg.Wait()
-	return all
-}
 
 // printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
 // that recently left the DCS, and the reason why there is no primary.

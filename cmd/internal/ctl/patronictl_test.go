@@ -26,7 +26,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // recorded is an invocation of the real patronictl on the keys in testdata/clusters.yml, with its result.
@@ -125,14 +124,9 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 	var stdout, stderr bytes.Buffer
 	root := ctl.Patronictl(ctl.Env{
 		In: input, Out: &stdout, Err: &stderr, Environ: append(into(c.Env), "PATH="+os.Getenv("PATH"), "HOME="+dir),
-		OpenDCS: func(_ context.Context, f *config.Config) (dcs.Store, error) {
-			return server.Open("/service/" + f.Scope), nil
-		},
-		AdminConfig: func(*config.Config) (admin.Config, error) {
-			return admin.Config{Username: "op", Password: "secret"}, nil
-		},
-		NewClient: func(*config.Config) (*rest.Client, error) {
-			return rest.NewClient(rest.ClientOptions{Username: "op", Password: "secret"}), nil
+		AdminConfig: func(f *config.Config) (admin.Config, error) {
+			open := func(context.Context) (dcs.Store, error) { return server.Open("/service/" + f.Scope), nil }
+			return admin.Config{Cluster: f.Scope, Username: "op", Password: "secret", OpenDCS: open}, nil
 		},
 	})
 	root.SetOut(&stdout)

@@ -16,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // TestUnusableSettings checks that every way of editing the configuration, as pgregent or as patronictl, rejects
@@ -40,10 +39,10 @@ func TestUnusableSettings(t *testing.T) {
 		var out, errOut bytes.Buffer
 		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &errOut,
 			Environ: []string{"EDITOR=" + editor, "PATH=" + os.Getenv("PATH"), "PATRONICTL_CONFIG_FILE=" + own},
-			OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
+			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) {
 				return server.Open("/service/demo"), nil
-			},
-			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+			}),
+		}
 		root := ctl.Patronictl(env)
 		if !classic {
 			root = &cobra.Command{SilenceUsage: true, SilenceErrors: true}

@@ -95,7 +95,7 @@ func (s *session) refresh(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	s.setStatus(status)
+	s.status = status
 	if status.Cached != nil {
 		s.warnOfCachedCopy(*status.Cached)
 	}

@@ -68,8 +68,9 @@ func TestWithoutStore(t *testing.T) {
 	run := func(open func(context.Context, *config.Config) (dcs.Store, error), address string, args ...string) string {
 		var out bytes.Buffer
 		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, Environ: []string{"PATRONI_SCOPE=demo",
-			"PATRONI_ETCD3_HOST=nowhere", "PATRONI_RESTAPI_CONNECT_ADDRESS=" + address}, OpenDCS: open,
-			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+			"PATRONI_ETCD3_HOST=nowhere", "PATRONI_RESTAPI_CONNECT_ADDRESS=" + address},
+			AdminConfig: config.AdminConfigFunc(open),
+		}
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.SetArgs(args)

@@ -19,7 +19,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // TestDryRunOfMoves checks that a dry run ranks the candidates as the leader would, gives the reasons, and changes
@@ -61,12 +60,10 @@ func TestDryRunOfMoves(t *testing.T) {
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
 			Environ: []string{"PATRONICTL_CONFIG_FILE=" + file},
-			OpenDCS: func(context.Context, *config.Config) (dcs.Store, error) {
+			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) {
 				return server.Open("/service/demo"), nil
-			},
-			NewClient: func(*config.Config) (*rest.Client, error) {
-				return rest.NewClient(rest.ClientOptions{}), nil
-			}}, false)...)
+			}),
+		}, false)...)
 		root.SetArgs(append(args, "--dry-run"))
 		require.NoError(t, root.ExecuteContext(t.Context()))
 		_, text, _ := strings.Cut(out.String(), "\n  ")
@@ -122,9 +119,8 @@ func TestLeaderFailsAfterStoringRequest(t *testing.T) {
 		put("leader", "a")
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard,
-			Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
-			OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return server.Open("/service/demo"), nil },
-			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+			Environ:     []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return server.Open("/service/demo"), nil }),
 		}, false)...)
 		root.SetArgs([]string{"switchover", "--force", "--candidate", candidate})
 		return root.ExecuteContext(t.Context())

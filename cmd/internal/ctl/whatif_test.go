@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // program returns a function that runs commands against a cluster whose leader is pg1, unless statuses has the key
@@ -61,9 +60,9 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 	return func(args ...string) string {
 		var out bytes.Buffer
 		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
-			Environ:   []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
-			OpenDCS:   func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil },
-			NewClient: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+			Environ:     []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil }),
+		}
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.SetArgs(args)

@@ -124,6 +124,7 @@ func (c *cluster) newClient(conf *config.Config, m *member) (*admin.Client, erro
 		return nil, err
 	}
 	settings.Members = []string{m.url()}
+	settings.OpenDCS = nil
 	return admin.New(settings)
 }
 
