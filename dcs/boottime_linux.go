@@ -27,8 +27,8 @@ func (boottimeClock) Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		// CLOCK_BOOTTIME exists since Linux 2.6.39. No deadline can be enforced without a clock, and any substitute
-		// value would be unsafe for either the lease holder or a candidate. Exiting is safe, because the guard keeps
-		// running.
+		// value would be unsafe for either the lease holder or a candidate. Exiting is safe, because the guard, the
+		// separate process that supervises PostgreSQL, still stops a primary whose lease runs out.
 		panic(fmt.Sprintf("dcs: clock_gettime(CLOCK_BOOTTIME): %v", err))
 	}
 	return time.Duration(ts.Nano())
@@ -76,8 +76,8 @@ func newTimerFD(due time.Duration) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "timerfd"), nil
 }
 
-// fireWithGoTimer fires f using package time. That clock stops during suspend and never runs faster than c, which has the
-// final say.
+// fireWithGoTimer fires f using package time. Go's clock stops while the machine is suspended, so the timer can be
+// late. It is never early, because f fires only once the clock c has reached the due time.
 func (c boottimeClock) fireWithGoTimer(f *oneShotTimer, due time.Duration) {
 	stop := make(chan struct{})
 	f.release = sync.OnceFunc(func() { close(stop) })

@@ -113,8 +113,8 @@ func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, erro
 }
 
 // classifyError wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done,
-// it does not rely on the backend for this: treating a rejection as unknown costs one read, while the reverse can
-// create a second primary.
+// it does not rely on the backend for this: treating a rejection as unknown costs the caller one extra read, while
+// treating an applied write as rejected can create a second primary.
 func classifyError(ctx context.Context, call Call, err error) error {
 	switch {
 	case err == nil || !call.mutates() || isClassified(err):

@@ -35,8 +35,8 @@ type Capabilities struct {
 	// InspectWAL is not needed by any setting. Without it, a replica does not notice that the WAL it needs has been
 	// removed, and a primary that crashed while it flushed a record may be replaced instead of restarted.
 	InspectWAL WALInspector
-	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
-	// shutdown checkpoint, and a slow shutdown is forced even if it makes progress.
+	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the shutdown
+	// checkpoint, and a slow fast shutdown is escalated to a forced one even if it makes progress.
 	Shutdown ShutdownExpediter
 
 	// AllCapabilities does not set the remaining fields.
@@ -47,7 +47,8 @@ type Capabilities struct {
 	// TransferWAL is not needed by any setting. Without it, a primary that crashes in asynchronous mode recovers in
 	// place unless a standby has received all of its WAL.
 	TransferWAL WALTransferer
-	// Profile is not needed by any setting. Without it, a standby does not notice that it would serve worse than the leader.
+	// Profile is not needed by any setting. Without it, a standby does not notice that its settings, libraries or
+	// locales differ from the leader's in ways that would affect clients after a promotion.
 	Profile Profiler
 	// Probe is not needed by any setting. Without it, a check does not test commits, logins and replication connections.
 	Probe Prober
@@ -158,8 +159,8 @@ type SyncReplicator interface {
 	// one.
 	//
 	// On a running primary it returns once all server processes have been signaled and commits wait according to the
-	// new value. A standby that has flushed WAL up to from has every commit acknowledged before the change. In any
-	// other state the value applies from the next start or promotion, and from is 0.
+	// new value. A standby that has flushed WAL up to the returned LSN, from, has every commit acknowledged before the
+	// change. In any other state the value applies from the next start or promotion, and from is 0.
 	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
 
 	// StopReceiving waits until a running replica has stopped receiving and acknowledging WAL after Configure removed
@@ -214,10 +215,11 @@ type WALTransferer interface {
 
 // ShutdownExpediter shortens a fast shutdown.
 type ShutdownExpediter interface {
-	// ExpediteShutdown runs concurrently with a fast shutdown that the guard performs, and terminates the backends and
-	// expendable WAL senders that delay the shutdown checkpoint. It logs each of them and never makes the shutdown
-	// unclean. It returns nil when ctx ends. If processes linger after the checkpoint, such as the archiver, it leaves
-	// them running and returns their names. It may be called at any time from any goroutine.
+	// ExpediteShutdown runs concurrently with a fast shutdown that the guard (the postmaster's parent process)
+	// performs, and terminates the backends and expendable WAL senders that delay the shutdown checkpoint. It logs each
+	// of them and never makes the shutdown unclean. It returns nil when ctx ends. If processes linger after the
+	// checkpoint, such as the archiver, it leaves them running and returns their names. It may be called at any time
+	// from any goroutine.
 	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
 }
 

@@ -62,7 +62,8 @@ type Controller interface {
 	// Promote promotes a running replica and returns when it accepts writes or ctx ends. It terminates sessions that
 	// block WAL replay.
 	//
-	// Unless id is empty, the new timeline's history file must carry it from the moment that it exists. To that end, append
+	// id distinguishes this promotion from any other that creates the same timeline number. Unless it is empty, the new
+	// timeline's history file must contain it from the moment that the file exists. To that end, append
 	// wal.PromotionComment(id) to the history file of the current timeline first. PostgreSQL copies it from there.
 	Promote(ctx context.Context, id string) error
 

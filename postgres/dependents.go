@@ -1,6 +1,7 @@
 package postgres
 
-// Dependents lists what relies on a running server, so that a planned operation can say what it will end.
+// Dependents lists the replication slots, replication clients and long transactions of a running server, so that a
+// planned operation such as a switchover can report what it will interrupt.
 type Dependents struct {
 	// Slots holds the replication slots, except for temporary ones and those that PostgreSQL synchronizes from another server.
 	Slots []DependentSlot `json:"slots,omitempty"`

@@ -4,8 +4,8 @@ import (
 	"errors"
 )
 
-// StartError reports that the server cannot start in its current state. Unlike after a kill, an immediate retry does
-// not help.
+// StartError reports that the server cannot start in its current state. Starting it again immediately does not help, as
+// it would for a server that was merely killed.
 type StartError struct {
 	Err error
 	// Damaged reports whether the cause is corrupt or missing data, so that reinitializing the member may help.

@@ -65,13 +65,14 @@ type Control struct {
 	// SwitchLSN is the LSN at which a shutdown switched to a new WAL segment for archiving, or 0 if it did not. The WAL
 	// from there to Checkpoint contains no data.
 	SwitchLSN wal.LSN
-	// max_connections, max_worker_processes, max_wal_senders, max_prepared_transactions, max_locks_per_transaction
+	// Settings holds the values in pg_control of max_connections, max_worker_processes, max_wal_senders,
+	// max_prepared_transactions and max_locks_per_transaction.
 	Settings       map[string]int
 	SignalStandby  bool // standby.signal exists
 	SignalRecovery bool
 	BackupLabel    bool
 	Restore        Restore
-	// from <timeline>.history of the timeline in Checkpoint or MinRecovery, whichever is newer
+	// TimelineHistory is the parsed history file of the timeline in Checkpoint or MinRecovery, whichever is newer.
 	TimelineHistory wal.History
 	// ReceivedHistory is the history of a later timeline whose WAL is in pg_wal but has not been replayed, if there is one.
 	ReceivedHistory  wal.History
@@ -144,12 +145,13 @@ type Status struct {
 	Role            Role
 	Version         int // server_version_num, e.g. 150018
 	PostmasterStart time.Time
-	BackendPID      int // of the persistent session that ran the status query
-	ReceiverPID     int // of the WAL receiver; 0: there is none
+	BackendPID      int // process ID of the agent's persistent session, which ran the status query
+	ReceiverPID     int // process ID of the WAL receiver; 0: there is none
 	SystemID        string
-	// primary: of the WAL file being written; replica: of the receiver, else of the control file
+	// Timeline is the timeline of the WAL file that a primary is writing. For a replica it comes from the WAL receiver
+	// or, without one, from pg_control.
 	Timeline     wal.Timeline
-	Current      wal.LSN // primary: flushed
+	Current      wal.LSN // primary: the WAL flush position
 	Archived     wal.LSN // primary: all WAL segments before this LSN are archived; 0: archiving is off
 	Received     wal.LSN // replica: flushed by the receiver
 	Written      wal.LSN // replica: written by the receiver
@@ -157,7 +159,9 @@ type Status struct {
 	ReplayedAt   time.Time
 	LatestEnd    wal.LSN // the upstream's end of WAL as last reported to the receiver
 	ReplayPaused bool
-	Reading      bool // replica: still replaying the WAL it started with, so it has acknowledged more than it reports
+	// Reading reports whether a replica is still replaying the WAL that it had when it started. It has no receive
+	// position until then, so it may have acknowledged more WAL to a primary than Position returns.
+	Reading bool
 	// InsufficientParameter describes, in a sentence, a replica parameter that is lower than its WAL requires, which makes PostgreSQL
 	// pause replay. It is empty if there is none.
 	InsufficientParameter string
@@ -165,7 +169,7 @@ type Status struct {
 	RestoreCommand        bool   // restore_command is set
 	FollowsHost           string // host in the effective primary_conninfo; empty: none
 	FollowsPort           int
-	UpstreamHost          string // pg_stat_wal_receiver
+	UpstreamHost          string // host that the WAL receiver is connected to (pg_stat_wal_receiver)
 	UpstreamPort          int
 	History               wal.History // from the history file of Timeline, which is its current timeline
 
@@ -224,7 +228,8 @@ func (s Status) RunsAsPrimary() bool {
 	return s.LockedOut != "" && s.Data == DataReady && s.Control.State == ControlInProduction
 }
 
-// Command describes how to start a postmaster. Only the guard may run it.
+// Command describes how to start a postmaster. Only the guard (package ha/fence) may run it, because the guard can stop
+// only a postmaster that it supervises when the leader lease runs out.
 type Command struct {
 	Path string
 	Args []string // without the program name

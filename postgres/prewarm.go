@@ -19,8 +19,8 @@ type Prewarmer interface {
 	// The list comes from the network and may be malformed.
 	LoadPages(ctx context.Context, hotPages []byte, options LoadOptions) (Warmth, error)
 
-	// CleanUpPrewarm removes what HotPages held when a primary crashed. The node calls it on each new or restarted
-	// primary.
+	// CleanUpPrewarm removes the database objects that HotPages created and that a crash of the primary has left
+	// behind. The node calls it on each new or restarted primary.
 	CleanUpPrewarm(ctx context.Context) error
 }
 
@@ -35,7 +35,8 @@ type LoadOptions struct {
 	Throttled bool
 }
 
-// Warmth is how much of the primary's hot set is in the shared buffers of a standby.
+// Warmth measures how well a standby's cache is prepared for a promotion. HotPages is the number of pages in the
+// primary's shared buffers, and ResidentPages is how many of those are also in the standby's.
 type Warmth struct {
 	HotPages      int64 `json:"hot_pages"`
 	ResidentPages int64 `json:"resident_pages"` // at most HotPages

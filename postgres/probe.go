@@ -5,7 +5,8 @@ import "context"
 // Prober tests a running server by doing what clients and standbys do.
 type Prober interface {
 	// Probe runs the tests and returns by the deadline of ctx. A node calls it on request, before a switchover, and
-	// after a failed test until that passes. Calls may overlap any method, but those with Commit or Login not each other.
+	// after a failed test until that test passes. A call may run concurrently with any method, but two calls that set
+	// ProbeOptions.Commit or ProbeOptions.Login must not overlap.
 	Probe(ctx context.Context, options ProbeOptions) []ProbeResult
 }
 
@@ -17,7 +18,8 @@ type ProbeOptions struct {
 	Rewind bool     // also read from each peer as pg_rewind would, if Settings.UseRewind is set
 	// NextStart tests what the server needs only when it is restarted or promoted.
 	NextStart bool
-	// Repeated marks a run that nobody has requested. It omits the commit, but not the other tests that Commit selects.
+	// Repeated marks a run that the node repeats by itself after a failure, as opposed to one that an operator
+	// requested. Such a run commits no transaction, but performs the other tests that Commit selects.
 	Repeated bool
 }
 

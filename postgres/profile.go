@@ -37,7 +37,8 @@ type BrokenCommand struct {
 	Setting string `json:"setting"` // such as archive_command or pre_promote
 	// Suspected marks a command whose program exists, but not a path among its arguments. The command may work anyway.
 	Suspected bool `json:"suspected,omitempty"`
-	// Cause quotes a word of the command, so it is not served with the profile.
+	// Cause says why the command is expected to fail. It quotes a word of the command, which could be a secret, so the
+	// REST API does not serve it.
 	Cause string `json:"-"`
 }
 

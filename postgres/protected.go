@@ -56,8 +56,9 @@ func ForcedParameters() []Forced {
 	return []Forced{
 		{Name: "restart_after_crash", Value: "off", Since: 14,
 			Why: "after an automatic restart, a primary would come back as a replica or accept writes without a lease"},
-		// A lease release records the end of WAL, and the next leader must have reached it. WAL that a shutdown
-		// withheld from the standbys would force a choice between waiting for this server and losing commits.
+		// When a leader releases its lease, it records the end of its WAL, and only a member that has reached that
+		// position may take over. With a timeout, a shutdown could finish before the standbys have all WAL, and the
+		// cluster would have to either wait for this server or lose commits.
 		{Name: "wal_sender_shutdown_timeout", Value: "-1", Since: 19,
 			Why: "a planned shutdown must wait until the standbys have received every commit; primary_stop_timeout limits that wait"},
 	}

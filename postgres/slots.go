@@ -33,8 +33,8 @@ type DesiredSlot struct {
 	// At is the consumer's known position, or 0 if it is unknown. A slot without a local consumer is advanced to it, so
 	// that it retains no more WAL than needed.
 	At wal.LSN
-	// Used reports whether a consumer is expected on this server. It then advances the slot, and needs the WAL that the
-	// slot retains.
+	// Used reports whether a consumer is expected to connect to this slot on this server. The consumer then advances
+	// the slot itself, and needs the WAL that the slot retains.
 	Used bool
 }
 

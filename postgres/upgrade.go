@@ -10,6 +10,8 @@ import (
 )
 
 // Upgrader upgrades a data directory to a later major version. A Controller that has it also reports Status.Upgrade.
+// The primary runs pg_upgrade --link. A standby is relinked: it receives the new system catalogs from the primary as a
+// stream, and keeps its own table files through hard links.
 //
 // The primary and the standbys go through the same phases:
 //

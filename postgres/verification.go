@@ -18,7 +18,8 @@ type VerifyOptions struct {
 type Verification struct {
 	// Bytes is the amount of local data that was read.
 	Bytes int64 `json:"bytes"`
-	// Horizon is the position up to which changes were compared with the peers.
+	// Horizon is the redo position of the last checkpoint or restartpoint before the verification. Only changes up to
+	// it must be in the local files, so only those were compared with the peers.
 	Horizon wal.LSN `json:"horizon"`
 	// Checksums reports whether the pages have checksums.
 	Checksums bool `json:"checksums"`

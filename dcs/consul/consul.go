@@ -151,8 +151,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	}
 	resp, err := hedgedCall(ctx, s, hedged.RetryPolicyOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
 		// Consul treats a transaction without writes as a read, which must be consistent: otherwise a newly elected
-		// leader responds from what it has applied so far. Check ops rather than txn.Then, because the delete of a key
-		// that must be absent is omitted.
+		// leader responds from what it has applied so far, and the conditions could be checked against stale data.
+		// Check ops rather than txn.Then, because the delete of a key that must be absent is omitted.
 		options := &api.QueryOptions{RequireConsistent: len(ops) == len(txn.If)}
 		ok, resp, _, err := cl.Txn().Txn(ops, options.WithContext(ctx))
 		if err == nil && !ok {
@@ -209,7 +209,9 @@ func (s *Store) toTxnOps(txn dcs.Txn) (api.TxnOps, error) {
 		if !utf8.ValidString(o.Key) {
 			return nil, fmt.Errorf("%w: the key %q is not UTF-8", dcs.ErrMalformed, o.Key)
 		}
-		if !absent[o.Key] { // a put deletes the key first; see the package comment
+		if !absent[o.Key] {
+			// Delete the key before writing it. A plain write would keep the key's old session, and would not change
+			// its version if the value is the same.
 			add(api.KVTxnOp{Verb: api.KVDelete, Key: s.prefix + o.Key})
 		}
 		switch {

@@ -15,7 +15,8 @@
 // Consul accepts no TTL below session_ttl_min, 10 s by default, and expires a session after twice its TTL
 // (SessionTTLMultiplier in agent/structs, 2 in every release so far). Like Patroni, this package therefore sends half
 // the requested TTL, but at least the minimum: for a request of 8 s, Session.TTL reports 10 s and the session expires
-// after 20 s. The lease record does not depend on this.
+// after 20 s. Leader election is not affected, because the leader lease has its own TTL and does not rely on session
+// expiry.
 //
 // # Endpoints
 //

@@ -34,8 +34,9 @@ func retryableErrorf(format string, args ...any) error {
 // configuration problems. sent says whether a server may have received the request. status is the HTTP status, or 0 if
 // there was no response.
 //
-// Only Consul's own error messages count as a rejection, because a proxy may return anything (hazard C1). When in
-// doubt, the outcome is unknown.
+// Only Consul's own error messages count as a rejection. A proxy can return an error for a write that Consul has
+// applied, and the caller would then wrongly assume that nothing changed (hazard C1). When in doubt, the outcome is
+// unknown.
 func classifyError(err error, sent bool, status int) (hedged.Verdict, error) {
 	switch {
 	case err == nil:
@@ -73,7 +74,7 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 		return false
 	}
 	switch {
-	// For a renewal, the client library reports only the status code.
+	// For a session renewal, the client library reports only the status code, so a bare 403 counts as an ACL error too.
 	case status == http.StatusForbidden && (contains("Permission denied", "ACL", "lacks permission") ||
 		text == "Unexpected response code: 403"):
 		return hedged.Refused, fmt.Errorf(
@@ -93,8 +94,9 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 	case status == http.StatusInternalServerError &&
 		contains("No cluster leader", "node is not the leader", "rpc error getting client",
 			"No known Consul servers"):
-		// Consul's canRetry (agent/consul/rpc.go) treats "no leader" errors as safe to retry. The others occur before
-		// anything is forwarded to the leader or appended to its log.
+		// These errors mean that the request was not applied. Consul's canRetry (agent/consul/rpc.go) treats "no
+		// leader" errors as safe to retry. The others occur before anything is forwarded to the Consul leader or
+		// appended to its log.
 		return hedged.Failed, err
 	case contains("No path to datacenter"):
 		return hedged.Misconfigured, fmt.Errorf("check the datacenter (dc): %w", err)

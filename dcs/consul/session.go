@@ -79,8 +79,9 @@ func (s *Store) createSession(ctx context.Context, cl *api.Client, ttl time.Dura
 }
 
 // findServerNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog
-// node, by default the agent's. A restarted agent takes seconds to rejoin the catalog, which is too long for a leader
-// (hazard A8). A session without checks can use any node.
+// node, by default the agent's. A restarted agent takes seconds to rejoin the catalog, and the PostgreSQL leader cannot
+// go that long without a session (hazard A8). A session without health checks can belong to any node, so a server's
+// node is used in the meantime.
 func findServerNode(ctx context.Context, cl *api.Client) string {
 	servers, _, err := cl.Catalog().Service("consul", "", new(api.QueryOptions).WithContext(ctx))
 	if err != nil || len(servers) == 0 {
@@ -95,7 +96,7 @@ func (n *session) ID() string { return n.id }
 // TTL implements dcs.Session.
 func (n *session) TTL() time.Duration { return n.ttl }
 
-// errServerBehind reports that a server does not know an existing session.
+// errServerBehind reports that a Consul server does not know a session that a consistent read shows to exist.
 var errServerBehind = errors.New("the server is behind and does not know the session yet")
 
 // Renew implements dcs.Session. Success proves that the session exists, but nothing about its keys. A server that does

@@ -14,9 +14,12 @@ import (
 )
 
 const (
-	pollWait    = 20 * time.Second // how long the server may block a query; a dead server is noticed after that
-	pollTimeout = 24 * time.Second // the server adds up to a sixteenth of pollWait
-	// pollBackoff follows a response without a change: the index of an absent key advances with other keys.
+	pollWait = 20 * time.Second // how long the server may block a query; a dead server is noticed after that
+	// pollTimeout is the client's timeout for a blocking query. The server adds up to a sixteenth of pollWait as
+	// jitter.
+	pollTimeout = 24 * time.Second
+	// pollBackoff is the delay before the next query after a response that showed no change. The query for an absent
+	// key returns whenever any other key changes, and would otherwise be repeated in a tight loop.
 	pollBackoff        = 100 * time.Millisecond
 	maxQueriesPerWatch = 16 // keys per watch; above that, the whole prefix is watched
 )
@@ -46,7 +49,8 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		keys = nil
 	}
 	for _, k := range keys {
-		if k == "" || path.Clean("/"+k) != "/"+k { // the server would see another path
+		if k == "" || path.Clean("/"+k) != "/"+k {
+			// The HTTP server would normalize this key to another path, so it cannot be watched on its own.
 			keys = nil
 			break
 		}
@@ -105,7 +109,7 @@ func (t *blockingQuery) waitForChange(ctx context.Context, e *endpoint) (changed
 		return false, errNotConsul
 	}
 	before, oldCount, first := t.seenModifyIndex.Load(), t.keyCount.Load(), t.lastIndex == 0
-	if meta.LastIndex < t.lastIndex { // the state was restored; Consul requires a reset of the index
+	if meta.LastIndex < t.lastIndex { // Consul was restored from a snapshot; the index must restart at 0
 		t.lastIndex = 0
 	} else {
 		t.lastIndex = meta.LastIndex
@@ -128,7 +132,7 @@ func (t *blockingQuery) fetch(cl *api.Client, q *api.QueryOptions) (keyCount int
 	if t.key == "" {
 		names, meta, err := cl.KV().Keys(t.store.prefix, "", q)
 		for _, name := range names {
-			if name != t.store.prefix { // see Read
+			if name != t.store.prefix { // skip the directory entry that Consul's web UI creates
 				keyCount++
 			}
 		}
@@ -141,8 +145,9 @@ func (t *blockingQuery) fetch(cl *api.Client, q *api.QueryOptions) (keyCount int
 	return 0, 0, meta, err
 }
 
-// detectLaggingWatches detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while
-// other calls use another one (hazard C4). It sends no request.
+// detectLaggingWatches restarts the watches that keep lagging behind the results of Read. A blocking query may hang at
+// a frozen or partitioned server while other calls use another one, and changes would go unreported (hazard C4). It
+// sends no request.
 func (s *Store) detectLaggingWatches(read dcs.Snapshot) {
 	s.watches.RestartLagging(func(t *blockingQuery) (seen int64, behind bool) {
 		newest, keyCount := t.newestVersion(read)
@@ -151,7 +156,7 @@ func (s *Store) detectLaggingWatches(read dcs.Snapshot) {
 	})
 }
 
-// newestVersion returns the highest version among the target's keys, and their number.
+// newestVersion returns the highest version among the keys that the query watches, and the number of those keys.
 func (t *blockingQuery) newestVersion(read dcs.Snapshot) (newest uint64, keyCount int64) {
 	for _, it := range read.Items {
 		if t.key == "" || t.key == it.Key {

@@ -13,7 +13,7 @@ func closeTwice(e *env) {
 	e.put(s, "k", "v")
 	for _, which := range []string{"first", "second"} {
 		if err := s.Close(); err != nil {
-			e.Errorf("the %s Close: %v", which, err)
+			e.Errorf("the %s call of Store.Close failed: %v", which, err)
 		}
 	}
 	ctx, cancel := e.callContext()
@@ -24,12 +24,12 @@ func closeTwice(e *env) {
 			e.wantErrorIs(c.name+" after Close", err, dcs.ErrClosed)
 		default: // a session may have its own connection, but must not report a rejection
 			if isRejection(err) {
-				e.Errorf("%s after Store.Close reports a rejection: %v", c.name, err)
+				e.Errorf("%s after Store.Close returned ErrConflict or ErrSessionLost: %v", c.name, err)
 			}
 		}
 	}
 	if got := s.Limits(); got.MinTTL < 0 {
-		e.Errorf("Limits after Close: %+v", got)
+		e.Errorf("Limits has a negative MinTTL after Close: %+v", got)
 	}
 }
 

@@ -25,18 +25,18 @@ func commitConditions(e *env) {
 		e.commit(s, dcs.Txn{If: conds, Then: []dcs.Op{dcs.Put("done", []byte(name))}})
 		e.wantValue(s, "done", name)
 		if _, err := e.tryCommit(s, dcs.Txn{If: conds}); err != nil {
-			e.Errorf("%s, without operations: %v", name, err)
+			e.Errorf("a transaction without operations failed although its conditions hold (%s): %v", name, err)
 		}
 	}
 	fails := map[string][]dcs.Cond{
-		"absent, but it exists":           {{Key: "there"}},
-		"old version":                     {{Key: "there", Version: old}},
-		"a version that was never issued": {{Key: "there", Version: at + 1<<40}},
-		"at version, but absent":          {{Key: "gone", Version: at}},
-		"the first of two":                {{Key: "there", Version: old}, {Key: "gone"}},
-		"the second of two":               {{Key: "there", Version: at}, {Key: "gone", Version: at}},
-		"one on a key that is put":        {{Key: "undone"}, {Key: "there"}},
-		"version of a different key":      {{Key: "done", Version: at}},
+		"a condition that an existing key is absent":            {{Key: "there"}},
+		"a condition on an old version":                         {{Key: "there", Version: old}},
+		"a condition on a version that was never issued":        {{Key: "there", Version: at + 1<<40}},
+		"a condition on the version of an absent key":           {{Key: "gone", Version: at}},
+		"two conditions, of which the first fails":              {{Key: "there", Version: old}, {Key: "gone"}},
+		"two conditions, of which the second fails":             {{Key: "there", Version: at}, {Key: "gone", Version: at}},
+		"conditions on the key to put and on a key that exists": {{Key: "undone"}, {Key: "there"}},
+		"a condition on the version of a different key":         {{Key: "done", Version: at}},
 	}
 	for name, conds := range fails {
 		e.wantCommitError(s, dcs.Txn{If: conds, Then: []dcs.Op{dcs.Put("undone", nil)}}, dcs.ErrConflict, name)
@@ -54,13 +54,15 @@ func commitAllOrNothing(e *env) {
 	ops := []dcs.Op{dcs.Put("new", nil), dcs.Put("kept", []byte("w")), dcs.Delete("old")}
 	conds := atVersion("kept", at)
 	e.wantCommitError(s, dcs.Txn{If: append(conds, dcs.Cond{Key: "old"}), Then: ops}, dcs.ErrConflict,
-		"with a condition that fails")
+		"a transaction with a condition that fails")
 	unbound := append(slices.Clone(ops), dcs.PutSession("bound", nil, ended.ID()))
-	e.wantCommitError(s, dcs.Txn{If: conds, Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session")
+	e.wantCommitError(s, dcs.Txn{If: conds, Then: unbound}, dcs.ErrSessionLost,
+		"a transaction whose last put is bound to a closed session")
 	slices.Reverse(unbound)
-	e.wantCommitError(s, dcs.Txn{Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session, first")
+	e.wantCommitError(s, dcs.Txn{Then: unbound}, dcs.ErrSessionLost,
+		"a transaction whose first put is bound to a closed session")
 	if it, _ := e.read(s).Item("kept"); len(e.read(s).Items) != 2 || it.Version != at {
-		e.Errorf("rejected transactions left %+v", e.read(s).Items)
+		e.Errorf("rejected transactions must change nothing, but the keys are now %+v", e.read(s).Items)
 	}
 	e.commit(s, dcs.Txn{If: conds, Then: ops})
 	e.wantValue(s, "new", "")
@@ -140,7 +142,7 @@ func commitCanceledContext(e *env) {
 		if err := c.do(ctx); err == nil && c.name != "Watch" {
 			e.Errorf("%s with a canceled context returned no error", c.name)
 		} else if isRejection(err) {
-			e.Errorf("%s with a canceled context reports a rejection: %v", c.name, err)
+			e.Errorf("%s with a canceled context returned ErrConflict or ErrSessionLost: %v", c.name, err)
 		}
 	}
 	e.mustRenew(ses, "after a Close with a canceled context")

@@ -37,7 +37,7 @@ func keysOddNames(e *env) {
 		}
 	}
 	if left := e.read(s).Items; len(left) != 0 {
-		e.Errorf("%d keys remain, the first is %q", len(left), left[0].Key)
+		e.Errorf("%d keys remain after all were deleted; the first is %q", len(left), left[0].Key)
 	}
 }
 
@@ -102,7 +102,7 @@ func keysLimits(e *env) {
 		for i := range txn.Then {
 			txn.Then[i].Value = []byte("w")
 		}
-		e.wantCommitError(s, txn, dcs.ErrTooLarge, "a transaction of MaxOps+1")
+		e.wantCommitError(s, txn, dcs.ErrTooLarge, "a transaction of MaxOps+1 conditions and operations")
 		e.wantValue(s, txn.Then[0].Key, "v")
 	}
 }
@@ -111,7 +111,8 @@ func keysPrefixes(e *env) {
 	names := []string{"/a", "/ab", "/a-", "/a.b", "/b", "/a b"}
 	stores := e.openEach(names)
 	for i, name := range names {
-		// Absent holds although the key exists below the other prefixes.
+		// The condition that the key is absent must hold, although a key of the same name exists under the other
+		// prefixes.
 		e.commit(stores[i], dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.Put("k", []byte(name))}})
 	}
 	for i, name := range names {
@@ -175,7 +176,7 @@ func keysMany(e *env) {
 	}
 	for i, it := range items {
 		if it.Key != fmt.Sprintf("members/%03d", i) || string(it.Value) != value {
-			e.Fatalf("item %d is the key %q with %d bytes", i, it.Key, len(it.Value))
+			e.Fatalf("Read returned a wrong key or value at index %d: the key %q with %d bytes", i, it.Key, len(it.Value))
 		}
 	}
 }

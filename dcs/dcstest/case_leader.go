@@ -14,7 +14,8 @@ func leaderCalls(e *env) {
 	if it, _ := e.read(s).Item("k"); string(it.Value) != "2" || it.Version != at {
 		e.Errorf("the key was written as 2 at version %d, but after the leader change it is %+v", at, it)
 	}
-	e.wantCommitError(s, dcs.Txn{If: atVersion("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
+	e.wantCommitError(s, dcs.Txn{If: atVersion("k", old)}, dcs.ErrConflict,
+		"after the loss of the DCS leader, a condition on an old version")
 	if now := e.put(s, "k", "2"); now == at || now == old {
 		e.Errorf("version %d was reused by the new leader", now)
 	}

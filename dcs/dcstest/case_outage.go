@@ -44,8 +44,8 @@ func isRejection(err error) bool {
 	return errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrSessionLost)
 }
 
-// wantCallsReturnBy calls all methods concurrently against an unresponsive server. It asserts that each returns within
-// overrun of end, with an error that is not a rejection.
+// wantCallsReturnBy makes the calls concurrently against an unresponsive server. It asserts that each returns at most
+// maxReturnDelay after end, with an error that does not claim that the server rejected the request.
 func (e *env) wantCallsReturnBy(ctx context.Context, end time.Time, list []call) {
 	e.Helper()
 	type result struct {
@@ -70,10 +70,10 @@ func (e *env) wantCallsReturnBy(ctx context.Context, end time.Time, list []call)
 			case r.err == nil && c.name != "Watch": // a watch may be established later
 				e.Errorf("%s returned no error although the server never responded", c.name)
 			case isRejection(r.err):
-				e.Errorf("%s reports a rejection although the server never responded: %v", c.name, r.err)
+				e.Errorf("%s returned ErrConflict or ErrSessionLost although the server never responded: %v", c.name, r.err)
 			}
 		case <-time.After(time.Until(end) + maxReturnDelay + e.h.CallTimeout):
-			e.Errorf("%s did not return", c.name)
+			e.Errorf("%s did not return after its context was done", c.name)
 		}
 	}
 }
@@ -140,12 +140,12 @@ func outageCancel(e *env) {
 	e.waitForRecovery(s)
 }
 
-// outageCommit checks that a Commit without a response returns ErrUnknown. Any other error claims that nothing was
-// applied, which must then be true.
+// outageCommit checks that a Commit without a response returns ErrUnknown. Any other error is allowed only if the
+// transaction was really not applied.
 func outageCommit(e *env) { e.wantAccurateErrors(e.h.Block, 200*time.Millisecond) }
 
-// wantAccurateErrors makes all calls while no response can arrive in time, and asserts that their errors are accurate.
-// It returns a client and the keys that it tried to put, in order.
+// wantAccurateErrors makes all calls while no response can arrive in time, and asserts that no error claims a rejection
+// by the server. It returns a client and the keys that it tried to put, in order.
 func (e *env) wantAccurateErrors(hook func(testing.TB) func(), limit time.Duration) (dcs.Store, []string) {
 	e.Helper()
 	s, ses := e.openConnected()
@@ -175,7 +175,7 @@ func (e *env) commitWithoutResponse(s dcs.Store, key string, limit time.Duration
 	case err == nil:
 		e.Errorf("Commit of %q returned no error although the server never responded", key)
 	case isRejection(err):
-		e.Errorf("Commit of %q reports a rejection although the server never responded: %v", key, err)
+		e.Errorf("Commit of %q returned ErrConflict or ErrSessionLost although the server never responded: %v", key, err)
 	case errors.Is(err, dcs.ErrUnknown):
 		return true
 	}
@@ -233,7 +233,7 @@ func outageLateCommit(e *env) {
 		_, err := s.Commit(ctx, dcs.Txn{If: atVersion("k", at), Then: []dcs.Op{dcs.Put("k", []byte("late"))}})
 		cancel()
 		if err == nil || isRejection(err) {
-			e.Fatalf("round %d: Commit during the outage: %v", i+1, err)
+			e.Fatalf("round %d: Commit during the outage returned %v; want ErrUnknown or a connection error", i+1, err)
 		}
 		unblock()
 		e.waitForRecovery(s)
@@ -255,7 +255,7 @@ func outageLateCommit(e *env) {
 func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, limit time.Duration) {
 	e.Helper()
 	for end := time.Now().Add(limit); ; {
-		e.wantNotification(ch, time.Until(end), "Read does not show "+want+" yet")
+		e.wantNotification(ch, time.Until(end), "the key was changed to "+want+", which no Read after a notification has shown")
 		var snap dcs.Snapshot
 		e.eventually(limit, "Read succeeds", func() bool {
 			var err error
@@ -271,7 +271,7 @@ func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, lim
 // outageLostReply lets the server apply every request and drops the responses.
 func outageLostReply(e *env) {
 	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.hasKey(s, keys[0]) {
-		e.Errorf("the first Commit was not applied: Harness.Mute must let requests through")
+		e.Errorf("the first Commit was not applied: Harness.DropReplies must let requests through")
 	}
 }
 
@@ -290,12 +290,13 @@ func outageReplyCutOff(e *env) {
 		e.waitForRecovery(s)
 		switch exists := e.hasKey(s, key); {
 		case exists && err != nil && !errors.Is(err, dcs.ErrUnknown):
-			e.Errorf("the Commit was applied but returned: %v", err)
+			e.Errorf("the Commit was applied, so it must succeed or return ErrUnknown, but it returned: %v", err)
 		case !exists && err == nil:
 			e.Error("the Commit succeeded but was not applied")
 		}
 	}
 }
 
-// outageRefused checks that errors are accurate while connections are refused.
+// outageRefused checks that, while connections are refused, no call claims that the server rejected it, and no Commit
+// that reported a definite failure is applied.
 func outageRefused(e *env) { e.wantAccurateErrors(e.h.Refuse, 300*time.Millisecond) }

@@ -45,7 +45,7 @@ func (e *env) raceCommits(what string, stores []dcs.Store, txn func(i int) dcs.T
 		results[i], err = e.tryCommit(stores[i], txn(i))
 		won[i] = err == nil
 		if err != nil && !errors.Is(err, dcs.ErrConflict) {
-			return fmt.Errorf("%s: racer %d: %w", what, i+1, err)
+			return fmt.Errorf("%s: concurrent client %d: %w", what, i+1, err)
 		}
 		return nil
 	})
@@ -56,11 +56,11 @@ func (e *env) raceCommits(what string, stores []dcs.Store, txn func(i int) dcs.T
 		case winner < 0:
 			winner = i
 		default:
-			e.Fatalf("%s: racers %d and %d both won", what, winner+1, i+1)
+			e.Fatalf("%s: the conflicting transactions of clients %d and %d both succeeded", what, winner+1, i+1)
 		}
 	}
 	if winner < 0 {
-		e.Fatalf("%s: all %d were rejected", what, len(stores))
+		e.Fatalf("%s: all %d concurrent transactions were rejected; exactly one must succeed", what, len(stores))
 	}
 	return winner, results[winner]
 }
@@ -137,7 +137,8 @@ func raceSessions(e *env) {
 			return dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.PutSession("k", nil, sessions[i].ID())}}
 		})
 		if it, _ := e.read(stores[round%racers]).Item("k"); it.Session != sessions[winner].ID() {
-			e.Errorf("%s: the key is bound to %q, want the winner's %q", what, it.Session, sessions[winner].ID())
+			e.Errorf("%s: the key is bound to %q, want %q, the session of the transaction that succeeded",
+				what, it.Session, sessions[winner].ID())
 		}
 		for _, ses := range sessions {
 			e.mustCloseSession(ses, "after "+what)
@@ -153,8 +154,8 @@ func raceSkew(e *env) {
 	for round := range rounds {
 		var versions [2]dcs.Version
 		for what, prepare := range map[string]func(string) dcs.Version{
-			"absent": func(key string) dcs.Version { e.remove(stores[0], key); return dcs.Absent },
-			"there":  func(key string) dcs.Version { return e.put(stores[0], key, "begin") },
+			"absent":  func(key string) dcs.Version { e.remove(stores[0], key); return dcs.Absent },
+			"present": func(key string) dcs.Version { return e.put(stores[0], key, "begin") },
 		} {
 			for i, key := range keys {
 				versions[i] = prepare(key)
@@ -209,7 +210,7 @@ func raceSnapshots(e *env) {
 				}
 			}
 			if now < last {
-				return fmt.Errorf("reader %d: first read %d, then %d", i, last, now)
+				return fmt.Errorf("reader %d: the value went backward from %d to %d", i, last, now)
 			}
 			last = now
 		}

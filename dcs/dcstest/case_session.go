@@ -42,14 +42,14 @@ func sessionBind(e *env) {
 	}
 	for _, key := range []string{"stays", "freed", "moved", "taken"} {
 		e.putWithSession(s, key, "v", one)
-		bound(key, one.ID(), "after a bound put")
+		bound(key, one.ID(), "after a put with a session")
 	}
 	e.put(s, "freed", "v")
-	bound("freed", "", "after a permanent put")
+	bound("freed", "", "after a put without a session")
 	e.putWithSession(s, "moved", "v", two)
 	bound("moved", two.ID(), "after a put bound to another session")
 	e.put(other, "taken", "v")
-	bound("taken", "", "after another client's permanent put")
+	bound("taken", "", "after another client's put without a session")
 	e.putWithSession(s, "stays", "w", one)
 	bound("stays", one.ID(), "after another put bound to the same session")
 	e.mustCloseSession(one, "with keys that are no longer bound to it")
@@ -112,7 +112,7 @@ func sessionRenew(e *env) {
 }
 
 // sessionExpire renews a session once and waits for it to expire. The client keeps making other calls, which must not
-// keep it alive (hazard A2).
+// keep the session alive, or an agent whose HA loop hangs would keep its keys (hazard A2).
 func sessionExpire(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openSession(s, e.shortTTL(s))
@@ -126,12 +126,12 @@ func sessionExpire(e *env) {
 	e.wantAbsent(s, "k", "its session expired, as another client saw")
 	e.wantSessionGone(s, ses, "after expiry")
 	e.mustCloseSession(ses, "after expiry")
-	e.wantAbsent(s, "k", "nothing recreates it")
+	e.wantAbsent(s, "k", "its session has expired, so it must not be recreated")
 }
 
-// wantExpiry waits for the session of the key k to expire, calling whileWaiting repeatedly. Its last renewal was sent
-// at sent and has just returned. The session must expire no earlier than its TTL after sent, and no later than TTL plus
-// slack from now. wantExpiry returns the delay beyond the TTL.
+// wantExpiry waits for the session of the key k to expire, calling whileWaiting repeatedly. sent is when the session's
+// last Renew was sent; that call must have just returned. The session must expire no earlier than its TTL after sent,
+// and no later than its TTL plus Limits.MaxExpiryDelay from now. wantExpiry returns the delay beyond the TTL.
 func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, whileWaiting func()) (late time.Duration) {
 	e.Helper()
 	respondedAt := e.elapsed()
@@ -146,15 +146,16 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, while
 			return late
 		}
 		if begun > latest {
-			e.Fatalf("the session still exists %v after its last renewal; TTL %v, slack %v", begun-respondedAt, ses.TTL(),
+			e.Fatalf("the session still exists %v after its last renewal; its TTL is %v and Limits.MaxExpiryDelay is %v",
+				begun-respondedAt, ses.TTL(),
 				s.Limits().MaxExpiryDelay)
 		}
 		e.advanceClock(expiryStep(e.elapsed(), earliest, latest, ses.TTL()))
 	}
 }
 
-// expiryStep returns the time until the next check. It lands exactly on the boundaries, which matters for a manual
-// clock.
+// expiryStep returns how long to wait before checking again whether a session has expired. The checks land exactly on
+// the earliest and the latest allowed time, which a manual clock would otherwise skip.
 func expiryStep(now, earliest, latest, ttl time.Duration) time.Duration {
 	step := ttl / 20
 	for _, mark := range []time.Duration{earliest - time.Millisecond, earliest, latest, latest + time.Nanosecond} {
@@ -188,6 +189,6 @@ func sessionEnded(e *env) {
 	}
 	e.putWithSession(s, "living", "w", liveSession)
 	if err := e.renew(liveSession); errors.Is(err, dcs.ErrSessionLost) {
-		e.Errorf("the live session: %v", err)
+		e.Errorf("a session that was renewed in time was lost: %v", err)
 	}
 }

@@ -124,7 +124,7 @@ func sessionShortOutage(e *env) {
 	for range 3 {
 		ctx, cancel := context.WithTimeout(e.baseContext(), 200*time.Millisecond)
 		if err := ses.Renew(ctx); err == nil || isRejection(err) {
-			e.Errorf("Renew during the outage: %v; want an error that is not a rejection", err)
+			e.Errorf("Renew during the outage: %v; want an error other than ErrConflict and ErrSessionLost", err)
 		}
 		cancel()
 	}
@@ -150,5 +150,5 @@ func sessionLongOutage(e *env) {
 	unblock()
 	e.waitForRecovery(s)
 	e.wantSessionGone(s, ses, "after an outage longer than the TTL")
-	e.wantAbsent(direct, "k", "nothing recreates it")
+	e.wantAbsent(direct, "k", "its session has expired, so it must not be recreated")
 }

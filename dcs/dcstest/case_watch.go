@@ -55,11 +55,12 @@ func (e *env) wantNotification(ch <-chan struct{}, limit time.Duration, why stri
 			e.Fatalf("the channel of a watch was closed before its context was done (waiting for: %s)", why)
 		}
 	case <-time.After(limit):
-		e.Fatalf("a watch did not fire within %v: %s", limit, why)
+		e.Fatalf("a watch sent no notification within %v of this change: %s", limit, why)
 	}
 }
 
-// verifiedWatch returns a drained watch of s on the key k that has reported a change by writer.
+// verifiedWatch starts a watch of s on the key k, and checks that it reports a put by writer. It returns the watch's
+// channel, with no notification pending.
 func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	e.Helper()
 	ch := e.watch(e.watchContext(), s, "k")
@@ -69,7 +70,7 @@ func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	return ch
 }
 
-// wantNotificationAfterEach asserts that watches report another client's changes before and after each disturbance.
+// wantNotificationAfterEach asserts that watches report another client's changes before and after each injected fault.
 func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 	e.Helper()
 	s, other := e.open(), e.open()
@@ -77,7 +78,7 @@ func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 	all, one := e.watch(ctx, s), e.watch(ctx, s, "k")
 	for i, disturb := range append([]func(){func() {}}, disturbances...) {
 		disturb()
-		value := fmt.Sprintf("after %d disturbances", i)
+		value := fmt.Sprintf("after %d faults", i)
 		e.eventually(e.h.RecoveryTimeout, "a put succeeds "+value, func() bool {
 			return e.tryPut(other, "k", value) == nil
 		})
@@ -102,14 +103,14 @@ func watchChanges(e *env) {
 		what string
 		do   func()
 	}{
-		{"a put that creates", func() { e.put(other, "k", "v") }},
+		{"a put that creates the key", func() { e.put(other, "k", "v") }},
 		{"a put of another value", func() { e.put(other, "k", "w") }},
 		{"a put of the same value", func() { e.put(other, "k", "w") }},
 		{"a put by the same client", func() { e.put(s, "k", "x") }},
 		{"a delete", func() { e.remove(other, "k") }},
-		{"a bound put", func() { e.putWithSession(other, "k", "v", ses) }},
-		{"the Close of its session", func() { _ = e.closeSession(ses) }},
-		{"a put in a transaction with others", func() {
+		{"a put with a session", func() { e.putWithSession(other, "k", "v", ses) }},
+		{"the Close of the key's session", func() { _ = e.closeSession(ses) }},
+		{"a put in a transaction with other keys", func() {
 			e.commit(other, dcs.Txn{If: []dcs.Cond{{Key: "k"}},
 				Then: []dcs.Op{dcs.Put("a", nil), dcs.Put("k", nil), dcs.Put("z", nil)}})
 		}},

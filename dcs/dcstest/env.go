@@ -21,7 +21,7 @@ type env struct {
 	prefix        string
 	startedAt     time.Time
 	clockAdvanced time.Duration // total passed to Harness.Advance
-	latency       time.Duration // see writeLatency
+	latency       time.Duration // duration of one write; 0 until writeLatency has measured it
 	report        *report
 }
 
@@ -56,7 +56,7 @@ func (e *env) openAt(more string) dcs.Store {
 	return s
 }
 
-// openDirect returns a client that is not affected by disturbances.
+// openDirect returns a client that bypasses the injected network faults; see Harness.Direct.
 func (e *env) openDirect() dcs.Store {
 	e.Helper()
 	s := e.h.Direct(e.TB, e.prefix)
@@ -171,7 +171,7 @@ func (e *env) wantValue(s dcs.Store, key, want string) {
 func (e *env) wantAbsent(s dcs.Store, key, why string) {
 	e.Helper()
 	if it, ok := e.read(s).Item(key); ok {
-		e.Errorf("the key %q exists with the value %q: %s", key, it.Value, why)
+		e.Errorf("the key %q exists with the value %q, but must be absent: %s", key, it.Value, why)
 	}
 }
 
@@ -179,7 +179,7 @@ func (e *env) wantAbsent(s dcs.Store, key, why string) {
 func (e *env) wantErrorIs(what string, err, want error) {
 	e.Helper()
 	if !errors.Is(err, want) {
-		e.Errorf("%s: the error is %q, want the kind %q", what, fmt.Sprint(err), want)
+		e.Errorf("%s: the error is %q, want one that matches %q with errors.Is", what, fmt.Sprint(err), want)
 	}
 }
 
@@ -305,7 +305,7 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	e.Helper()
 	for end := time.Now().Add(limit); !cond(); sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			e.Fatalf("timed out after %v: %s", limit, what)
+			e.Fatalf("timed out after %v waiting until %s", limit, what)
 		}
 	}
 }

@@ -110,7 +110,7 @@ func (c *historyClient) read(ctx context.Context, call time.Duration) error {
 	return nil
 }
 
-// openHistoryClients opens n clients that share a recording.
+// openHistoryClients opens n clients that record their calls in one shared history.
 func (e *env) openHistoryClients(n int, limit time.Duration) ([]*historyClient, *historyRecorder) {
 	rec := &historyRecorder{startedAt: time.Now()}
 	list := make([]*historyClient, n)
@@ -145,7 +145,7 @@ func startRandomCalls(clients []*historyClient, n int, done <-chan struct{}) *sy
 				case <-done:
 					left--
 				default:
-					sleep(20 * time.Millisecond) // keep the history small enough for porcupine
+					sleep(20 * time.Millisecond) // limit the number of calls, so that the linearizability check finishes
 				}
 			}
 		})
@@ -153,7 +153,8 @@ func startRandomCalls(clients []*historyClient, n int, done <-chan struct{}) *sy
 	return &wg
 }
 
-// checkHistoryDuringFault records and checks a history across one disturbance for each of the given lengths.
+// checkHistoryDuringFault makes random calls while it injects a fault once for each of the given durations, and checks
+// that the results are linearizable.
 func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
 	e.Helper()
 	const calls = 8
@@ -171,7 +172,7 @@ func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.D
 		close(done)
 		all.Wait()
 		for _, c := range clients {
-			e.eventually(e.h.RecoveryTimeout, "a call succeeds after the disturbance", func() bool {
+			e.eventually(e.h.RecoveryTimeout, "a call succeeds after the fault", func() bool {
 				return c.makeRandomCall() == nil
 			})
 		}
@@ -182,7 +183,7 @@ func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.D
 // historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful
 // write must not be reported as a conflict.
 func historyDroppedReplies(e *env) {
-	// After a short disturbance, a call fails with its connection. During a long one, it times out.
+	// A call fails because its connection is reset when a short fault ends, and times out during a long fault.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
 	e.checkHistoryDuringFault(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
 }

@@ -22,7 +22,7 @@ var historyKeys = [...]string{"a", "members/b", "z"}
 // historyState is the value of each key, "" for absent.
 type historyState [len(historyKeys)]string
 
-// historyInput is one call: a Read, or a Commit with conditions on the asked keys and operations on the changed keys.
+// historyInput is one call: a Read, or a Commit with conditions on some keys and operations on some keys.
 type historyInput struct {
 	isRead                     bool
 	hasCondition, hasOperation [len(historyKeys)]bool
@@ -68,7 +68,7 @@ func (in historyInput) applyTo(s historyState) historyState {
 
 // historyOutput is the result of a call. A call with an unknown outcome may take effect at any later time.
 type historyOutput struct {
-	seen     historyState // by a Read
+	seen     historyState // the values that a Read returned
 	conflict bool
 	unknown  bool
 }
@@ -142,7 +142,7 @@ func (e *env) checkLinearizable(rec *historyRecorder) {
 			e.Logf("client %d, %v to %v: %v: %+v", op.ClientId, time.Duration(op.Call), time.Duration(op.Return),
 				op.Input, op.Output)
 		}
-		e.Errorf("the %d calls are not linearizable", len(rec.ops))
+		e.Errorf("the %d calls logged above are not linearizable: no sequential order of them explains their results", len(rec.ops))
 	case porcupine.Unknown:
 		e.Errorf("the history of %d calls could not be checked in %v", len(rec.ops), timeout)
 	}

@@ -66,10 +66,10 @@ type proxyConn struct {
 	server       net.Conn // nil until connected; always nil in BlackHole
 	clientClosed bool     // the client has closed its side
 	lostBytes    [2]bool  // bytes were lost in this direction, so nothing may follow
-	stalled      bool     // stalled: stays open even if the server closes
+	stalled      bool     // the client's side stays open even if the server closes
 }
 
-// Directions.
+// The directions of traffic on a connection.
 const (
 	toServer = iota
 	toClient
@@ -207,7 +207,7 @@ func (p *Proxy) accept(l net.Listener) {
 	}
 }
 
-// reset resets the link, so that neither side sees a graceful close. proxy.mu must be held.
+// reset resets both sides of the connection, so that neither sees a graceful close. proxy.mu must be held.
 func (l *proxyConn) reset() {
 	for _, c := range []net.Conn{l.client, l.server} {
 		if tcp, ok := c.(*net.TCPConn); ok {
@@ -229,7 +229,7 @@ func (l *proxyConn) run() {
 		}
 	}()
 	if !l.connect() {
-		_, _ = io.Copy(io.Discard, l.client) // until the mode changes, which cuts the link
+		_, _ = io.Copy(io.Discard, l.client) // until a change of the mode resets the connection
 		return
 	}
 	done := make(chan struct{})
@@ -305,7 +305,7 @@ func (l *proxyConn) forwards(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	switch l.proxy.mode {
-	case Pass, Stall, HalfClose: // SetMode has already marked the affected links
+	case Pass, Stall, HalfClose: // SetMode has already marked the affected connections
 		return !l.lostBytes[direction]
 	case DropReplies:
 		l.lostBytes[direction] = l.lostBytes[direction] || direction == toClient

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// NetworkFault is a network fault for Harness.Disturb.
+// NetworkFault is a network fault for Harness.InjectFault.
 type NetworkFault int
 
 // The network faults.

@@ -23,8 +23,8 @@ func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 		error) {
 		result, fresh, err := attemptAt(ctx, e, sent, do)
 		if m == hedged.ReadOnly && errors.Is(rpctypes.Error(err), rpctypes.ErrLeaderChanged) {
-			// etcd aborts pending reads after an election. This endpoint knows the new leader, whereas the next one may be
-			// the failed leader, which would delay the read until the hedge timeout.
+			// etcd aborts pending reads after an election, so repeat the read at the same endpoint. That endpoint knows
+			// the new etcd leader, whereas the next one may be the failed leader, where the read would hang.
 			result, fresh, err = attemptAt(ctx, e, sent, do)
 		}
 		v, why := classifyError(err, sent.Load())

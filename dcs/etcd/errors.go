@@ -18,8 +18,8 @@ import (
 // classifyError returns the verdict for an attempt, and an error that matches those of package dcs and explains
 // configuration problems. sent says whether the server may have received the request.
 //
-// Only etcd's own errors count as a rejection, because a proxy may return anything (hazard C1). When in doubt, the
-// outcome is unknown.
+// Only etcd's own errors count as a rejection. A proxy can return an error for a write that etcd has applied, and the
+// caller would then wrongly assume that nothing changed (hazard C1). When in doubt, the outcome is unknown.
 func classifyError(err error, sent bool) (hedged.Verdict, error) {
 	switch {
 	case err == nil:
@@ -71,7 +71,8 @@ func classifyEtcdError(serverErr rpctypes.EtcdError, sent bool) (hedged.Verdict,
 	case errors.Is(serverErr, rpctypes.ErrNoSpace):
 		return hedged.Refused, fmt.Errorf(
 			"etcd is full and rejects writes; compact and defragment it, then disarm the alarm: %w", serverErr)
-	// These can come from a lagging member.
+	// An etcd member that lags behind or is a learner can return these errors, so another member may accept the
+	// request.
 	case errors.Is(serverErr, rpctypes.ErrInvalidAuthToken), errors.Is(serverErr, rpctypes.ErrAuthOldRevision),
 		errors.Is(serverErr, rpctypes.ErrTooManyRequests), errors.Is(serverErr, rpctypes.ErrNotCapable),
 		serverErr.Error() == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner):

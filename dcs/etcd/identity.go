@@ -20,8 +20,8 @@ func (e *wrongClusterError) Error() string {
 		"remove it from the configuration, or restart the agent if the cluster was replaced", e.got, e.want)
 }
 
-// staleResponseError reports a response that is older than an earlier one: the member is stale (hazard A13), or the
-// cluster has lost data.
+// staleResponseError reports a response with a lower revision than an earlier one. Either the etcd member has served
+// stale data, on which no decision may be based (hazard A13), or the cluster has lost data.
 type staleResponseError struct{ got, want int64 }
 
 // Error implements error.
@@ -110,9 +110,9 @@ func (p *pool) highestRevision() int64 {
 	return p.revision
 }
 
-// checkRevision checks the revision of a response. seen is the result of newest when the request was sent. A lower
-// revision is accepted only after every configured endpoint has returned one twice: the cluster has then lost data, and
-// rejecting its responses would not help.
+// checkRevision rejects a response whose revision, got, is lower than seen, the result of highestRevision when the
+// request was sent. A lower revision is accepted only after every configured endpoint has returned one twice: the
+// cluster has then lost data, and rejecting its responses would not help.
 func (e *endpoint) checkRevision(seen, got int64) error {
 	p := e.pool
 	p.mu.Lock()

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// discoveryInterval is short, because a script can replace all members within half a minute. Waiting for an endpoint
-	// to fail is not enough: the one in use may be the last to go, and then none is left to ask.
+	// discoveryInterval is the time between two refreshes of etcd's member list. It is short, because a script can
+	// replace all etcd members within half a minute. Refreshing only when an endpoint fails is not enough: the endpoint
+	// in use may be the last one to be replaced, and then no known member is left to ask.
 	discoveryInterval = 5 * time.Second
 	discoveryTimeout  = 10 * time.Second
 )
@@ -113,8 +114,8 @@ func (e *endpoint) versionWarning(ctx context.Context) string {
 	return ""
 }
 
-// knownBugs returns the bugs of a version (hazards A7, A8, A13). fixed holds the first fixed patch release of 3.4, 3.5
-// and 3.6.
+// knownBugs describes the bugs of an etcd version that can revoke a live lease, report a revoked lease as renewed, or
+// serve a stale read (hazards A7, A8, A13). fixed holds the first fixed patch release of 3.4, 3.5 and 3.6.
 func knownBugs(version string) []string {
 	var major, minor, patch int
 	if _, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch); err != nil {

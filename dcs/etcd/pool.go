@@ -39,9 +39,9 @@ type endpoint struct {
 	// Guarded by pool.mu.
 	client        *clientv3.Client // nil when there is no connection
 	verifiedConn  *grpc.ClientConn // the connection whose cluster ID was verified
-	hasResponded  bool             // it has responded since it last lost its preference
+	hasResponded  bool             // it has responded since it was last moved to the end of the list
 	idleKeepAlive *keepAliveStream // an idle stream, or nil
-	deprioritized chan struct{}    // closed and replaced when the endpoint loses its preference
+	deprioritized chan struct{}    // closed and replaced when the endpoint is moved to the end of the list
 }
 
 // String implements fmt.Stringer.
@@ -63,7 +63,7 @@ func (p *pool) list() []*endpoint {
 	return slices.Clone(p.endpoints)
 }
 
-// preferred returns the preferred endpoint and a channel that is closed when it loses its preference.
+// preferred returns the first endpoint of the list, and a channel that is closed when that endpoint is deprioritized.
 func (p *pool) preferred() (*endpoint, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -72,7 +72,7 @@ func (s *Store) Problems() []problem.Problem {
 	return []problem.Problem{t.problem}
 }
 
-// copyStateFrom copies the problem and the previous password from another instance for the same user.
+// copyStateFrom copies the authentication problem and the previous password from another tokenCache for the same user.
 func (t *tokenCache) copyStateFrom(from *tokenCache) {
 	from.mu.Lock()
 	found, previous := from.problem, from.previousLogin

@@ -24,7 +24,7 @@ type tokenCache struct {
 	previousLogin     login // the same user's password before the last Reconfigure; zero if none
 	problem           problem.Problem
 	token             string
-	completedRequests int // see generation
+	completedRequests int // number of completed token requests
 }
 
 // login is an etcd user name and password.

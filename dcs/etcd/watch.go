@@ -91,7 +91,7 @@ func (w *watch) runAt(ctx context.Context, e *endpoint) (established bool, err e
 
 // receive establishes a stream before limit fires, and turns its events into notifications.
 func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Timer) (established bool, err error) {
-	// A member without a leader closes the stream, so that the watch moves to another member.
+	// Require an etcd leader. A member that has none then closes the stream, and the watch moves to another member.
 	stream, err := pb.NewWatchClient(cl.ActiveConnection()).Watch(clientv3.WithRequireLeader(ctx))
 	if err != nil {
 		return false, err
@@ -167,8 +167,8 @@ func (w *watch) recordRevision(resp *pb.WatchResponse) {
 	w.seenRevision.Store(newest)
 }
 
-// detectLaggingWatches detects watches that lag behind a Read. etcd is known to lose events and stall streams while
-// other requests work (hazard C4).
+// detectLaggingWatches restarts the watches that keep lagging behind the results of Read. etcd is known to lose events
+// and stall streams while other requests work, so changes would otherwise go unreported (hazard C4).
 func (s *Store) detectLaggingWatches(read *clientv3.GetResponse) {
 	s.watches.RestartLagging(func(w *watch) (seen int64, behind bool) {
 		seen = w.seenRevision.Load()

@@ -173,7 +173,8 @@ func classifyTransportError(err error, sent bool) hedged.Verdict {
 }
 
 // classifyResponse classifies a response; broken is the error from reading it. Only the API server's own Status counts
-// as a rejection, because a proxy may return anything (hazard C1). When in doubt, the outcome is unknown.
+// as a rejection, because a proxy can return an error for a write that the API server has applied (hazard C1). When in
+// doubt, the outcome is unknown.
 //
 // Authentication and authorization errors occur before anything is applied. They may be temporary, for example on a
 // server that has not loaded its roles yet, so they are retried until the deadline.

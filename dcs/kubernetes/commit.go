@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Commit implements dcs.Store. The commit point is one write of the root object, conditional on the resourceVersion at
-// which the conditions were checked.
+// Commit implements dcs.Store. A transaction takes effect with one write of the root object, the Endpoints or ConfigMap
+// that holds the leader key. That write is conditional on the resourceVersion at which the conditions were checked.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
@@ -41,7 +41,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		versions, err := s.applyTxn(ctx, c, txn)
 		if errors.Is(err, errObjectModified) && !errors.Is(err, dcs.ErrUnknown) {
 			s.recordConflict()
-			continue // lost a race, possibly for other keys
+			continue // another writer was faster, possibly on other keys; check the conditions again
 		}
 		return s.commitResult(versions), err
 	}
@@ -72,16 +72,17 @@ func acquireWriteSlot(ctx context.Context, txnSlot chan struct{}) (leave func())
 // read would keep winning against those that must read again, until they time out.
 const contentionWindow = 2 * time.Second
 
-// recordConflict starts the contention window.
+// recordConflict records that a write has lost a race, so that transactions bypass the cache for contentionWindow.
 func (s *Store) recordConflict() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastConflictAt = s.clock.Now()
 }
 
-// cachedViewFor returns the cached view if txn can rely on it: the conditions hold in it, and still hold if the root is
-// unchanged. That excludes conditions on anything that changes independently of the root: other objects, Pods, and
-// other Stores' sessions.
+// cachedViewFor returns the cached view if txn can be committed without a fresh read, and otherwise nil. The commit
+// verifies only that the object with the leader key (the root object) is unchanged. The cache therefore cannot be used
+// for conditions on anything that changes independently of that object: other objects, Pods, and other Stores'
+// sessions.
 func (s *Store) cachedViewFor(txn dcs.Txn) *clusterView {
 	c := s.latestView()
 	s.mu.Lock()
@@ -203,8 +204,9 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 	return versions, nil
 }
 
-// commitRoot writes ops, none of which is stored in a Pod, provided that the root is still as in c. It adds the new
-// versions to versions and returns the resulting view.
+// commitRoot commits ops with one write of the object that holds the leader key (the root object), provided that this
+// object is still as in the view c. No key of ops may be stored in a Pod. commitRoot adds the new versions to versions
+// and returns the resulting view.
 func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
 	sent := s.clock.Now()
 	next, change := s.planRootUpdate(c, ops, versions)
@@ -230,11 +232,11 @@ func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, ve
 	return after, nil
 }
 
-// finishCommit writes the pending changes of a transaction that has just committed. It stays committed even if this
-// fails.
+// finishCommit copies the changes of a transaction that has just committed from the transaction log to the objects in
+// which Patroni expects them. The transaction stays committed even if this fails.
 func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView, error) {
 	c, err := s.applyPending(ctx, c)
-	if errors.Is(err, errObjectModified) { // another Store has completed it or is doing so
+	if errors.Is(err, errObjectModified) { // another Store has written the changes or is doing so
 		c, err = s.refreshView(ctx)
 	}
 	if err != nil {
@@ -243,7 +245,8 @@ func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView,
 	return c, nil
 }
 
-// planRootUpdate returns the next log and the changes to the root's other annotations.
+// planRootUpdate returns the transaction log after ops, and the changes to the other annotations of the object that
+// holds the log.
 func (s *Store) planRootUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
 	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string)}
 	for key, e := range c.txnLog.Keys {
@@ -284,7 +287,8 @@ func (s *Store) planRootUpdate(c *clusterView, ops []dcs.Op, versions map[string
 	return next, change
 }
 
-// planPatroniKeyOp translates an operation on one of Patroni's keys into annotation changes, and completes its entry.
+// planPatroniKeyOp translates an operation on one of Patroni's keys into annotation changes, and completes the key's
+// entry in the transaction log.
 func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*string, e *txnLogEntry, ttl *string) {
 	if o.Delete {
 		was := c.annotations(p.objectSuffix)

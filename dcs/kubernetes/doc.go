@@ -3,9 +3,9 @@
 //	store, err := kubernetes.Open(ctx, kubernetes.Config{Prefix: "/default/orders"}) // in a Pod
 //
 // Keys are stored where Patroni stores them: in annotations of Endpoints or ConfigMaps, and member keys in their Pods.
-// The object that holds the leader key, the root, also has the annotation pgregent. This transaction log holds
-// versions, sessions and the keys that Patroni does not know. Writes by other programs are detected by checksums and
-// take effect.
+// The object that holds the leader key is called the root object. Its annotation named pgregent is a transaction log,
+// which holds versions, sessions and the keys that Patroni does not know. Writes by other programs are detected by
+// checksums and take effect.
 //
 // # Transactions
 //

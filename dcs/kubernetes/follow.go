@@ -12,7 +12,7 @@ import (
 )
 
 // informer caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
-// share one follower, which runs as long as there is a watch.
+// share one informer, which runs as long as there is a watch.
 type informer struct {
 	store      *Store
 	stop       context.CancelFunc
@@ -113,7 +113,7 @@ func (s *Store) latestView() *clusterView {
 	return &next
 }
 
-// mergeViews returns the view shown, updated with the objects that are newer in other.
+// mergeViews returns a copy of shown in which each object is replaced by its version in other, if that is newer.
 func mergeViews(shown, other *clusterView) (*clusterView, error) {
 	next := *shown
 	next.objects, next.pods = maps.Clone(shown.objects), maps.Clone(shown.pods)
@@ -190,7 +190,8 @@ func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent 
 	f.store.mu.Unlock()
 	expired, next := f.store.expiredSessions(c)
 	if len(expired) > 0 {
-		// Expiring them causes an event. The streams may lag, so read from the server first.
+		// Some sessions appear to have expired. The watch streams may lag, so let refreshView read from the server and
+		// remove the sessions that really have. Their removal arrives as an event.
 		now, err := f.store.refreshView(ctx)
 		if err != nil {
 			return 0, err

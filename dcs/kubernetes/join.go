@@ -9,8 +9,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// A member's key is stored in its Pod, but a transaction is a compare-and-swap on the root. Two rules make a condition
-// that such a key is absent hold when the root is written:
+// A member's key is stored in its Pod, but a transaction is a compare-and-swap on the object that holds the leader key,
+// the root object. Two rules ensure that a condition that a member's key is absent still holds when the root object is
+// written:
 //
 //   - A Commit that creates the key writes the Pod, and then the root, before it returns.
 //   - A Commit with the condition reads the root, and then the Pods, and writes the root at the version that it read.
@@ -22,7 +23,8 @@ import (
 func (s *Store) viewFor(ctx context.Context, txn dcs.Txn) (*clusterView, error) {
 	needsAbsent := slices.ContainsFunc(txn.If, func(c dcs.Cond) bool { return isMemberKey(c.Key) && c.Version == dcs.Absent })
 	c, err := s.refreshView(ctx)
-	// One look lists the root and the Pods concurrently. The next one lists the Pods after that.
+	// The condition that a member's key is absent needs a list of Pods that is newer than the object with the leader
+	// key. refreshView lists both concurrently, so repeat it until that object has the same version twice in a row.
 	for needsAbsent && err == nil {
 		version := c.objects[rootSuffix].Metadata.Version
 		c, err = s.refreshView(ctx)
@@ -33,8 +35,8 @@ func (s *Store) viewFor(ctx context.Context, txn dcs.Txn) (*clusterView, error) 
 	return c, err
 }
 
-// beginJoin reports whether finishJoin has to follow op, which writes to a Pod. That is the case if op may create the
-// key, and if an earlier Commit created it and failed before finishJoin succeeded.
+// beginJoin reports whether the write op to a Pod must be followed by finishJoin. That is the case if op may create the
+// member's key, or if an earlier Commit created the key and failed before its finishJoin succeeded.
 func (s *Store) beginJoin(c *clusterView, op dcs.Op) bool {
 	if op.Delete {
 		return false
@@ -46,7 +48,8 @@ func (s *Store) beginJoin(c *clusterView, op dcs.Op) bool {
 	return pending
 }
 
-// finishJoin changes the root's version after the key of a member was created, and returns the resulting view.
+// finishJoin runs after a member's key was created in its Pod. It changes the resourceVersion of the object that holds
+// the leader key, so that a concurrent transaction that saw the member as absent fails. It returns the resulting view.
 func (s *Store) finishJoin(ctx context.Context, c *clusterView, key string) (*clusterView, error) {
 	after, err := s.touchRoot(ctx, c)
 	if err != nil {
@@ -56,8 +59,8 @@ func (s *Store) finishJoin(ctx context.Context, c *clusterView, key string) (*cl
 	return after, nil
 }
 
-// touchRoot changes the root's version. It does not create the root: without one there is no lease record, and so no
-// last leader whose absence could matter.
+// touchRoot changes the resourceVersion of the object that holds the leader key, if that object exists. If it does not,
+// there is no leader lease either, and so no previous leader whose absence a transaction could rely on.
 func (s *Store) touchRoot(ctx context.Context, c *clusterView) (*clusterView, error) {
 	for {
 		if c.objects[rootSuffix].Metadata.Version != "" {

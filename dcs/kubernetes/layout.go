@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// The name suffixes of a cluster's objects. The root holds the leader key and the transaction
-// log; as a ConfigMap it is named <scope>-leader.
+// The name suffixes of a cluster's objects. The root object holds the leader key and the transaction log; as a
+// ConfigMap it is named <scope>-leader.
 const (
 	rootSuffix     = ""
 	configSuffix   = "-config"

@@ -14,8 +14,9 @@ import (
 // maxAnnotationBytes is the server's limit on an object's annotations, including their names.
 const maxAnnotationBytes = 256 << 10
 
-// prepareObjects ensures, before the commit, that the other objects can accept their changes: a pending change that
-// cannot be written would make the cluster unreadable. A quota, a role or the size limit may prevent it.
+// prepareObjects ensures, before a transaction commits, that the objects that it changes after its commit point can be
+// written. A quota, an RBAC role or the size limit may prevent that, and a committed change that cannot be written
+// would make the cluster's keys unreadable.
 func (s *Store) prepareObjects(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
 	for _, name := range sortedKeys(next.Ahead) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))

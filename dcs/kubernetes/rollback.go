@@ -2,13 +2,14 @@ package kubernetes
 
 import "context"
 
-// highWaterMark is the newest transaction that this process has seen, with the root's resourceVersion.
+// highWaterMark is the newest transaction that this process has seen, with the resourceVersion of the object that holds
+// the transaction log. It is used to detect that this object was replaced by an older copy.
 type highWaterMark struct {
 	lastTxn     uint64
 	rootVersion int64
 }
 
-// advanceHighWater advances the high-water mark. s.mu must be held.
+// advanceHighWater records the view's last transaction if it is the newest seen so far. s.mu must be held.
 func (s *Store) advanceHighWater(c *clusterView) {
 	if c.txnLog.Last > s.highWater.lastTxn {
 		s.highWater = highWaterMark{c.txnLog.Last, c.objects[rootSuffix].resourceVersion()}
@@ -34,17 +35,18 @@ func (s *Store) resetAfterRestore(ctx context.Context) {
 	s.config.Logger.WarnContext(ctx, "kubernetes: resource versions went backward; the API server was restored from a backup")
 }
 
-// isRolledBack reports whether an older copy of the root was restored from a manifest or a backup: its resourceVersion
-// is newer than the high-water mark, but its log is older.
+// isRolledBack reports whether the object that holds the leader key was replaced by an older copy, from a manifest or a
+// backup. Its resourceVersion is then newer than any seen before, but its transaction log is older.
 func (s *Store) isRolledBack(c *clusterView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[rootSuffix].resourceVersion() > s.highWater.rootVersion
 }
 
-// clearRolledBackRoot clears a root that was rolled back. Its lease record is stale: the holder it names would release
-// it, and another member would acquire it while the current leader still accepts writes. With the record absent,
-// candidates wait for the longest possible lease instead.
+// clearRolledBackRoot clears the object that holds the leader key after it was replaced by an older copy. The leader
+// lease in that copy is stale: the member that it names would release it, and another member would acquire it while the
+// current leader still accepts writes. If there is no lease at all, candidates instead wait for the longest possible
+// lease duration.
 func (s *Store) clearRolledBackRoot(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
 	next := txnLog{Last: s.highWater.lastTxn + 1} // never reuse a version

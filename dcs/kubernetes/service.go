@@ -54,7 +54,7 @@ func (s *Store) endpointSubsets(c *clusterView, next txnLog, ops []dcs.Op) any {
 const (
 	// sliceRefreshInterval is how often the leader rewrites its EndpointSlice, to revert external changes.
 	sliceRefreshInterval = 30 * time.Second
-	// sliceWriteTimeout keeps a write from arriving after the next leader's.
+	// sliceWriteTimeout limits a write of the EndpointSlice, so that it does not arrive after that of the next leader.
 	sliceWriteTimeout = 5 * time.Second
 )
 

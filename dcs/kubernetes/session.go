@@ -40,7 +40,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	change := map[string]*string{n.id: &value}
 	for {
 		sent := s.clock.Now()
-		// Not repeatable: a duplicate that arrives after Close would revive the session.
+		// This request must not be repeated: a duplicate that arrives after Close would revive the session.
 		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPatch, path: s.objectKind + "/" + s.objectName(sessionsSuffix),
 			contentType: formatMergePatch, body: mergePatch(change, s.sessionsManagedFields(), nil)})
 		if errors.Is(err, errObjectNotFound) {
@@ -201,16 +201,18 @@ type observedValue struct {
 	value       string
 	firstSeenAt time.Duration // when this value was first seen
 
-	// For a session: its last heartbeat and when that was first seen.
+	// For a session, heartbeat is the last value of its owner's regular writes (see clusterView.heartbeats), and
+	// heartbeatAt is when that value was first seen.
 	heartbeat   string
 	heartbeatAt time.Duration
 }
 
-// heartbeats returns, by session, the other values that owners write regularly: the leader's renewTime, and a member's
-// key with its position. A change of these renews the session.
+// heartbeats returns, by session ID, a value that the session's owner rewrites regularly anyway: the leader's
+// renewTime, or a member's key with its WAL position. A change of that value counts as a renewal of the session.
 func (c *clusterView) heartbeats() map[string]string {
 	all := make(map[string]string)
-	// A Patroni member that has become the leader leaves the old entry in place, so verify its checksum.
+	// A Patroni member that takes over as the leader leaves the previous leader's entry in the transaction log. Verify
+	// the entry's checksum, so that Patroni's renewals do not keep the previous leader's session alive.
 	if e := c.txnLog.Keys[annotationLeader]; e.Session != "" && e.Sum == knownLocations[annotationLeader].checksum(c.annotations(rootSuffix)) {
 		all[e.Session] = c.objects[rootSuffix].Metadata.Annotations[annotationRenewTime]
 	}

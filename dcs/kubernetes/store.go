@@ -40,7 +40,8 @@ type Store struct {
 	// Time of the last conflict with another Store's transaction; 0 if never.
 	lastConflictAt time.Duration
 
-	joiningMembers sync.Map // member keys that were created in a Pod while the root is not written yet; see finishJoin
+	// joiningMembers holds the member keys that were created in a Pod and for which finishJoin has not succeeded yet.
+	joiningMembers sync.Map
 
 	txnSlot     chan struct{} // held during a transaction
 	sessionSlot chan struct{} // held while a session is opened, renewed or closed
@@ -55,7 +56,7 @@ const (
 
 	sessionSlack = 2 * time.Second
 
-	// A renewal costs a request, and an event for each member.
+	// preferredTTL is long because each session renewal costs an API request, and a watch event for each member.
 	preferredTTL = 10 * time.Minute
 )
 
@@ -244,8 +245,9 @@ func (s *Store) buildView(objects, pods []object) (c *clusterView, err error) {
 	return c, err
 }
 
-// writeObject changes the annotations of the object was, or creates it if it did not exist. It returns
-// errObjectModified if the object has changed since. subsets are the Endpoints subsets; nil leaves them unchanged.
+// writeObject applies change to an object's annotations. was is the object as it was last read; if it did not exist,
+// writeObject creates it. It returns errObjectModified if the object has changed since. subsets are the Endpoints
+// subsets; nil leaves them unchanged.
 func (s *Store) writeObject(ctx context.Context, name string, was object, change map[string]*string, subsets any) (object,
 	error) {
 	next := struct {
@@ -273,14 +275,15 @@ func (s *Store) writeObject(ctx context.Context, name string, was object, change
 	return a.object, err
 }
 
-// mergePatch returns a merge patch for annotations and subsets, conditional on the resourceVersion of was if it has one.
+// mergePatch returns a merge patch for annotations and subsets, conditional on the resourceVersion of the object as it
+// was last read (was), if that has one.
 func mergePatch(change map[string]*string, was object, subsets any) any {
 	metadata := map[string]any{"annotations": change}
 	if was.Metadata.Version != "" {
 		metadata["resourceVersion"] = was.Metadata.Version
 	}
 	if was.hasUnusedManagedFields() {
-		metadata["managedFields"] = []any{struct{}{}} // clears them and stops the tracking
+		metadata["managedFields"] = []any{struct{}{}} // this value clears managedFields and stops the server from tracking them
 	}
 	all := map[string]any{"metadata": metadata}
 	if subsets != nil {

@@ -13,15 +13,16 @@ import (
 	"time"
 )
 
-// txnLogAnnotation holds the transaction log on the root object, the last applied transaction on the other objects, and
-// the member key's entry on a Pod.
+// txnLogAnnotation is the name of pgregent's own annotation. On the object that holds the leader key, its value is the
+// transaction log. On the cluster's other objects it is the number of the last transaction written to them, and on a
+// Pod it is the txnLogEntry of the member's key.
 const txnLogAnnotation = "pgregent"
 
 // txnLog holds what Patroni's annotations cannot express: versions, sessions, keys unknown to Patroni, and pending
 // writes to the other objects. Every transaction writes it, which serializes them.
 type txnLog struct {
 	// Last is the number of the last transaction, and the version of the keys that it put. Numbering starts at the
-	// current time in microseconds, so that a recreated root does not reuse a number.
+	// current time in microseconds, so that no number is reused if the object with the log is deleted and recreated.
 	Last uint64 `json:"last"`
 
 	Keys map[string]txnLogEntry `json:"-"`

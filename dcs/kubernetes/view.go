@@ -22,7 +22,8 @@ type clusterView struct {
 	objectsVersion, podsVersion string // resourceVersions of the two lists
 }
 
-// annotations returns an object's annotations with its pending changes applied.
+// annotations returns an object's annotations, including the changes that are committed in the transaction log but not
+// yet written to the object.
 func (c *clusterView) annotations(name string) map[string]string {
 	o := c.objects[name]
 	if change, ok := c.txnLog.Ahead[name]; ok && appliedTxn(o) < c.txnLog.At {
@@ -31,7 +32,7 @@ func (c *clusterView) annotations(name string) map[string]string {
 	return o.Metadata.Annotations
 }
 
-// objectsWithPendingChanges returns the objects that have pending changes.
+// objectsWithPendingChanges returns the objects to which committed changes have not been written yet.
 func (c *clusterView) objectsWithPendingChanges() (names []string) {
 	for _, name := range sortedKeys(c.txnLog.Ahead) {
 		if appliedTxn(c.objects[name]) < c.txnLog.At {

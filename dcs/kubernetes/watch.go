@@ -124,7 +124,7 @@ func (s *Store) forwardEvents(ctx context.Context, e *endpoint, kind, version st
 	}
 }
 
-// runWatchStream runs one stream for tail and returns the last version received.
+// runWatchStream runs one watch request for forwardEvents and returns the last resourceVersion received.
 func (s *Store) runWatchStream(ctx context.Context, e *endpoint, kind, version string, events chan<- watchEvent) (string, error) {
 	last := streamDuration
 	if e.usesHTTP2Pings.Load() {

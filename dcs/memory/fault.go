@@ -110,8 +110,8 @@ func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 	f.rules = append(f.rules, r)
 }
 
-// DeliverLate applies the requests held back by the Late fault, in order, and returns their number. It also works on a
-// closed Store, to simulate requests from a dead client.
+// DeliverLate applies the requests held back by the DelayRequest fault, in order, and returns their number. It also
+// works on a closed Store, to simulate requests from a dead client.
 func (s *Store) DeliverLate() int {
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()

@@ -33,9 +33,11 @@ type pendingCommit struct {
 	session *session // the session that keys are bound to, or nil
 	paths   map[string]string
 
-	skipRead     bool      // the next attempt need not read the nodes first
-	syncedClient *zkClient // the client whose server is current enough to justify a conflict
-	unknownCause error     // non-nil if an earlier attempt may have been applied
+	skipRead bool // the next attempt need not read the nodes first
+	// syncedClient is the client whose server is known to have caught up with the ZooKeeper leader during this Commit.
+	// A condition that fails on any other server may reflect stale data, and is not yet a conflict.
+	syncedClient *zkClient
+	unknownCause error // non-nil if an earlier attempt may have been applied
 }
 
 // Commit implements dcs.Store.
@@ -165,7 +167,7 @@ func (w *pendingCommit) attempt(ctx context.Context) (r dcs.Result, done bool, e
 		if w.syncedClient == l {
 			return r, false, err
 		}
-		// The server may be lagging.
+		// The condition may have failed only because this server lags. Let it catch up, and read again.
 		if err := w.store.syncWithLeader(ctx, l); err != nil {
 			return r, false, w.handleError(ctx, l, err)
 		}
@@ -175,7 +177,8 @@ func (w *pendingCommit) attempt(ctx context.Context) (r dcs.Result, done bool, e
 	return w.commitMulti(ctx, l, prefix, nodes)
 }
 
-// commitMulti sends the multi for the nodes as they were read. Its results are those of attempt.
+// commitMulti sends the transaction as one ZooKeeper multi request, planned for the nodes as they were read. Its
+// results have the same meaning as those of attempt.
 func (w *pendingCommit) commitMulti(ctx context.Context, l *zkClient, prefix *znode, nodes map[string]*znode) (r dcs.Result, done bool,
 	err error) {
 	ops, puts, err := w.planMulti(prefix, nodes)
@@ -250,7 +253,8 @@ func (w *pendingCommit) handleError(ctx context.Context, l *zkClient, err error)
 	return fmt.Errorf("%s: %w", l.serverHost(), err)
 }
 
-// abandonClient abandons an unresponsive connection. For a canceled context, see request.
+// abandonClient closes an unresponsive connection, so that the next attempt uses another server. If ctx was canceled,
+// the server may be healthy, and zkClient.request decides whether to close the connection.
 func (w *pendingCommit) abandonClient(ctx context.Context, l *zkClient, err error) {
 	w.syncedClient = nil
 	switch {

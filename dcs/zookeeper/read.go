@@ -18,14 +18,15 @@ import (
 // dirMarker is the data of a node that was written but is a directory. It is stored in the DCS, so it must not change.
 const dirMarker = "pgregent: this node is a directory\n"
 
-// znode is a znode with its data and metadata.
+// znode is a ZooKeeper node with its data and metadata.
 type znode struct {
 	path string
 	data []byte
 	stat zk.Stat
 }
 
-// isKey reports whether a node is a key; see the package comment. A nil node is absent.
+// isKey reports whether a node is a key, as opposed to a directory or an absent (nil) node. The package comment
+// explains how they are told apart.
 func (n *znode) isKey() bool {
 	return n != nil && (n.stat.Version > 0 || len(n.data) > 0) && string(n.data) != dirMarker
 }

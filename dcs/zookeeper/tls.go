@@ -14,7 +14,7 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 	t, err := settings.NewTLSConfig(settings.TLSFiles{CACert: c.CACert, Cert: c.Cert, Key: c.Key,
 		Decrypt: func(key []byte) ([]byte, error) { return decryptPEMKey(key, c.KeyPassword) }})
 	if err == nil {
-		t.InsecureSkipVerify = c.Insecure // verify: false asks for it
+		t.InsecureSkipVerify = c.Insecure // requested with verify: false
 	}
 	return t, err
 }

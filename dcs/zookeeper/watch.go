@@ -143,8 +143,8 @@ func (h *watchHub) run() {
 	}
 }
 
-// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error, use
-// starts over.
+// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error,
+// switchClient starts over on the next connection.
 func (h *watchHub) armAndNotify() error {
 	h.mu.Lock()
 	l := h.client

@@ -31,7 +31,7 @@ type sniffingConn struct {
 	mu            sync.Mutex
 	handshakeDone bool  // the connect response has arrived
 	closeSent     bool  // the close request was sent
-	closeXid      int32 // its xid
+	closeXid      int32 // request ID (xid) of the close request
 	headerBuf     []byte
 	zxid          int64 // highest zxid in a response; the server has everything up to it
 	bytesToSkip   int   // remaining bytes of the current message

@@ -17,9 +17,11 @@ const commandsSQL = `(SELECT json_object_agg(name, setting) FROM pg_settings WHE
 
 var errArchiveHangs = errors.New("timed out examining the paths in archive_command and restore_command")
 
-// findBrokenCommands examines commands without running them. It gives up when ctx ends, because an archive may hang.
+// findBrokenCommands checks whether the programs and directories that the configured shell commands name exist, without
+// running the commands. It gives up when ctx ends, because the file system of a WAL archive may hang.
 func (s *Server) findBrokenCommands(ctx context.Context, commands map[string]string) ([]postgres.BrokenCommand, error) {
-	if !s.examiningCommands.TryLock() { // Each call would block another thread.
+	if !s.examiningCommands.TryLock() {
+		// An earlier call still hangs in the file system. Each further call would block another thread.
 		return nil, errArchiveHangs
 	}
 	broken, ok := op.RunCancellable(ctx, func() (broken []postgres.BrokenCommand) {

@@ -16,9 +16,9 @@ const (
 	tooManyConnections = "53300"
 )
 
-// catalogLockSQL returns an exclusive lock on a system catalog, preferably one for which a process waits. It avoids the
-// views, because pg_stat_activity reads the very catalogs that logins read. Its own timeout keeps the session usable if
-// it is blocked too.
+// catalogLockSQL finds an ACCESS EXCLUSIVE lock on a system catalog, preferably one for which a process waits. It
+// avoids the system views, because pg_stat_activity reads the same catalogs as a login and would be blocked too. Its
+// lock_timeout keeps the session usable if the query is blocked anyway.
 const catalogLockSQL = `SET LOCAL lock_timeout = 200;
 	WITH locks AS (SELECT * FROM pg_lock_status() WHERE locktype = 'relation' AND relation < 16384)
 	SELECT relation::regclass, pid, EXISTS (SELECT FROM locks w WHERE NOT w.granted AND w.database = l.database
@@ -42,7 +42,8 @@ func (l catalogLock) cause() string {
 	return fmt.Sprintf("sessions wait for an exclusive lock on %s, which process %d holds", l.catalog, l.holder)
 }
 
-// remedy uses a signal, which has the effect of pg_terminate_backend and needs no login.
+// remedy tells the operator how to release the lock. It suggests SIGTERM, which has the effect of pg_terminate_backend,
+// because the lock may prevent logins.
 func (l catalogLock) remedy() string {
 	if l.holder == 0 {
 		return "end the transaction on the primary that holds the lock, such as a VACUUM FULL; " +
@@ -51,16 +52,19 @@ func (l catalogLock) remedy() string {
 	return fmt.Sprintf("let that process finish its transaction, or run `kill -TERM %d` on the primary", l.holder)
 }
 
-// findCatalogLock reports whether a session has failed with sqlState because of a lock on a catalog. Unless the server has
-// confirmed the wait, a process must still be waiting, since a timeout can have many causes.
+// findCatalogLock reports whether a session has failed with sqlState because of a lock on a catalog. A timeout can have
+// many causes, so unless sqlState is that of lock_timeout, a lock counts only if some process is still waiting for it.
 func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock catalogLock, found bool) {
 	hasWaited := sqlState == lockNotAvailable
-	hasOtherCause := sqlState != "" && sqlState != tooManyConnections // Waiting logins use up the connections.
+	// "Too many connections" is not another cause, because logins that wait for the lock use up the connections.
+	hasOtherCause := sqlState != "" && sqlState != tooManyConnections
 	if hasOtherCause && !hasWaited {
 		return catalogLock{}, false
 	}
 	catalog, holder, isAwaited := s.observer.queryCatalogLock(ctx)
-	if ctx.Err() != nil { // A blocked login has used up the time, and only the process titles can show why.
+	if ctx.Err() != nil {
+		// A blocked login has used up the deadline. Allow a moment more to read the process titles, which are now the
+		// only way to see that it waits for a lock.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), fileReadDelay)
 		defer cancel()

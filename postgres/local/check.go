@@ -30,11 +30,13 @@ func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknow
 	listed := "\n" + strings.ToLower(described.Stdout)
 	for _, name := range parameters {
 		lower := strings.ToLower(name)
-		translated := lower == "wal_keep_segments" || pgconf.IsRecoveryParameter(lower) // by Configure
+		// Configure translates these names, so they are valid even if this version of PostgreSQL lacks them.
+		translated := lower == "wal_keep_segments" || pgconf.IsRecoveryParameter(lower)
 		if translated || strings.Contains(name, ".") || strings.Contains(listed, "\n"+lower+"\t") {
 			continue
 		}
-		// The list is incomplete. The server rejects an unknown option before it looks for its data directory.
+		// PostgreSQL's own list of its parameters omits some, so try the name on the command line. The server rejects
+		// an unknown parameter before it looks for its data directory.
 		out, _ := runner.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"-C", "port", "-D", os.DevNull, "-c", lower + "=0"}})
 		if pgconf.IsUnknownParameterError(lower, out.Stderr) && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)

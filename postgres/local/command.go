@@ -21,9 +21,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
-// Command implements postgres.Controller. Protected and forced parameters are passed on the command line, so that no
-// file can override them. For example, with restart_after_crash a primary would find standby.signal and come back as a
-// replica.
+// Command implements postgres.Controller. The parameters in postgres.ProtectedParameters and postgres.ForcedParameters
+// are passed on the command line, so that no file can override them. For example, with restart_after_crash a primary
+// would find standby.signal and come back as a replica.
 func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Command, err error) {
 	defer op.WrapError(&err, "command")
 	if err := ctx.Err(); err != nil {
@@ -96,7 +96,8 @@ func (s *Server) checkPages(ctx context.Context, control datadir.Control, up pos
 	if up.Host != "" && pgwal.IsCrashedPrimary(control) {
 		call, cancel := context.WithTimeout(ctx, upstreamHistoryTimeout)
 		defer cancel()
-		// Without a response, the flush position that this member has recorded is the only evidence.
+		// The upstream's history shows how much WAL it received from this server. If the upstream does not respond,
+		// CheckPages relies only on the flush position that this member has recorded.
 		upstream, _ = s.remote.Identify(call, postgres.Source{Name: up.Name, Host: up.Host, Port: up.Port})
 	}
 	err := s.wal.CheckPages(ctx, control, upstream.History)

@@ -21,7 +21,8 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 	if p := s.lockout.currentProblem(); p.Code != "" && !passwordBlocks(pgclient.Superuser) {
 		st.Problems = append(st.Problems, p)
 	}
-	if st.Responding && st.Role == postgres.RoleReplica && passwordBlocks(pgclient.Superuser) { // An old session hides this.
+	if st.Responding && st.Role == postgres.RoleReplica && passwordBlocks(pgclient.Superuser) {
+		// The agent's open session still works, so nothing else would report that a new one cannot log in.
 		st.Problems = append(st.Problems, problem.Problem{Code: problem.PromotionBlocked,
 			Cause:  "a promotion needs a new session, and PostgreSQL rejects the superuser's password",
 			Remedy: "correct the password; see " + string(problem.PasswordRejected)})

@@ -140,7 +140,8 @@ func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) [
 }
 
 // HotPages implements postgres.Prewarmer. It needs the contrib libraries pg_buffercache and pg_prewarm, but no
-// extension. Until ctx ends it keeps up to nine sessions open, each with a temporary function for the standbys to call.
+// extension. Until ctx ends it keeps up to nine sessions open, each with a temporary function that the standbys call to
+// load pages.
 func (s *Server) HotPages(ctx context.Context) ([]byte, error) {
 	return s.warmer.HotPages(ctx)
 }

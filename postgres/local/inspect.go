@@ -9,8 +9,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// installedVersionsSQL holds arguments of json_build_object. One collation stands for its provider: glibc reports its own
-// version for every locale but C, and ICU's root collation changes with the library.
+// installedVersionsSQL holds the arguments of json_build_object for the installed extension and collation versions. The
+// version of one collation is taken as that of its whole provider: glibc reports its own version for every locale but
+// C, and ICU's root collation changes with the library.
 const installedVersionsSQL = `
 	'extensions', (SELECT json_object_agg(name, default_version) FROM pg_available_extensions),
 	'collations', json_strip_nulls(json_build_object(
@@ -39,7 +40,7 @@ const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 // rest.Options.Inspect to make the result available to `pgregent check`.
 func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
 	defer op.WrapError(&err, "inspect")
-	// The server cancels the query even if the client has given up.
+	// Set statement_timeout, so that the server cancels the query even if this client has given up and disconnected.
 	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {
 		return inspection, err

@@ -52,12 +52,14 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 	persistent := st.At-l.firstFailureAt >= unreachableGrace
 	cause := pgclient.DescribeError(st.Err)
 	remedy, rejected := s.client.LoginRemedy(st.Err)
-	if isLocked { // Sessions that are already open keep working.
+	if isLocked {
+		// A lock on a system catalog blocks new logins, while sessions that are already open keep working.
 		cause = lock.cause()
 		remedy = lock.remedy()
 		rejected = true
 	}
-	if st.Data == postgres.DataInvalid { // A restart would only stop the server for good.
+	if st.Data == postgres.DataInvalid {
+		// Do not suggest a restart: with an invalid data directory, the server would not start again.
 		remedy = "restore the missing files, or, unless this member is the leader, run " + s.client.MemberCommand("reinit")
 	}
 	l.lock, l.isLocked = lock, isLocked

@@ -47,7 +47,7 @@ type sqlObserver struct {
 }
 
 // historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
-// or rewind may bring a different timeline with the same number (hazard B10).
+// or rewind may bring a timeline that has the same number but comes from another promotion (hazard B10).
 type historyCache struct {
 	serverStartMicros int64
 	history           wal.History
@@ -112,13 +112,13 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	return st
 }
 
-// cachedDataDirState caches the file data from when the server last responded.
+// cachedDataDirState caches what was read from the data directory when the server last responded.
 type cachedDataDirState struct {
 	state       dataDirState
 	incarnation incarnation
 }
 
-// incarnation identifies the period since a server's start or promotion.
+// incarnation identifies one run of a server in one role. It changes when the server is restarted or promoted.
 type incarnation struct {
 	startedAt time.Time
 	role      postgres.Role
@@ -137,7 +137,8 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	if known == nil {
 		startRead()
 	} else {
-		// Start reading early, because a hung server uses up the whole timeout.
+		// If the status query is slow, start reading the files without waiting for it. A hung server would otherwise
+		// use up the whole timeout, and the files would not be observed either.
 		late := time.AfterFunc(fileReadDelay, func() { startRead() })
 		defer late.Stop()
 	}
@@ -190,7 +191,8 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	kept := l.conn != nil
 	row, err := l.queryStatusRow(ctx, s)
-	// A second wait for a lock would exceed the deadline, which closes the only session that can find the lock's holder.
+	// Do not retry after a lock timeout. A second wait would exceed the deadline and so close the persistent session,
+	// which is the only one that can still find the lock's holder.
 	mayBeTransient := kept && sqlStateOf(err) != lockNotAvailable || isPromotionRace(err)
 	if err != nil && ctx.Err() == nil && mayBeTransient {
 		row, err = l.queryStatusRow(ctx, s)
@@ -315,7 +317,7 @@ func (l *sqlObserver) fillReplicaTimeline(ctx context.Context, s *Server, st *po
 		l.timeline = timelineCache{serverStartMicros: started}
 	}
 	if st.Timeline == 0 && l.timeline.timeline != 0 && hasNoLaterTimeline(ctx, s.cfg.DataDir, l.timeline.timeline) {
-		st.Timeline = l.timeline.timeline // usual during a failover, when a new session is costly
+		st.Timeline = l.timeline.timeline // the usual case in a failover, when a new session would cost time
 	}
 	if st.Timeline == 0 {
 		line, err := l.identifyTimeline(ctx, s)

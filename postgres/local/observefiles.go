@@ -84,7 +84,8 @@ func (s *Server) recordExternalLinks() {
 	if s.dataDirObserver.externalLinks == nil {
 		s.dataDirObserver.externalLinks = s.dir.RecordedLinks()
 	}
-	// A data directory that is being deleted must not erase the record.
+	// Record the links only while the data directory is intact. One that is being deleted has lost some of them, and
+	// the next clone needs the full list to restore the layout.
 	intact := fsutil.Exists(s.dir.Join("pg_wal")) && fsutil.Exists(s.dir.Join("pg_tblspc"))
 	if maps.Equal(links, s.dataDirObserver.externalLinks) || !intact {
 		return

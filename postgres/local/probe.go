@@ -21,7 +21,8 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	defer cancel()
 	history.LoggedAt, _ = op.RunCancellable(brief, s.serverLog.ChecksumFailedAt)
 	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, history, options)
-	// The status query does not read every catalog that a login reads.
+	// A lock on a system catalog can block logins although the status query works, because a login reads more catalogs.
+	// If no session could be opened, look for such a lock.
 	first := results[0]
 	hasNoSession := first.Kind == postgres.ProbeLogin && first.Target == "" && first.Outcome == postgres.ProbeFailed
 	if hasNoSession {

@@ -44,8 +44,9 @@ const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting
 const identRulesSQL = `trim(regexp_replace(
 	encode(pg_read_binary_file(current_setting('ident_file'), 0, 1048576, true), 'escape'), '(\s|#[^\n]*)+', ' ', 'g'))`
 
-// hbaDigestsSQL returns Profile.HBA. It leaves out options that can hold passwords, and the rules for replication and
-// for the user $2. The second digest matches if each member names its own address, $1, in the same rules.
+// hbaDigestsSQL returns Profile.HBA: two digests of the rules in pg_hba.conf. They leave out options that can hold
+// passwords, and the rules for replication and for the user $2. The second digest also disregards the member's own
+// address, $1, so that it is equal on members whose rules differ only in naming themselves.
 const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(string_agg(
 		(type, database, user_name, nullif(address, own), netmask, auth_method,
 			ARRAY(SELECT o FROM unnest(options) o WHERE o ~ '^(clientcert|map|include_realm|krb_realm|pamservice)='),

@@ -61,7 +61,9 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 		return err
 	}
 	defer func() {
-		if err == nil { // Otherwise the promotion may still happen. The next start withdraws the label.
+		if err == nil {
+			// Remove the promotion ID from the old history file only after a success. After an error the promotion may
+			// still happen and need it; the next start removes it then.
 			_ = timelines.Label(s.dir, timelines.Current(c), "")
 		}
 	}()

@@ -99,7 +99,8 @@ func (s *Server) terminateReplayBlockers(ctx context.Context, conn *pgconn.PgCon
 	if len(survivors) == 0 {
 		return result.Err
 	}
-	// A session that outlives the signal may be stopped, or waiting for a program.
+	// A session that does not exit after pg_terminate_backend may be suspended by SIGSTOP, or waiting for a program
+	// that it has started.
 	postmaster, err := s.dir.PostmasterPID()
 	if err != nil {
 		return err

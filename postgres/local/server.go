@@ -68,7 +68,7 @@ type Server struct {
 	dataDirCache    atomic.Pointer[cachedDataDirState]
 	lockout         lockoutTracker
 	streamTracker   streamTracker
-	streamGrace     time.Duration // the constant of that name; shorter in tests
+	streamGrace     time.Duration // how long a replica may be disconnected unreported; shorter in tests
 
 	mu              sync.Mutex
 	replicaAddrs    []string          // addresses from which replicas stream

@@ -48,7 +48,8 @@ func (e syncExemption) resetSQL() string {
 // maxListedExemptions is the maximum number of exemptions that a message lists.
 const maxListedExemptions = 5
 
-// durabilityProblems describes the effective settings that can lose acknowledged commits (hazards B5 and B15).
+// durabilityProblems describes the effective settings that can lose acknowledged commits in a crash or a failover, such
+// as a role that is exempt from synchronous_commit (hazards B5 and B15).
 func (r statusRow) durabilityProblems() []problem.Problem {
 	var found []problem.Problem
 	if r.Fsync == "off" {
@@ -99,7 +100,8 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 		})
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
-		// The caller of SetSyncStandbys reports on its own value.
+		// Report only a value that the operator has set. The HA loop reports on the value that it sets with
+		// SetSyncStandbys.
 		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFile() {
 			found = append(found, problem.Problem{
 				Code: problem.SyncStandbyNamesUnmet,

@@ -12,7 +12,8 @@ import (
 )
 
 // statusSQL is the status query. It uses only functions common to PostgreSQL 14 to 19. It evaluates pg_is_in_recovery
-// once, because several functions fail on the wrong side of a promotion.
+// once, because several functions work only on a primary or only on a standby, and a promotion can happen during the
+// query.
 const statusSQL = `SELECT json_build_object(
 	'Version', current_setting('server_version_num')::int,
 	'SystemID', (SELECT system_identifier::text FROM pg_control_system()),

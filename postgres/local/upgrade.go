@@ -26,7 +26,8 @@ func (s *Server) DrainSlots(ctx context.Context) error {
 }
 
 // UpgradePrimary implements postgres.Upgrader. It first renames the data directory to DataDir + ".pg" + the old major
-// version, so that neither the guard nor an observation finds the servers that pg_upgrade starts.
+// version, so that the servers that pg_upgrade starts are not mistaken for the member's own, by Observe or by the guard
+// that supervises it.
 func (s *Server) UpgradePrimary(ctx context.Context, id string) (postgres.UpgradeResult, error) {
 	return s.upgrader.UpgradePrimary(ctx, id)
 }

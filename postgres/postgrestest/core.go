@@ -56,7 +56,7 @@ func checkPrimary(t *testing.T, n *node) {
 	}
 }
 
-// checkReplica checks the status of a's only replica b on timeline 1, as both servers report it.
+// checkReplica checks the status of the primary a and of its only replica b, both on timeline 1.
 func checkReplica(t *testing.T, a, b *node) {
 	t.Helper()
 	st := b.waitStreaming(a)
@@ -157,14 +157,16 @@ func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	a.queryValue("INSERT INTO t VALUES (-1)")
 	end = a.ctl.Observe(a.ctx()).Current
 	a.srv.Kill()
-	// The guard keeps this file there while a primary runs (hazard A17).
+	// The guard keeps standby.signal in the data directory while a primary runs, so that a manual start after a crash
+	// cannot create a second primary (hazard A17). Do the same here.
 	if err := os.WriteFile(filepath.Join(a.setup.DataDir, "standby.signal"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	b.startAndWait(postgres.RoleReplica, postgres.Upstream{})
 	b.must("promote", b.ctl.Promote(b.ctx(), ""))
 	b.queryValue("INSERT INTO t VALUES (-2)")
-	b.must("checkpoint", b.ctl.Checkpoint(b.ctx())) // hazard B11: pg_rewind reads the timeline from pg_control
+	// pg_rewind reads the timeline from pg_control, which shows the promotion only after a checkpoint (hazard B11).
+	b.must("checkpoint", b.ctl.Checkpoint(b.ctx()))
 	b.createSlots("a")
 	return a, b, end
 }
@@ -178,7 +180,8 @@ func testCrash(t *testing.T, h Harness) {
 	}
 }
 
-// findFork returns where the WAL of a, which diverge has killed, leaves the history of b, and where it ends.
+// findFork returns where the WAL of a, the primary that newDivergedCluster has killed, leaves the history of b, and
+// where it ends.
 func findFork(a, b *node) (fork, end wal.Position) {
 	t := a.t
 	t.Helper()

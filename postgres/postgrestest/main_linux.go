@@ -104,7 +104,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 		return 0, fmt.Errorf("change the owner of %s to the unprivileged user: %w", dir, err)
 	}
 	profile, args := childArgs(os.Args[1:], filepath.Join(dir, "cover.out"))
-	cmd := exec.Command(binary, args...) // "go test" has its own time-out
+	cmd := exec.Command(binary, args...) // needs no context, because "go test" enforces its own timeout
 	cmd.Env = append(os.Environ(), reexecutedEnv+"=1", "HOME="+dir, "TMPDIR="+dir)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = userAttr(cred)

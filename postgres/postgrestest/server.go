@@ -41,7 +41,7 @@ func Start(t testing.TB, command postgres.Command) *Server {
 		t.Fatalf("server log: %v", err)
 	}
 	defer func() { _ = out.Close() }()
-	s.cmd = exec.Command(command.Path, command.Args...) // it ends by the methods below, or with the test
+	s.cmd = exec.Command(command.Path, command.Args...) // needs no context: Stop, Kill or the test's cleanup terminates it
 	s.cmd.Env, s.cmd.Dir = command.Env, command.Dir
 	s.cmd.Stdout, s.cmd.Stderr = out, out
 	s.cmd.SysProcAttr = osproc.Attr{NewSession: true, DieWithParent: true}.SysProcAttr()

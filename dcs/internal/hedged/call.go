@@ -92,7 +92,8 @@ func (c *call[E, R]) loop() (R, error) {
 	}
 }
 
-// hedgeDelay returns a third of the remaining time, so that three attempts fit.
+// hedgeDelay returns how long to wait for an endpoint before the request is also sent to the next. That is a third of
+// the remaining time, so that three attempts fit, within minHedgeDelay and maxHedgeDelay.
 func hedgeDelay(ctx context.Context) time.Duration {
 	end, _ := ctx.Deadline()
 	return min(max(time.Until(end)/3, minHedgeDelay), maxHedgeDelay)
@@ -185,8 +186,9 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 	}
 }
 
-// finalError returns the error of a finished call. That is the rejection if every attempt was rejected or unsent,
-// because then none of them can have caused it.
+// finalError returns the error of a finished call. That is the server's rejection if every attempt was rejected or
+// unsent. Otherwise an attempt may have been applied and so caused the rejection of another, and the outcome is
+// unknown.
 func (c *call[E, R]) finalError() error {
 	if c.rejection != nil && c.unknownCause == nil {
 		return c.rejection
@@ -222,7 +224,8 @@ func (c *call[E, R]) onHedgeTimeout(hedge time.Duration) {
 		clear(c.failedThisRound)
 		c.startAttempt(maxAttemptsPerEndpoint)
 	case !c.runningAttempts[0].sent.Load():
-		// The reply says whether the request was sent after all. If not, the next endpoint is tried.
+		// Cancel the attempt, which seems not to have been sent yet. Its reply says whether it was sent after all. If
+		// it was not, the next endpoint is tried.
 		c.runningAttempts[0].cancel(ErrSlow)
 	case !c.probeStarted && c.Probe != nil:
 		c.probeStarted = true
@@ -250,7 +253,7 @@ func (c *call[E, R]) onContextDone() (R, error) {
 			e := r.attempt.endpoint
 			switch {
 			case r.verdict == Done:
-				return r.result, nil // just in time
+				return r.result, nil // the attempt succeeded before it noticed the cancellation
 			case r.verdict == Unknown:
 				c.unknownCause = cause
 				if c.lastErrors[e] == nil { // an earlier failure says more than an interrupted retry

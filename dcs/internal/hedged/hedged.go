@@ -2,10 +2,10 @@
 // decides when a request may be repeated and when its outcome is unknown.
 //
 // A dead server is indistinguishable from a slow one, and a call's deadline is a fraction of the lease. If an endpoint
-// does not respond within a third of the available time, the request is therefore also sent to the next one. Manner
-// says whether a request may be sent twice, and Verdict classifies the result of an attempt. Together they ensure that
-// a lost response is never reported as a rejection, and neither is a rejection that an earlier attempt of the same call
-// may have caused (hazard C1).
+// does not respond within a third of the available time, the request is therefore also sent to the next one.
+// RetryPolicy says whether a request may be sent twice, and Verdict classifies the result of an attempt. Together they
+// ensure that a lost response is never reported as a rejection, and neither is a rejection that an earlier attempt of
+// the same call may have caused (hazard C1).
 //
 // The package is protocol-independent: a backend supplies endpoints, connections and credentials through a Caller.
 // Backends with one connection at a time (ZooKeeper) use only its helpers.
@@ -25,7 +25,7 @@ import (
 // RetryPolicy says whether a request may be repeated.
 type RetryPolicy int
 
-// The manners, from the least to the most restrictive.
+// The retry policies, from the least to the most restrictive.
 const (
 	ReadOnly   RetryPolicy = iota // read-only; may be repeated
 	Idempotent                    // idempotent; may be repeated

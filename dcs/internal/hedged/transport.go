@@ -42,7 +42,8 @@ func NewTransport(certificates func() (*tls.Config, error)) *Transport {
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.Transport.RoundTrip(req)
 	if t.closed.Load() {
-		// Each request makes net/http keep idle connections again, including one that is still being dialed.
+		// The Transport is closed, but each request makes net/http keep idle connections again, including one that is
+		// still being dialed. Close them once more.
 		t.CloseIdleConnections()
 	}
 	return resp, err

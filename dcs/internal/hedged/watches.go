@@ -110,8 +110,8 @@ func (l *watchLag) supervise(ctx context.Context, moved <-chan struct{},
 }
 
 // RestartLagging reestablishes watches that keep lagging behind Read. A stream can stall, or a query can hang at a
-// partitioned server, while everything else works (hazard C4). Compare sends no request. progress returns a watch's
-// revision and whether the Read was newer.
+// partitioned server, while everything else works, and changes would go unreported (hazard C4). RestartLagging sends no
+// request. progress returns the revision that a watch has seen, and whether the last Read was newer.
 func (s *Watches[E, W]) RestartLagging(progress func(W) (seen int64, behind bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

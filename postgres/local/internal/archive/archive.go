@@ -95,8 +95,8 @@ func (a *Archiver) ArchiveUpToFork(ctx context.Context, c datadir.Control, fork 
 }
 
 // isAfterFork reports whether a file in pg_wal lies after the fork. That includes the history file of an abandoned
-// timeline, whose name may belong to another timeline in the archive (hazard B10), and the partial segment left by a
-// promotion.
+// timeline, whose name may belong to a timeline in the archive that another promotion created (hazard B10), and the
+// partial segment left by a promotion.
 func isAfterFork(file string, fork wal.Position, size uint64) bool {
 	if tl, ok := wal.ParseHistoryName(file); ok {
 		return tl > fork.Timeline
@@ -160,7 +160,9 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	}
 	for _, file := range a.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
 		here := fsutil.Exists(a.dir.WALFile(file))
-		if here && library != "" { // an archive library compares the file with an existing one
+		if here && library != "" {
+			// Only the server can call an archive library, so mark the file as ready for its archiver. The library
+			// compares the file with any copy that the archive already has.
 			err = errors.Join(err, a.setArchiveStatus(file, doneSuffix, readySuffix))
 			a.mu.Lock()
 			a.archived.files[file] = true

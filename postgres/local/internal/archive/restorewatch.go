@@ -33,10 +33,11 @@ const (
 // restoreWatch is the state of the search for a restore_command that hangs.
 type restoreWatch struct {
 	mu         sync.Mutex
-	command    pgproc.RecoveryCommand // at progressAt
+	command    pgproc.RecoveryCommand // the running restore_command, as it was when it last made progress
 	progressAt time.Time
-	// hangs counts the consecutive hangs of hungRequest since the server last started, streamed or changed its upstream. Each
-	// doubles the timeout, so that a standby that depends on a very slow archive still gets its WAL.
+	// hangs counts the consecutive hangs of hungRequest since the server last started, streamed or changed its
+	// upstream. Each hang doubles the timeout, so that a standby that depends on a very slow archive still gets its
+	// WAL.
 	hangs       int
 	hungRequest string // the command line, which names the file
 	upstream    string
@@ -126,7 +127,9 @@ func (a *Archiver) findRestore() pgproc.RecoveryCommand {
 	return pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
 }
 
-// interrupt signals the filter and kills the user's command. The filter installs its handlers before it starts any process.
+// interrupt aborts a running restore_command. It signals the wrapper script (timelines.FilterScript), which then tells
+// the server that the file is missing, and kills the user's command. The script installs its signal handlers before it
+// starts any process.
 func interrupt(command pgproc.RecoveryCommand, signal syscall.Signal) {
 	if len(command.Descendants) == 0 || osproc.Kill(command.PID, signal) != nil {
 		return

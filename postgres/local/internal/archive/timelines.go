@@ -21,9 +21,11 @@ import (
 const (
 	// reserveTimeout is how long a promotion waits for each response of the archive before it is considered unreachable.
 	reserveTimeout = 3 * time.Second
-	// maxReserved ends the search if restore_command produces a file for every name.
+	// maxReserved limits how many timeline numbers a promotion skips, in case restore_command produces a file for every
+	// name.
 	maxReserved = 1000
-	// surveyInterval is the time between two searches for foreign timelines, and the timeout of one.
+	// surveyInterval is the time between two searches of the archive for other servers' timelines, and the timeout of
+	// one.
 	surveyInterval = 30 * time.Second
 	// hangTimeout is how long restore_command may take to look for a history file before the search is given up.
 	hangTimeout = 15 * time.Second
@@ -32,7 +34,7 @@ const (
 // ReserveTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
 func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) error {
 	if !a.conf.Archive().Filtered() {
-		return nil // PostgreSQL sees the archive, if there is one.
+		return nil // PostgreSQL can see the archive's history files, and skips their numbers itself.
 	}
 	first := timelines.Newest(a.dir, current) + 1
 	for tl := first; tl < first+maxReserved; tl = timelines.Newest(a.dir, tl) + 1 {
@@ -65,7 +67,7 @@ func (a *Archiver) hasTimeline(ctx context.Context, tl wal.Timeline) bool {
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
-// collides reports whether the archive has another server's timeline under the number of a WAL file.
+// collides reports whether the timeline number of a WAL file belongs to another server's timeline in the archive.
 func (a *Archiver) collides(ctx context.Context, file string) bool {
 	if a.conf.Archive().RestoreCommand == "" {
 		return false
@@ -75,7 +77,7 @@ func (a *Archiver) collides(ctx context.Context, file string) bool {
 	return errors.As(err, &exit) && exit.ExitCode() == timelines.CollisionStatus
 }
 
-// survey is the state of the periodic search for foreign timelines in the archive.
+// survey is the state of the periodic search of the archive for timelines that servers outside this cluster created.
 type survey struct {
 	mu       sync.Mutex
 	running  bool
@@ -95,7 +97,8 @@ func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []p
 	s := &a.survey
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !st.Responding { // A hang may be the reason why the server does not start.
+	if !st.Responding {
+		// Keep reporting a restore_command that hangs, because it may be the reason why the server does not start.
 		return slices.DeleteFunc(slices.Clone(s.problems), func(p problem.Problem) bool { return p.Code != problem.RestoreCommandHangs })
 	}
 	command := a.conf.Archive().RestoreCommand
@@ -141,7 +144,8 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	if fetching.Err() != nil {
 		return found
 	}
-	// Some tools let another server replace a history file, so the filter's copy of it must expire.
+	// Some archive tools let another server overwrite a history file. Remove the copy that the wrapper script
+	// (timelines.FilterScript) has cached, so that the check below fetches the file again.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
 	if a.collides(ctx, wal.HistoryName(st.Timeline)) {
 		found = append(found, problem.Problem{
@@ -152,7 +156,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 				"and take a new base backup", uint32(st.Timeline)),
 		})
 	}
-	// For a standby, the next timeline may be that of a new leader.
+	// Only a primary can tell that a later timeline in the archive is foreign. For a standby, it may be a new leader's.
 	if st.Role == postgres.RolePrimary && hasNext {
 		found = append(found, problem.Problem{
 			Code: problem.StrayTimeline,

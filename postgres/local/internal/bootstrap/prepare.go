@@ -40,8 +40,8 @@ func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 	return b.dir.SaveSystemID()
 }
 
-// noLoggingSettings returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
-// They require a superuser and are passed at session start.
+// noLoggingSettings returns session settings that keep the passwords in CREATE ROLE and ALTER ROLE out of the server
+// log and pg_stat_activity (hazard E2). They require a superuser and are passed at session start.
 func noLoggingSettings() map[string]string {
 	return map[string]string{
 		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",

@@ -49,7 +49,7 @@ func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Metho
 	if err != nil {
 		err = errors.Join(err, external.RemoveStaging())
 		if clearErr := b.clearFailedRestore(ctx); clearErr != nil {
-			return errors.Join(err, clearErr) // The marker stays, so that the data is never started.
+			return errors.Join(err, clearErr) // The marker file stays, so the partial data is never started.
 		}
 	}
 	return errors.Join(err, b.dir.RemoveMarker(datadir.InitdbMarker))
@@ -127,7 +127,8 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 	if _, err := atomicfile.Update(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
 		return err
 	}
-	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
+	// Remove the files that describe the original cluster's settings. The new cluster has its own dynamic
+	// configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
 		if err := atomicfile.Remove(b.dir.Join(name)); err != nil {
 			return err
@@ -140,14 +141,14 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 	}
 	hba := filepath.Join(b.dir.ConfigDir, "pg_hba.conf")
 	if !fsutil.Exists(hba) {
-		return nil // the settings must provide pg_hba
+		return nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
 	}
 	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
 }
 
-// adoptAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
-// settings define no lines. If they stayed marked as generated, the source cluster's older originals would apply
-// instead, without the lines appended here.
+// adoptAccessFiles removes the "generated" header from the backup's pg_hba.conf and pg_ident.conf, so that they count
+// as the new cluster's own files, which apply when the settings define no lines. If they stayed marked as generated,
+// older files that the source cluster had preserved would apply instead, without the lines that the bootstrap appends.
 func (b *Bootstrapper) adoptAccessFiles() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(b.dir.ConfigDir, name)
@@ -157,7 +158,7 @@ func (b *Bootstrapper) adoptAccessFiles() error {
 		}
 		content, err := os.ReadFile(path)
 		if err != nil || !pgconf.IsGenerated(string(content)) {
-			continue // it is user-written, or the settings must provide it
+			continue // the file is missing or was written by a person
 		}
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
 			return strings.HasPrefix(line, "#")
@@ -266,7 +267,7 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 	if err = errors.Join(err, fsutil.RemoveContent(b.dir.Join("pg_replslot"))); err != nil {
 		return err
 	}
-	// WAL pages contain the system identifier too.
+	// WAL pages contain the system identifier too, so pg_resetwal must replace the WAL.
 	reset := filepath.Join(filepath.Dir(b.programs.Paths()["postgres"]), "pg_resetwal")
 	if _, err := b.programs.Run(ctx, programs.Invocation{Program: reset, Args: []string{"-D", b.dir.Path}}); err != nil {
 		return fmt.Errorf("assign a new system identifier: %w", err)

@@ -73,7 +73,8 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 	if err := cl.checkClonePreconditions(ctx, from); err != nil {
 		return err
 	}
-	cl.crashCleanup.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
+	// Disable the cleanup after an agent crash. It would take the files of this clone for leftovers.
+	cl.crashCleanup.Do(func() {})
 	if err := cl.KillScripts(); err != nil {
 		return err
 	}
@@ -193,8 +194,8 @@ func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
 
 func (cl *Cloner) oldDataDir() string { return cl.dir.Path + ".old" }
 
-// prepareClone removes the leftovers of earlier attempts. If the data directory is a complete cluster, it becomes the
-// preserved copy, so the earlier copy is deleted first to free space.
+// prepareClone removes the leftovers of earlier attempts. A clone keeps the data that it replaces as DataDir + ".old".
+// If the data directory is a complete cluster, the ".old" of an earlier clone is deleted now, to free space.
 func (cl *Cloner) prepareClone() error {
 	if err := cl.RemoveStagingLeftovers(); err != nil {
 		return err
@@ -203,7 +204,7 @@ func (cl *Cloner) prepareClone() error {
 		return fsutil.RemoveContent(cl.dir.Path)
 	}
 	if state, _, _ := cl.dir.State(); state != postgres.DataReady {
-		return nil // not a complete cluster: the earlier copy may be better
+		return nil // keep the earlier ".old", which may be better than this incomplete data
 	}
 	for _, old := range []string{cl.oldDataDir(), cl.dir.Join(InnerOldDir)} {
 		if fsutil.Exists(old) {
@@ -296,7 +297,8 @@ func explainNoSpace(err error, dir string) error {
 	return err
 }
 
-// verifyBackup checks the copy against its backup manifest (hazard D3).
+// verifyBackup checks the copy against its backup manifest, so that an incomplete base backup is never installed
+// (hazard D3).
 func (cl *Cloner) verifyBackup(ctx context.Context, dir string) error {
 	program, found := cl.programs.Paths()["pg_verifybackup"]
 	if !found || cl.cfg.VerifyBackup == "off" || slices.Contains(cl.cfg.BasebackupOptions, "--no-manifest") {

@@ -91,7 +91,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 		if _, err := fsutil.IsEmptyDir(d.path); err != nil {
 			return nil, err
 		}
-		// An interrupted clone may have left its own directory inside.
+		// The directory counts as empty if it holds only the staging directories of an interrupted clone.
 		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir, innerMovingDir)
 		if unlinked && !cl.isLeftover(d.path, systemID) {
 			return nil, fmt.Errorf(
@@ -219,8 +219,9 @@ func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 // preserveExternalDir moves the contents of d to its preservedPath, and continues such a move after a crash. hasOldData
 // is false if the new data directory was built in place.
 //
-// The link in the old data directory records the progress. It is changed after the copy of an earlier clone is gone and
-// before anything moves. From then on, preservedPath exists only if it holds all of the original contents.
+// The link in the old data directory records the progress. It is pointed at preservedPath after the data that an
+// earlier clone preserved there has been deleted, and before anything moves. From then on, preservedPath exists only if
+// it holds all of the original contents.
 func (cl *Cloner) preserveExternalDir(d externalDir, hasOldData bool) error {
 	if begun := cl.linkTargets()[d.preservedPath]; !begun && fsutil.Exists(d.preservedPath) {
 		if err := errors.Join(os.RemoveAll(d.preservedPath), atomicfile.Sync(filepath.Dir(d.preservedPath))); err != nil {

@@ -18,7 +18,8 @@ func (cl *Cloner) localExternalDir(name string) string {
 	if fsutil.Exists(cl.dir.Join(name)) && !swapping {
 		return datadir.ExternalLinks(cl.dir.Path)[name]
 	}
-	// The link is gone, or an interrupted clone has pointed it at the preserved copy.
+	// The data directory has no such link, or an interrupted clone has pointed it at the preserved old data. Use the
+	// target that was recorded in the state directory.
 	if target := cl.dir.RecordedLinks()[name]; fsutil.Exists(target) || swapping {
 		return target
 	}

@@ -42,7 +42,8 @@ func (cl *Cloner) CheckReplace(ctx context.Context, from postgres.Source) error 
 		return fmt.Errorf("%s has %d MB of data, and a base backup is faster only up to %d MB", from.Name, size>>20,
 			from.MaxBackupSize>>20)
 	}
-	// The second half is for the WAL that arrives meanwhile, and for other users of the file system.
+	// Require twice the source's size. The extra space is for the WAL that arrives during the backup, and for other
+	// users of the file system.
 	if disks := cl.dir.Disks(0); len(disks) == 0 || disks[0].Free < 2*size {
 		return fmt.Errorf("the file system of the data directory has less than %d MB free", 2*size>>20)
 	}
@@ -70,7 +71,8 @@ func checkSelfContained(dir string) error {
 
 // checkRenameExchange checks that the file system can swap two directories atomically. NFS, for example, cannot.
 func (cl *Cloner) checkRenameExchange() error {
-	cl.CleanUpOnce() // It must not find these directories.
+	// Run the cleanup after an agent crash now. If it ran concurrently, it would delete the two test directories.
+	cl.CleanUpOnce()
 	a, b := cl.newStagingPath(), cl.newStagingPath()
 	err := errors.Join(os.Mkdir(a, 0o700), os.Mkdir(b, 0o700), atomicfile.Exchange(a, b), os.Remove(a), os.Remove(b))
 	if err != nil {

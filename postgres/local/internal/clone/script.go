@@ -76,7 +76,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 		err = errors.Join(err, cl.KillScripts())
 	}
 	switch {
-	case over: // after a failure, the marker stays on the partial data
+	case over: // keep_data: after a failure, the marker file keeps the partial data from being started
 		return err
 	case err != nil:
 		return errors.Join(err, cl.rollBackScript())
@@ -155,8 +155,8 @@ func (cl *Cloner) MoveOldData() error {
 	return atomicfile.Sync(filepath.Dir(cl.dir.Path))
 }
 
-// moveExternalDir renames the external directory at of dataDir. The link changes first, so that it tells
-// restoreExternalDir what to undo after an interruption.
+// moveExternalDir renames the directory at, a tablespace or pg_wal outside dataDir, to at + ".old". The link in dataDir
+// is changed first, so that it tells restoreExternalDir what to undo after an interruption.
 func moveExternalDir(dataDir, at string) error {
 	if !fsutil.Exists(at) {
 		return datadir.RetargetLinks(dataDir, at, at+missingSuffix)
@@ -174,8 +174,9 @@ func moveExternalDir(dataDir, at string) error {
 // restoreExternalDir undoes moveExternalDir for the link of dataDir that points to target.
 func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
 	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
-		// The old data must not use a script's partial output. It is not deleted, because it could also be the
-		// original, on a file system that was mounted in the meantime.
+		// The directory was missing before the script ran, so it probably holds the script's partial output, which the
+		// old data must not use. Rename it instead of deleting it, because it could also be the original, on a file
+		// system that was mounted in the meantime.
 		if fsutil.Exists(at) {
 			kept := at + ".failed-" + rand.Text()[:12]
 			if err := os.Rename(at, kept); err != nil {

@@ -36,7 +36,8 @@ func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []s
 }
 
 // StopScriptServer performs a fast shutdown of a server that a script left running in the data directory, and reports
-// whether there was one. Only a server that the guard has started can be fenced.
+// whether there was one. Such a server must not keep running, because the guard, which stops PostgreSQL when the leader
+// lease is lost, controls only servers that it has started.
 func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err error) {
 	pid, err := cl.dir.PostmasterPID()
 	if errors.Is(err, postgres.ErrNotRunning) {

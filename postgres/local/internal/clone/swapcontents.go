@@ -19,7 +19,7 @@ import (
 const (
 	InnerStagingDir = "pgsql_tmp.pgregent-new"
 	InnerOldDir     = "pgsql_tmp.pgregent-old"
-	innerMovingDir  = "pgsql_tmp.pgregent-moving" // InnerOldDir of an external directory until it is complete
+	innerMovingDir  = "pgsql_tmp.pgregent-moving" // holds an external directory's old contents until all have been moved
 )
 
 // Marker texts for the two phases of swapping the data directory's contents.

@@ -68,7 +68,8 @@ func (d *Dir) ResolveConfigPath(path string) string {
 
 // Suffixes under which a manually edited access file is preserved before pgregent overwrites it.
 const (
-	// OriginalSuffix marks the file that applies again, on clones too, when the settings no longer define lines.
+	// OriginalSuffix marks the operator's own file, saved before the settings replaced it. That file applies again,
+	// also on clones, when the settings no longer define lines.
 	OriginalSuffix = ".original"
 	RefusedSuffix  = ".refused" // an edit that was rejected
 )

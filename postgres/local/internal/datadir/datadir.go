@@ -55,12 +55,13 @@ func (d *Dir) stateOfFiles() (postgres.DataState, string, Control) {
 		CloneMarker:  "a base backup was interrupted; the data directory must be reinitialized",
 		InitdbMarker: "initdb was interrupted and must be run again",
 	} {
-		// DataInterrupted gets the data replaced, so it requires a marker that is known to exist. Lstat also works
-		// when the process is out of file descriptors.
+		// A data directory in the state DataInterrupted is replaced by a clone, so report that state only if the marker
+		// file certainly exists. Lstat works even when the process is out of file descriptors.
 		switch _, err := os.Lstat(filepath.Join(d.StateDir, name)); {
 		case err == nil:
 			c, _ := ReadFullControl(d.Path)
-			// pg_rewind and pg_basebackup write backup_label before pgregent can mark it as its own.
+			// The interrupted pg_rewind or pg_basebackup may have written backup_label. That must not be mistaken for a
+			// backup that an operator has restored.
 			c.Restore = postgres.Restore{}
 			return postgres.DataInterrupted, what, c
 		case !errors.Is(err, fs.ErrNotExist):

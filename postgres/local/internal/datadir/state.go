@@ -18,7 +18,8 @@ const (
 	RewindMarker = "rewinding"
 	CloneMarker  = "cloning" // the data directory itself is being replaced or filled
 	InitdbMarker = "initializing"
-	// OutdatedMarker indicates data of the version before a major upgrade, which a clone is to replace.
+	// OutdatedMarker means that the data directory still has the version from before a major upgrade, and must be
+	// cloned.
 	OutdatedMarker = "outdated"
 )
 

@@ -43,8 +43,9 @@ func (d *Dir) ListWALSegments(size uint64) (segmentSet, error) {
 	return set, nil
 }
 
-// switchLSN computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its
-// segment, and the previous record is a WAL switch, the only kind that consists of just a header.
+// switchLSN computes postgres.Control.SwitchLSN. If a shutdown has switched to a new WAL segment for archiving, the
+// shutdown checkpoint is the first record in its segment, and the previous record is a WAL switch, the only kind that
+// consists of just a header.
 func switchLSN(dataDir string, c Control) wal.LSN {
 	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.SegmentSize != SegmentHeaderSize {
 		return 0
@@ -85,9 +86,10 @@ func HoldsWALOf(dir, systemID string) bool {
 // ReadTimelineHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing
 // file yields the zero History, which means unknown.
 //
-// A WAL receiver that reconnects by itself can continue a timeline with another promotion's WAL, and then fetch a history
-// file that vouches for that promotion. It never replaces a file, so the ancestors' own files tell what was replayed first,
-// and their promotion IDs take precedence.
+// Two promotions can create the same timeline number. A WAL receiver that reconnects by itself can continue such a
+// timeline with the other promotion's WAL, and then fetch a later history file that names only that other promotion.
+// The receiver never replaces a history file, so the files of the ancestor timelines show which promotion was replayed
+// first. Their promotion IDs take precedence, or the divergence would go unnoticed.
 func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 	h, err := readHistoryFile(dir, tip)
 	for i := max(1, len(h.Switches)-verifiedAncestors); i < len(h.Switches); i++ {
@@ -98,7 +100,8 @@ func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 	return h, err
 }
 
-// verifiedAncestors limits the files that ReadTimelineHistory reads, because it runs in every HA cycle.
+// verifiedAncestors limits how many history files of ancestor timelines ReadTimelineHistory reads, because it runs in
+// every HA cycle.
 const verifiedAncestors = 4
 
 // readReceivedHistory computes postgres.Control.ReceivedHistory for a server that has replayed up to timeline replayed.

@@ -14,7 +14,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// These functions ask the kernel instead of creating a file, which would make a concurrent DROP TABLESPACE fail.
+// The functions in this file ask the kernel whether a directory is writable. They do not create a test file, because
+// that would make a concurrent DROP TABLESPACE fail.
 
 // Unwritable is a file that PostgreSQL may not read or write, or a directory in which it may not create one.
 type Unwritable struct {
@@ -174,7 +175,7 @@ func (d *Dir) topDirectory(path string) string {
 	if len(parts) == 1 && isRegularFile(path) {
 		return path
 	}
-	if parts[0] == "pg_tblspc" { // The links are its entries.
+	if parts[0] == "pg_tblspc" { // Each entry of pg_tblspc is a link to a separate tablespace.
 		depth = min(2, len(parts))
 	}
 	return d.Join(filepath.Join(parts[:depth]...)) + "/"

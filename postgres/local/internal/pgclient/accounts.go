@@ -257,8 +257,9 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	return failed
 }
 
-// forgetOtherRejection forgets a rejection by a server other than t, once t has accepted a login or the rejection is old.
-// A member that a new leader rejects still has its former upstream, which may be down and then proves nothing.
+// forgetOtherRejection forgets that a server other than t rejected the password, once t has accepted a login or the
+// rejection is old. It is not forgotten at once, because a member that a new leader rejects still has its former
+// upstream as t, which may be down and then says nothing about the password.
 func (a *accountSet) forgetOtherRejection(t Target, accepted bool, now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -102,7 +102,7 @@ type Target struct {
 	OnNotice    pgconn.NoticeHandler
 }
 
-// Connect opens a connection. If the current password is rejected, it tries the previous one; see account.
+// Connect opens a connection. If the current password is rejected, it tries the previous one; see accountState.
 func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error) {
 	a := cl.accounts.get(t.Account)
 	conn, err := cl.connectAs(ctx, t, a.current)

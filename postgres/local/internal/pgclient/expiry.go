@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// ReadPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication failed,
-// and once the superuser's has expired, no new session can ask.
+// ReadPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication
+// failed, and once the superuser's password has expired, the agent cannot log in to find out why.
 func (cl *Client) ReadPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
 	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname,
 			extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint), '{}')
@@ -34,7 +34,7 @@ func (cl *Client) DescribeExpiry(w Account) (cause, remedy string) {
 	return cl.accounts.describeExpiry(w)
 }
 
-// describeExpiry requires a.mu.
+// describeExpiry is DescribeExpiry for a caller that holds a.mu.
 func (a *accountSet) describeExpiry(w Account) (cause, remedy string) {
 	user := a.list[w].current.Username
 	seconds, expires := a.validUntil[user]
@@ -43,7 +43,8 @@ func (a *accountSet) describeExpiry(w Account) (cause, remedy string) {
 		return "", ""
 	}
 	return fmt.Sprintf("the password of user %q expired at %s", user, at.Format(time.RFC3339)),
-		// A synchronous commit could wait for the very standbys that cannot log in until it completes.
+		// The suggested statement commits locally. A synchronous commit could wait forever for standbys that cannot log
+		// in until the password is valid again.
 		"run `BEGIN; SET LOCAL synchronous_commit = local; ALTER ROLE " + pgsql.QuoteIdent(user) +
 			" VALID UNTIL 'infinity'; COMMIT` on the primary"
 }

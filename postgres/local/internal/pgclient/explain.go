@@ -55,7 +55,7 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 		case "28000":
 			return "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true
-		case "53300": // Nobody can log in to call pg_terminate_backend.
+		case "53300": // too_many_connections: nobody can log in to call pg_terminate_backend
 			return cl.OrRestart("close some sessions from their clients, and keep applications from connecting as superusers"), true
 		}
 		return cl.OrRestart("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
@@ -79,8 +79,9 @@ func (cl *Client) MemberCommand(name string) string {
 	return "`pgregent " + name + " " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
 }
 
-// SuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits only
-// the cluster's own accounts until the agent has seen its standbys catch up, which this agent cannot.
+// SuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits
+// only the cluster's own accounts until the agent has seen its standbys catch up, and an agent without superuser
+// privileges cannot see that.
 func (cl *Client) SuperuserRemedy() string {
 	return "as another superuser, run `ALTER ROLE " + pgsql.QuoteIdent(cl.Credentials(Superuser).Username) +
 		" SUPERUSER` on the primary; if pg_hba.conf rejects that user after a restart, first add a line for it there " +

@@ -14,18 +14,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
-// A login on a standby and WAL replay can wait for each other, and the login ignores the loss of its client. Replay and all other
-// logins then stall for max_standby_streaming_delay. The agent's own logins must not cause that, so they give way.
+// A login on a standby and WAL replay can wait for each other, and the login ignores the loss of its client. Replay and
+// all other logins then stall for max_standby_streaming_delay. The agent's own logins must not cause that, so it
+// terminates and repeats them.
 
 const (
-	// deadlockPollInterval is also how long the startup process waits before its title says so.
+	// deadlockPollInterval is the time between two checks for such a deadlock. It equals the time that the startup
+	// process waits for a lock before its process title shows "waiting".
 	deadlockPollInterval = 500 * time.Millisecond
 	// replayWakeInterval is the longest sleep of the startup process during a recovery conflict.
 	replayWakeInterval = time.Second
 	adminShutdown      = "57P01"
 )
 
-// connectYieldingToReplay opens a connection. A local login that stands in the way of replay is terminated and repeated.
+// connectYieldingToReplay opens a connection. A local login that blocks WAL replay is terminated and repeated.
 func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg *pgconn.Config) (*pgconn.PgConn, error) {
 	isLocal := filepath.IsAbs(host) || host == "localhost" || slices.Contains(cl.cfg.ListenHosts, host)
 	if !isLocal {
@@ -46,7 +48,7 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 		if !wasTerminated || cl.terminatedLogins.Load() == before {
 			return conn, err
 		}
-		// An immediate attempt could be in the way again.
+		// Let the startup process wake up and take its lock first. An immediate login could block it again.
 		if err := op.Sleep(ctx, replayWakeInterval); err != nil {
 			return nil, err
 		}
@@ -65,7 +67,8 @@ func (cl *Client) terminateDeadlockedLogins(ctx context.Context) {
 		return
 	}
 	for _, c := range waiting {
-		isOurs := c.HasType(cl.Credentials(Superuser).Username, cl.Credentials(Rewind).Username) // The user takes the place of the type.
+		// The process title of a client backend has the user name where other processes have their type.
+		isOurs := c.HasType(cl.Credentials(Superuser).Username, cl.Credentials(Rewind).Username)
 		isLogin := strings.HasSuffix(c.Title, " startup waiting") || strings.HasSuffix(c.Title, " authentication waiting")
 		if isOurs && isLogin {
 			cl.terminatedLogins.Add(1)

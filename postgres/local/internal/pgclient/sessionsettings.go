@@ -52,7 +52,8 @@ func (cl *Client) SettingsFor(t Target) map[string]string {
 		if isSuperuser && major >= 17 {
 			session["event_triggers"] = "off" // A login trigger can block all sessions.
 		}
-		// ConnectLocal tries the libraries first, in order to report them, and a dump may need them.
+		// Disable the preloaded libraries only for the rewind user. For the superuser, ConnectLocal first tries a
+		// session with them, so that it can report a broken one, and pg_dump may need them.
 		if t.Account == Rewind {
 			session["local_preload_libraries"] = ""
 			if isSuperuser {

@@ -46,8 +46,8 @@ func parseTimeout(setting string) time.Duration {
 	return timeout
 }
 
-// retry calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement has given way to replay
-// outside a transaction block.
+// retry calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement was canceled in
+// favor of WAL replay outside a transaction block.
 func retry(ctx context.Context, conn *pgconn.PgConn, statement func() error) error {
 	patience, yields := conn.CustomData()[patienceKey].(time.Duration)
 	for start := time.Now(); ; {
@@ -86,7 +86,8 @@ func Prepare(ctx context.Context, conn *pgconn.PgConn, name, sql string) error {
 	return retry(ctx, conn, func() error {
 		_, err := conn.Prepare(ctx, name, sql, nil)
 		if isReplayConflict(err) {
-			// The statement exists if only its description has failed.
+			// PostgreSQL may have created the statement and failed only to describe it. Deallocate it, or the next
+			// attempt would fail because the name exists.
 			return errors.Join(err, conn.Deallocate(ctx, name))
 		}
 		return err

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// flushedFile is the file in the state directory that holds a position which the server has flushed as a primary. WAL
-// that ends before it has gone backwards. It only tells CheckPages when to scan, so a value that is too high costs
-// time, but condemns no data.
+// flushedFile is the file in the state directory that holds a WAL position which the server has flushed as a primary.
+// If the WAL later ends before that position, flushed WAL has been lost. The position only tells CheckPages when to
+// scan the data files, so a value that is too high costs time, but never causes sound data to be reported as damaged.
 const flushedFile = "wal-flushed.json"
 
 // flushedSaveInterval is the least time between two writes of flushedFile.

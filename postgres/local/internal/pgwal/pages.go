@@ -59,7 +59,8 @@ func (w *Files) CheckPages(ctx context.Context, c datadir.Control, leader wal.Hi
 	}
 	w.log.WarnContext(ctx, "WAL ends before a position that was flushed; scanning the data files for newer pages",
 		"end", end.String(), "flushed", flushed.String())
-	// The leader's evidence must also apply to a later start without a leader.
+	// The position may come from the leader's history. Save it, so that a later start without a leader also scans the
+	// data files.
 	if err := w.saveFlushed(flushed); err != nil {
 		return err
 	}
@@ -69,8 +70,9 @@ func (w *Files) CheckPages(ctx context.Context, c datadir.Control, leader wal.Hi
 	return w.saveFlushed(end)
 }
 
-// reaches reports whether the WAL page that ends at or contains the position is filled up to it. This spares an ordinary
-// start a run of pg_waldump. The result is false for the unused rest of a segment after a WAL switch.
+// reaches reports whether pg_wal has records up to the position, judging only by the WAL page that contains it or ends
+// at it. This spares an ordinary start a run of pg_waldump. The result is false for the unused rest of a segment after
+// a WAL switch.
 func (w *Files) reaches(at wal.Position, segmentSize uint64) bool {
 	const remainingLengthOffset = 16 // XLogPageHeaderData.xlp_rem_len
 	start := (at.LSN - 1) / datadir.PageSize * datadir.PageSize

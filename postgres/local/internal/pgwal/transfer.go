@@ -24,7 +24,8 @@ func (w *Files) ReadRange(from wal.Position, to wal.LSN) (_ []byte, err error) {
 }
 
 // AppendRange writes the result of ReadRange to the segment file of a standby whose WAL ends at have. The part before
-// have is compared and not written, so existing WAL never changes and WAL of another lineage is refused.
+// have is compared and not written, so existing WAL never changes and WAL that does not continue the standby's own is
+// refused.
 func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) (err error) {
 	r, err := w.openRange(from, to)
 	if err != nil {

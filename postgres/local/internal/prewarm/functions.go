@@ -41,10 +41,11 @@ const (
 	dropTimeout   = 2 * time.Second
 )
 
-// guardType is the name of an empty type that is created and dropped together with each function; see instance.
+// guardType is the name of an empty SQL type that is created and dropped together with each temporary function. Callers
+// refer to its OID, so that they cannot call another user's function of the same name; see instance.
 const guardType = "pgregent_guard"
 
-// instance is a function as one session has created it.
+// instance is a temporary SQL function in the temporary schema of the session that created it.
 //
 // Its name alone is not safe to call. When that session ends, any user's session can get the same temporary schema and
 // define the name, and PostgreSQL resolves the names in a prepared statement again after such a change. Every statement
@@ -56,8 +57,8 @@ type instance struct {
 	guard  uint32 // OID of the guardType in the schema
 }
 
-// isGuardMissing reports whether a statement failed because its instance has been dropped. The server does not
-// translate this message.
+// isGuardMissing reports whether a statement failed because the temporary function that it calls has been dropped. The
+// server does not translate this message.
 func isGuardMissing(err error) bool {
 	return sqlState(err) == "XX000" && strings.Contains(err.Error(), "cache lookup failed for type")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// byteOrder is that of an encoded hot set, and of PostgreSQL's binary result format.
+// byteOrder is the byte order of an encoded hotSet, and of PostgreSQL's binary result format.
 var byteOrder = binary.BigEndian
 
 // forkNames maps the numbers of the forks that a standby can load to their names.
@@ -57,12 +57,13 @@ func (e extent) ranges() iter.Seq2[int64, int64] {
 	}
 }
 
-// header starts an encoded hot set. The extents follow it.
+// header is the start of an encoded hotSet. The extents follow it.
 type header struct {
 	Version uint32
 	// ReadyAt is the position up to which a standby must have replayed to have the temporary functions.
 	ReadyAt wal.LSN
-	// HotPages is the size of the hot set. It includes the pages that exceeded a limit and are not in the extents.
+	// HotPages is the number of pages in the primary's shared buffers that are worth loading. It includes those that a
+	// size limit has kept out of the extents.
 	HotPages int64
 }
 
@@ -73,7 +74,7 @@ const (
 	maxExtents    = (postgres.MaxHotPagesSize - headerSize) / extentSize
 )
 
-// hotSet is the content of the primary's shared buffers.
+// hotSet lists the pages in the primary's shared buffers.
 type hotSet struct {
 	header
 	extents []extent // the most used first
@@ -116,7 +117,8 @@ func decodeHotSet(data []byte) (s hotSet, err error) {
 }
 
 // listBuffersSQL lists the shared buffers as extents, the most used first. In the select list the function returns its
-// rows one by one; in FROM they would be written to a temporary file. $1 is the guard; see instance.
+// rows one by one; in FROM they would be written to a temporary file. $1 makes the statement fail if the temporary
+// function has been dropped; see instance.
 const listBuffersSQL = `SELECT (b).db, (b).spc, (b).filenode, (b).fork::int4, ((b).block / 64 * 64)::oid,
 		bit_or(1::int8 << ((b).block %% 64)::int4)
 	FROM (SELECT %s() AS b) buffers WHERE (b).db <> 0 AND (b).fork <= 2 AND $1::text IS NULL

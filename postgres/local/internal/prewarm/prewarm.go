@@ -22,7 +22,8 @@ type Warmer struct {
 	client   *pgclient.Client
 	database string // the agent's database, which gets the listing function
 
-	// functionsSem is held while this Warmer has temporary functions, so that they are never taken for leftovers.
+	// functionsSem is held while this Warmer has temporary functions, so that CleanUp does not drop them as the
+	// leftovers of a crash.
 	functionsSem chan struct{}
 }
 
@@ -40,7 +41,8 @@ const freeSlotsSQL = `SELECT current_setting('max_connections')::int - current_s
 // because the agent needs those for checkpoints and promotions.
 func (w *Warmer) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	conn, err := w.client.ConnectLocalWithoutFallback(ctx, database, map[string]string{
-		// A promotion spares the sessions named pgregent when it terminates those that block replay.
+		// A promotion terminates the sessions that block WAL replay, except those named pgregent. This session has
+		// another name, so that it is not spared.
 		"application_name": "pgregent prewarm",
 		// The temporary functions must not fire event triggers, which audit or replicate DDL.
 		"session_replication_role": "replica",

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// minUserPages is how many hot pages of user relations a database needs to be part of the hot set. Clients read
-	// fewer than that within moments.
+	// minUserPages is how many pages of user relations a database must have in the primary's shared buffers for
+	// standbys to load them. Fewer are not worth it, because clients read them within moments after a promotion.
 	minUserPages = 128
 	// maxDatabases limits the databases whose pages are loaded, because each occupies a connection slot on the primary.
 	maxDatabases = 8

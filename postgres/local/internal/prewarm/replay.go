@@ -68,8 +68,9 @@ func awaitReplay(ctx context.Context, conn *pgconn.PgConn, goal wal.LSN, deadlin
 	}
 }
 
-// cancelIfReplayWaits guards a statement that cannot be divided: listing the buffers takes seconds on a large server.
-// Every maxReplayDelay until ctx ends, it calls cancel if replay is waiting for a snapshot.
+// cancelIfReplayWaits keeps a long statement from delaying WAL replay: listing the buffers takes seconds on a large
+// server and cannot be divided. Every maxReplayDelay until ctx ends, it calls cancel if replay is waiting for a
+// snapshot.
 func (w *Warmer) cancelIfReplayWaits(ctx context.Context, cancel context.CancelCauseFunc) {
 	if op.Sleep(ctx, maxReplayDelay) != nil {
 		return

@@ -138,8 +138,8 @@ func nextBatch(extents []extent, limit int64) []extent {
 // loaded five times, which gives its buffers the highest usage count: with a lower one, they would be evicted before
 // the standby's old pages. Resident pages need that protection too.
 //
-// Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary. $6 is the guard; see
-// instance.
+// Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary. $6 makes the
+// statement fail if the temporary function has been dropped; see instance.
 const loadBatchSQL = `WITH rel AS MATERIALIZED (
 	SELECT oid, pg_relation_size(oid, $3) / current_setting('block_size')::int AS blocks FROM pg_class
 	WHERE oid = pg_filenode_relation($1, $2) AND relpersistence = 'p' AND pg_is_in_recovery())

@@ -12,7 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// catalog holds what an attempt cannot show: the limits from which a superuser is exempt, and the causes of waits.
+// catalog holds the facts from the system catalogs that a test login or commit cannot reveal: the connection limits,
+// from which the agent's superuser is exempt, and the causes of waits.
 type catalog struct {
 	Current    string // the database of the agent's session
 	Sessions   int
@@ -21,7 +22,7 @@ type catalog struct {
 	Databases  []database
 	FileError  string // the first line of the configuration files that the server cannot parse
 	InRecovery bool
-	WALEnd     wal.LSN // of the WAL that has been flushed or replayed
+	WALEnd     wal.LSN // the end of the WAL that has been flushed or replayed
 	ConfigFile string  // config_file
 	SocketDirs string  // unix_socket_directories
 	LogDir     string  // log_directory, if logging_collector is on
@@ -36,11 +37,12 @@ type database struct {
 	Limit             int  // datconnlimit
 	Busy              bool // A running statement, or its replay, is dropping, copying or moving the database.
 	Blocker           int  // the process for which a login has been waiting for a second, or 0
-	HasOldTransaction bool // Only then can blockerSQL find anything.
+	HasOldTransaction bool // Without an old transaction, blockerSQL is not run.
 }
 
-// catalogSQL returns a catalog. It does not count the sessions that the check itself has just opened. A process has no
-// database in pg_stat_activity until its login is complete. A datconnlimit of -2 marks a database that is being dropped.
+// catalogSQL returns a value of the type catalog as JSON. It does not count the sessions that the check itself has just
+// opened. A process has no database in pg_stat_activity until its login is complete. A datconnlimit of -2 marks a
+// database that is being dropped.
 const catalogSQL = `WITH sessions AS (
 		SELECT datid FROM pg_stat_activity WHERE backend_type = 'client backend'
 			AND NOT (application_name LIKE 'pgregent%' AND backend_start > now() - interval '2 s')),

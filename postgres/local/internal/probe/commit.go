@@ -16,8 +16,9 @@ import (
 // without which a commit is neither flushed nor replicated synchronously. Logical decoding shows no change.
 const lockRowSQL = `1 FROM pg_am WHERE amname = 'heap' FOR KEY SHARE`
 
-// commitSQL commits inside a DO block, because statement_timeout does not apply to an ordinary commit. The server thus ends
-// the wait for a standby by itself, even if the agent has exited. A weaker synchronous_commit may be the superuser's alone.
+// commitSQL commits inside a DO block, because statement_timeout does not apply to an ordinary commit. The server thus
+// ends the wait for a standby by itself, even if the agent has exited. The block raises synchronous_commit to on,
+// because a weaker value may apply only to the superuser while applications do wait.
 const commitSQL = `DO $$BEGIN
 	IF current_setting('synchronous_commit') IN ('off', 'local') THEN SET LOCAL synchronous_commit = on; END IF;
 	PERFORM ` + lockRowSQL + `;
@@ -47,7 +48,7 @@ func (p prober) commit(ctx context.Context, c catalog) postgres.ProbeResult {
 		pgsql.Close(conn)
 	}
 	r := newResult(postgres.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
-	if !connected || r.SQLState == undefinedObject { // PL/pgSQL can be dropped.
+	if !connected || r.SQLState == undefinedObject { // The DO block needs PL/pgSQL, which may have been dropped.
 		r.Outcome = postgres.ProbeUnknown
 	}
 	return r

@@ -11,7 +11,9 @@ func (p prober) checkConfigFiles(c catalog) postgres.ProbeResult {
 	if c.FileError == "" {
 		return newResult(postgres.ProbeConfigFiles, "", nil, "")
 	}
-	if strings.Contains(c.FileError, " in "+c.ConfigFile+", line ") { // The agent writes that file, and those that it includes.
+	if strings.Contains(c.FileError, " in "+c.ConfigFile+", line ") {
+		// The error is in postgresql.conf or a file that the agent generates for it, so a reload by the agent repairs
+		// it.
 		return failure(postgres.ProbeConfigFiles, "", c.FileError, "run "+p.client.MemberCommand("reload")+", which rewrites the file")
 	}
 	return failure(postgres.ProbeConfigFiles, "", c.FileError,

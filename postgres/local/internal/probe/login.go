@@ -32,7 +32,7 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
 		return []postgres.ProbeResult{newResult(postgres.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections")}
 	}
-	// The end of the time is reserved for the second look at the catalog.
+	// Reserve the last tenth of the time for reading the catalog again, which explains the logins that failed.
 	deadline, _ := ctx.Deadline()
 	logins, cancel := context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/10))
 	defer cancel()
@@ -139,7 +139,8 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 		r.Remedy = "restore the database's directory, or reinitialize this member from one that has it"
 	case strings.HasPrefix(r.SQLState, internalErrorClass):
 		r.Remedy += "; if a file is damaged, reinitialize this member from a sound one"
-	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword: // Other rules may apply to applications.
+	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword:
+		// pg_hba.conf has rejected the superuser, but may have other rules for applications.
 		r.Outcome = postgres.ProbeUnknown
 		r.Remedy = "let the superuser connect to the database from its own host, in postgresql.pg_hba"
 	case ctx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
@@ -167,7 +168,8 @@ func (p prober) explainReadOnly(ctx context.Context, conn *pgconn.PgConn, db dat
 	}
 	// The transaction is never committed, so it cannot wait for a standby if a reload has just changed the default.
 	r := newResult(postgres.ProbeWritable, db.Name, pgsql.Exec(ctx, conn, "BEGIN; SELECT "+lockRowSQL), remedy)
-	if source == "user" || source == "database user" { // The superuser's own setting hides the one for applications.
+	if source == "user" || source == "database user" {
+		// The default is set for the superuser's role, which hides the value that applications get.
 		r.Outcome = postgres.ProbeUnknown
 	}
 	return r

@@ -58,7 +58,8 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		remedy, _ := client.LoginRemedy(err)
 		return []postgres.ProbeResult{p.withExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
 	}
-	if conn.ParameterStatus("is_superuser") != "on" { // The status query also works for a member of pg_monitor.
+	if conn.ParameterStatus("is_superuser") != "on" {
+		// The agent's role can lack superuser privileges unnoticed, because pg_monitor is enough for the status query.
 		return []postgres.ProbeResult{failure(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.SuperuserRemedy())}
 	}
 

@@ -56,8 +56,8 @@ func (r *Runner) Major() int { return r.installed.Load().major }
 // VersionText returns the output of `postgres --version` when the programs were located.
 func (r *Runner) VersionText() string { return r.installed.Load().versionText }
 
-// Invocation describes one run of an external program. Arguments and environment must not contain passwords, which are
-// passed in a password file (hazard E2).
+// Invocation describes one run of an external program. Arguments and environment must not contain passwords, because
+// other processes can read them (hazard E2). Pass a password file instead.
 type Invocation struct {
 	Program       string // a key of Runner.Paths, or a path
 	Args          []string

@@ -105,7 +105,7 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 		return info, nil
 	}
 	if walIsGone := errors.Is(err, postgres.ErrWALRemoved) || errors.Is(err, fs.ErrNotExist); !walIsGone && !from.Remote {
-		return info, err // The member may be out of connections, and the next attempt can tell.
+		return info, err // The source may be out of connections; the next attempt can complete the comparison.
 	}
 	in.log.DebugContext(ctx, "failed to compare timelines", "source", from.Name, "error", err)
 	return info, nil

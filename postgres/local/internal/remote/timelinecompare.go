@@ -28,15 +28,16 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 			continue
 		}
 		if mine.PromotionID(tl.Timeline) != "" || remote.PromotionID(tl.Timeline) != "" {
-			return 0, nil // The histories tell.
+			return 0, nil // The caller can compare the promotion IDs in the histories instead.
 		}
 		at := timelineMatch{host: from.Host, port: from.Port, start: wal.Position{Timeline: tl.Timeline, LSN: begin}}
 		if last := in.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
 		same, err := in.sameFirstRecord(ctx, from, at.start, c.SegmentSize)
-		// Some tools restore and promote every member separately. A former primary that still has the start of such a
-		// timeline has probably created it itself.
+		// Some tools restore and promote every member separately, which gives each its own timeline of the same number.
+		// If this server is a former primary that still has the start of a restored timeline and the source does not,
+		// it has probably created that timeline itself, so report a conflict.
 		mayHaveRestored := c.State == postgres.ControlShutDown && mine.Restored == tl.Timeline
 		switch {
 		case mayHaveRestored && errors.Is(err, postgres.ErrWALRemoved):
@@ -46,7 +47,8 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 		case !same:
 			return tl.Timeline, nil
 		}
-		if from.Remote { // Unlike a member, a remote cluster is probed continually.
+		if from.Remote {
+			// Cache the match, because a remote cluster, unlike a member, is queried continually.
 			in.lastMatch.Store(&at)
 		}
 		return 0, nil

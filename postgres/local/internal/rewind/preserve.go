@@ -19,7 +19,7 @@ import (
 // These directories in the state directory have a subdirectory for each rewind, with the layout of a data directory.
 const (
 	missingDir = "missing-on-leader" // relation files that the source should have had
-	removedDir = "rewound"           // all other losses
+	removedDir = "rewound"           // all other files whose content the rewind removes
 	logsDir    = "rewound-logs"      // the server's logs, until the rewind ends
 )
 
@@ -54,14 +54,16 @@ func (r *Rewinder) findLogDir(ctx context.Context) string {
 	return dir
 }
 
-// preserveDuring saves the losses, and then calls replace with the server's logs moved out of the way. The logs return
-// to logDir afterwards, where whatever rotates them finds them. If the agent dies first, they remain in logsDir.
+// preserveDuring saves the files whose content a rewind would destroy (losses), and then calls replace with the
+// server's logs moved out of the way. The logs return to logDir afterwards, so that log rotation still finds them. If
+// the agent dies first, they remain in logsDir.
 func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
 	if err := r.checkSpaceForLosses(losses); err != nil {
 		return fmt.Errorf("preserve the files that the rewind removes: %w", err)
 	}
 	stamp := time.Now().UTC().Format("20060102T150405.000Z")
-	// Until replace is called, the originals are intact, and the next attempt saves them again.
+	// If this attempt fails before replace is called, discard the saved files. The originals are still intact, and the
+	// next attempt saves them again.
 	discard := func(cause error) error {
 		return errors.Join(cause, os.RemoveAll(filepath.Join(r.dir.StateDir, removedDir, stamp)),
 			os.RemoveAll(filepath.Join(r.dir.StateDir, missingDir, stamp)))
@@ -99,7 +101,8 @@ func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir str
 	return replace()
 }
 
-// checkSpaceForLosses checks that the losses that cannot be hard links fit into the state directory.
+// checkSpaceForLosses checks that the files to preserve fit into the state directory, except those that can be hard
+// links.
 func (r *Rewinder) checkSpaceForLosses(losses []loss) error {
 	state := fsutil.NearestExistingDir(r.dir.StateDir)
 	var total int64

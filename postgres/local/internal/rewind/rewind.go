@@ -102,7 +102,8 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 			"fork", fork.LSN.String())
 		return nil
 	}
-	// pg_rewind finds the changed pages in the WAL, and crash recovery would hide that some of it is lost.
+	// pg_rewind finds the changed pages by reading the WAL, so it would miss pages whose WAL is lost. Check for those
+	// now, because crash recovery would hide the loss.
 	if err := r.wal.CheckPages(ctx, c, line.History); errors.Is(err, pgwal.ErrPagesAhead) {
 		return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
 	} else if err != nil {
@@ -111,7 +112,8 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	if err := r.awaitCheckpoint(ctx, from, line.Position.Timeline); err != nil {
 		return err
 	}
-	// pg_rewind deletes every file that the source lacks.
+	// pg_rewind deletes every file that the source lacks, so a tablespace that is not mounted on the source would be
+	// deleted here.
 	if err := r.remote.CheckTablespaces(ctx, from); err != nil {
 		return err
 	}
@@ -267,7 +269,7 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 	err := r.recoverSingleUser(ctx)
 	if err == nil && c.State == postgres.ControlInProduction {
 		if err = r.checkRecoveredTo(end); err != nil {
-			// The marker ensures that this data is never started.
+			// Write the marker of an interrupted rewind, so that this data directory is never started.
 			err = errors.Join(err, r.dir.WriteMarker(datadir.RewindMarker, "crash recovery ended early"))
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // MaxSize is the size in bytes above which the server log is rotated. One old file is kept.
 const MaxSize = 10 << 20
 
-// startMark identifies the line that pgregent writes to the log before each start.
+// startMark is the text by which the line that pgregent writes to the log before each server start is recognized.
 const startMark = " pgregent: starting PostgreSQL as "
 
 // Log manages the file that receives the postmaster's output, and extracts exit reasons from it.

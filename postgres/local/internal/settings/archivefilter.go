@@ -27,8 +27,9 @@ func (m *Manager) Archive() ArchiveAccess {
 	return m.archive
 }
 
-// installTimelines writes the leader's history files, and routes restore_command and archive_command in f through the
-// filter. Package timelines explains why.
+// installTimelines writes the leader's history files, and routes restore_command and archive_command in f through
+// timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a timeline that
+// a server outside the cluster has archived.
 func (m *Manager) installTimelines(c *configChange, f confInputs) error {
 	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
 	maps.Copy(effective, f.parameters)
@@ -56,7 +57,8 @@ func (m *Manager) installTimelines(c *configChange, f confInputs) error {
 	if isReplica {
 		f.recovery["restore_command"] = timelines.FilterRestore(access.RestoreCommand)
 	}
-	// A copy of a command from an included file would override the operator's later edits of that file.
+	// Wrap archive_command only if it comes from the settings. A wrapped copy of a command from an included file would
+	// override the operator's later edits of that file.
 	if command := f.parameters["archive_command"]; command != "" {
 		f.parameters["archive_command"] = timelines.FilterArchive(command)
 	}

@@ -60,7 +60,7 @@ type Manager struct {
 	// Validation state of the settings. Only the serialized methods use it.
 	history                *settingsHistory
 	loginVerifiedDigest    string          // digest of the running configuration, under which the agent can log in
-	retriedAccountsVersion int             // the accounts version for which lockouts were last retried
+	retriedAccountsVersion int             // pgclient's AccountsVersion when settings that broke the login were last retried
 	passedStartupDigest    string          // digest of the startup items that last passed a dry run
 	installedModTimes      [4]int64        // the result of modTimes after the files were last installed
 	restartParameters      map[string]bool // parameters that require a restart
@@ -116,7 +116,7 @@ type configChange struct {
 	restoreParameters map[string]string
 	// autoConf is what postgresql.auto.conf requested after this change last wrote it, or nil before that.
 	autoConf map[string]string
-	// concurrentlyAltered holds the parameters that ALTER SYSTEM has set or reset since altered was read.
+	// concurrentlyAltered holds the parameters that ALTER SYSTEM has set or reset since alterSystem was read.
 	concurrentlyAltered map[string]bool
 }
 
@@ -167,7 +167,9 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 	}
 	wasRestoring := m.lastApplied != nil && m.lastApplied.change.restoreParameters != nil
 	if wasRestoring && c.restoreParameters == nil {
-		// The copies have the recovery target too. They are the configuration of a backup if ConfigDir is not part of it.
+		// The restore has finished, but the .backup copies of the configuration files still have its recovery target.
+		// Refresh them, because a base backup takes its configuration from them if ConfigDir is outside the data
+		// directory.
 		if err := m.dir.BackUpConfigFiles(); err != nil {
 			m.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
 		}
@@ -279,7 +281,7 @@ func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configIt
 }
 
 // lastWorkingConfig returns the last working configuration, with port, listen_addresses and cluster_name from wanted.
-// onlyCopies names the ALTER SYSTEM changes and manual edits that reverting to it would destroy.
+// onlyCopies names the ALTER SYSTEM changes and manual edits that exist nowhere else, and that reverting would destroy.
 func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran configItems, onlyCopies []string) {
 	ran = m.history.LastWorking.withValuesFrom(wanted, "port", "listen_addresses", "cluster_name")
 	if c.role == postgres.RolePrimary {

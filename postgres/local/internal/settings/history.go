@@ -30,7 +30,7 @@ type settingsHistory struct {
 	// Passed holds the digests of configurations that passed the dry run.
 	Passed []string `json:"passed,omitempty"`
 	// Tried is the digest of the last configuration that partly failed the dry run. Usable is the part that passed, and
-	// Refused the rest.
+	// Refused is the rest.
 	Tried   string         `json:"tried,omitempty"`
 	Usable  configItems    `json:"usable,omitempty"`
 	Refused []rejectedItem `json:"refused,omitempty"`

@@ -133,7 +133,8 @@ func bisectConfig(ctx context.Context, last, wanted configItems, passes configCh
 			}
 		}
 		changes = append(slices.DeleteFunc(changes, func(n string) bool { return slices.Contains(named, n) }), named...)
-		good, bad, why := 0, len(changes), reason // the first good changes pass; the first bad changes fail
+		// The configuration passes with the first good changes applied, and fails with the first bad ones.
+		good, bad, why := 0, len(changes), reason
 		for next := bad - max(len(named), 1); bad-good > 1 && err == nil; next = (good + bad) / 2 {
 			if next <= good {
 				next = good + 1

@@ -30,7 +30,7 @@ func (m *Manager) serverParameters(settings postgres.Settings) (parameters, reco
 		case !pgconf.IsParameterName(name):
 			refused = append(refused, rejectedItem{strconv.Quote(name), "invalid parameter name"})
 		case name == "listen_addresses" || name == "port" || name == "cluster_name":
-			// these come from Listen and Scope
+			// Ignore these parameters: Config.Listen and Config.Scope determine them.
 		case name == "config_file" || name == "data_directory":
 			refused = append(refused, rejectedItem{name, "pgregent manages this parameter"})
 		case name == "wal_keep_segments":

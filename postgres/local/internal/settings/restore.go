@@ -55,7 +55,7 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 			return strings.HasPrefix(name, "recovery_") || c.settings.RecoveryConf[name]+c.settings.Parameters[name] != ""
 		})
 	} else if kept.TargetLine() != "" {
-		out["recovery_target_action"] = "pause" // see restore.go in package datadir
+		out["recovery_target_action"] = "pause" // the server must never promote itself; only Promote ends the recovery
 	}
 	return out, nil
 }

@@ -22,7 +22,7 @@ func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
 		reason string
 		err    error
 	}
-	// The disk may hang.
+	// Run in a goroutine, so that TryStart can return when ctx ends even if the disk hangs.
 	r, ok := op.RunCancellable(ctx, func() result {
 		if !m.tryingStart.TryLock() {
 			return result{err: errors.New("an earlier dry run has not returned")}

@@ -173,7 +173,8 @@ func (v *slotPlanner) planPhysical(w postgres.DesiredSlot, slot *slotRow) (slotA
 		return slotRecreate, "it does not reserve WAL"
 	case slot.HasXmin && !w.Used && mayDrop:
 		return slotRecreate, "its xmin holds back vacuum for a standby that streams from another server"
-	case !w.Used && w.At > slot.RestartLSN: // Also with an xmin that cannot be removed yet, or it retains all WAL.
+	case !w.Used && w.At > slot.RestartLSN:
+		// Advance the slot even if it has an xmin and may not be recreated yet. Otherwise it would retain all WAL.
 		return slotAdvance, ""
 	}
 	return slotKeep, ""

@@ -140,7 +140,7 @@ func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w po
 	return true
 }
 
-// IsPermanent reports whether the logical slot with the given name was last desired.
+// IsPermanent reports whether the named logical slot was among the desired slots of the last Sync or AdvancePhysical.
 func (m *Manager) IsPermanent(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -45,7 +45,8 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 	if err != nil {
 		return err
 	}
-	// A reservation of an aborted promotion would hide the leader's timeline.
+	// An aborted promotion may have left placeholder history files (see Reserve). Remove them, or PostgreSQL would take
+	// one for the latest timeline and not follow the leader's.
 	if err := removeAbove(dir, max(leader.Timeline, Current(c)), isPlaceholder); err != nil {
 		return err
 	}
@@ -103,9 +104,9 @@ func ancestorFiles(f wal.HistoryFile) map[wal.Timeline]string {
 // PrepareStart removes what an aborted promotion has left in the pg_wal of a stopped server. PostgreSQL refuses to start
 // if its newest history file is a placeholder.
 //
-// With filtered set, it also removes the history files above leader that have neither a label nor local WAL.
-// PostgreSQL keeps
-// every history file that it has read from the archive, so they may be strays from before the filter was installed.
+// With filtered set, it also removes the history files above leader that have neither a promotion ID nor local WAL.
+// PostgreSQL keeps every history file that it has read from the archive, so they may be strays from before the filter
+// was installed.
 func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
 	if err := Label(dir, c.Checkpoint.Timeline, ""); err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Label makes the history file of the next promotion carry id. An empty id withdraws the label.
+// Label makes the history file that the next promotion creates contain the promotion ID id, which distinguishes it from
+// another promotion to the same timeline number. An empty id removes an ID that was set earlier.
 //
 // PostgreSQL creates that file from a copy of the parent's, before it writes any WAL on the new timeline. A comment at the
 // end of the parent's file is therefore inherited atomically: after any crash, the timeline has its identity or does not
@@ -56,7 +57,7 @@ func labelFile(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	return err
 }
 
-// isLabeled reports whether a member's promotion created the timeline of f.
+// isLabeled reports whether the timeline of f has a promotion ID, which means that a member of the cluster created it.
 func isLabeled(f wal.HistoryFile) bool {
 	h, err := wal.ParseHistory(f.Timeline, []byte(f.Content))
 	return err == nil && h.PromotionID(f.Timeline) != ""

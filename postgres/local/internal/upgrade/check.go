@@ -108,7 +108,8 @@ func isInside(path, dir string) bool {
 }
 
 // checkSpace checks the free space next to the data directory. At its peak, in the dry run, the upgrade holds the
-// catalogs four times: in two clusters, their WAL and the stream.
+// catalogs four times: in the old and the new scratch cluster, in their WAL, and in the archive that is built for the
+// standbys.
 func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
 	transactions := fsutil.TreeSize(filepath.Join(l.data, "pg_xact")) + fsutil.TreeSize(filepath.Join(l.data, "pg_multixact"))
 	need := 4*inv.catalogSize + 2*transactions + 8*p.SegmentSize

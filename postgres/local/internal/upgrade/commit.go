@@ -38,7 +38,7 @@ func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgre
 	case earlier.ID == id:
 		return u.Commit(ctx, id)
 	default:
-		// This member has missed the removal of the old files, and then a whole upgrade.
+		// This member has missed a whole upgrade, and still has the old files of the one before that.
 		if err := u.RemoveOld(ctx); err != nil {
 			return err
 		}

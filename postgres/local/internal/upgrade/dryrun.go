@@ -60,7 +60,8 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	if err := u.copySchema(ctx, s, old, filepath.Join(work, "schema.sql")); err != nil {
 		return 0, []string{fmt.Sprintf("the schema cannot be copied for a dry run: %v", err)}, nil
 	}
-	// The real upgrade does not have to write these clusters to disk during the outage.
+	// Flush the scratch clusters now, so that the measured time does not include that. The real upgrade does not have
+	// to write them during the outage.
 	if err := fsutil.SyncFileSystem(work); err != nil {
 		return 0, nil, err
 	}
@@ -72,8 +73,9 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	return predictOutage(time.Since(began), restart, len(inv.slots) > 0), nil, nil
 }
 
-// predictOutage adds to the duration of the dry run what that lacks: the primary's own shutdown and start, and the
-// private servers for logical slots. restart is the time to start and stop a server.
+// predictOutage estimates the outage of the real upgrade. To the duration of the dry run it adds the primary's own
+// shutdown and start, and the two temporary servers that carry over logical slots. restart is the time to start and
+// stop a server.
 func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
 	restarts := time.Duration(2)
 	if hasSlots {
@@ -82,7 +84,7 @@ func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
 	return (dryRun + restarts*restart).Round(10 * time.Millisecond)
 }
 
-// checkModules returns the extensions and libraries that a private server of the new version lacks.
+// checkModules starts a temporary server of the new version, and returns the extensions and libraries that it lacks.
 func checkModules(ctx context.Context, connect connector, inv inventory, l layout) (blockers []string, err error) {
 	var available []string
 	if err := connect.queryJSON(ctx, "", "SELECT json_agg(name) FROM pg_available_extensions", &available); err != nil {

@@ -84,7 +84,7 @@ func finishingStatements(ctx context.Context, connect connector, databases []str
 			return nil, fmt.Errorf("list the extensions of database %s: %w", database, err)
 		}
 		for _, name := range outdated {
-			// While it waits for a lock, clients wait behind it.
+			// Limit the lock wait, because clients queue behind an ALTER EXTENSION that waits for a lock.
 			updates = append(updates, statement{database, "SET lock_timeout = '2s'", "ALTER EXTENSION " + pgsql.QuoteIdent(name) + " UPDATE"})
 		}
 		full = append(full, statement{database, "", "ANALYZE"})

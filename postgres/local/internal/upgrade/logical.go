@@ -48,7 +48,8 @@ func (state logicalState) restore(ctx context.Context, s *sandbox, c cluster) er
 			}
 		}
 		for _, slot := range state.slots {
-			// The property cannot be set while the slot is in use, and its consumer may connect before the agent does.
+			// Enable the slot's failover property now. It cannot be set while the slot is in use, and the slot's
+			// consumer may connect to the new primary before the agent does.
 			failover := c.major >= 17 && s.u.slots.IsPermanent(slot.Name)
 			if err := slot.create(ctx, connect, failover); err != nil {
 				return fmt.Errorf("create logical slot %s: %w", slot.Name, err)

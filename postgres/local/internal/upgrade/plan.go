@@ -34,7 +34,8 @@ type plan struct {
 	FileSettings map[string]string `json:"file_settings"`
 	// ProtectedSettings holds the values in effect of the parameters that the agent passes on the command line.
 	ProtectedSettings map[string]string `json:"protected_settings"`
-	// SyncedSlots names the logical slots that a standby takes from the stream. See installSyncedSlots.
+	// SyncedSlots names the logical slots that a standby installs from the primary's upgrade archive; see
+	// installSyncedSlots.
 	SyncedSlots []string `json:"synced_slots,omitempty"`
 }
 

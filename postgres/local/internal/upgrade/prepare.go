@@ -60,7 +60,7 @@ func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p plan) error {
 			return err
 		}
 	}
-	// This also leaves less for the sync during the outage.
+	// Flush the new cluster now, which also leaves less to flush during the outage.
 	if err := fsutil.SyncFileSystem(l.work); err != nil {
 		return err
 	}

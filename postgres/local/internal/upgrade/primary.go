@@ -45,7 +45,8 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	if err := rename(l.data, l.old); err != nil {
 		return record.Result, err
 	}
-	// With the guard's standby.signal, pg_upgrade's start of the old server would turn it into a standby.
+	// The guard keeps standby.signal in a primary's data directory, to make manual starts harmless. Remove it, or
+	// pg_upgrade would start the old server as a standby.
 	if err := atomicfile.Remove(filepath.Join(l.old, "standby.signal")); err != nil {
 		return record.Result, err
 	}

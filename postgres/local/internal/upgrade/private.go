@@ -25,7 +25,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
-// privatePort only names the socket of a private server, which does not listen on TCP.
+// privatePort is the port of the temporary servers of an upgrade. It only names their socket; they do not listen on
+// TCP.
 const privatePort = "50432"
 
 // cluster is a data directory with the programs that run it.
@@ -42,9 +43,9 @@ func (l layout) newCluster() cluster {
 	return cluster{dataDir: l.newDir(), binDir: l.newBin, major: l.to}
 }
 
-// sandbox configures private servers: those that pg_upgrade or this package starts, one at a time. They have the
-// member's settings, but listen only on a socket in a directory that no other user can enter, and neither archive nor
-// replicate.
+// sandbox configures the temporary servers that pg_upgrade or this package starts during an upgrade, one at a time.
+// They have the member's settings, but listen only on a socket in a directory that no other user can enter, and neither
+// archive nor replicate.
 type sandbox struct {
 	u    *Upgrader
 	plan plan
@@ -87,7 +88,7 @@ func (u *Upgrader) newSandbox(p plan, work string) (*sandbox, error) {
 
 func (s *sandbox) close() { _ = os.RemoveAll(s.dir) }
 
-// options returns the command line options for a private server of c. They take precedence over
+// options returns the command line options for a temporary server on the cluster c. They take precedence over
 // postgresql.auto.conf. No value needs quoting.
 func (s *sandbox) options(c cluster) []string {
 	settings := map[string]string{
@@ -122,7 +123,7 @@ func (s *sandbox) options(c cluster) []string {
 	} else {
 		// WAL of a cluster that is rolled back would occupy file names in the archive that the old cluster needs.
 		settings["archive_mode"] = "off"
-		settings["fsync"] = "off" // see syncCluster
+		settings["fsync"] = "off" // syncCluster flushes everything afterwards
 	}
 	var options []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -131,7 +132,7 @@ func (s *sandbox) options(c cluster) []string {
 	return options
 }
 
-// connect connects to the private server of c.
+// connect connects to the temporary server that runs on the cluster c.
 func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgconn.PgConn, error) {
 	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + privatePort + " sslmode=disable target_session_attrs=any")
 	if err != nil {
@@ -144,7 +145,8 @@ func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgc
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// withServer runs a private server of c in binary upgrade mode while it calls f. options are added to its command line.
+// withServer runs a temporary server on the cluster c in binary upgrade mode while it calls f. options are added to its
+// command line.
 func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
 	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.options(c), options)
 	connect := func(ctx context.Context, database string) (*pgconn.PgConn, error) { return s.connect(ctx, c, database) }
@@ -154,7 +156,7 @@ func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) e
 // withServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly, even if
 // ctx has ended.
 func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f func() error) error {
-	// The file of a killed server would pass for that of this one.
+	// Remove the postmaster.pid of a killed server, which would be mistaken for that of the server started here.
 	if err := atomicfile.Remove(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// stopTimeout bounds the wait for a private server or another leftover process to exit.
+// stopTimeout bounds the wait for a temporary server or another leftover process of an upgrade to exit.
 const stopTimeout = time.Minute
 
 // pollInterval is short, because most waits are part of the outage.

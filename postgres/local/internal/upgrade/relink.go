@@ -236,8 +236,9 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 	return nil
 }
 
-// makeStandby runs the new cluster as a standby for a moment, without an upstream. Its pg_control is that of a stopped
-// primary until then, and a start as a primary would fork the history without a new timeline.
+// makeStandby runs the new cluster as a standby for a moment, without an upstream. Until then its pg_control is that of
+// a stopped primary, and a start as a primary would write WAL that diverges from the real primary's on the same
+// timeline.
 func (u *Upgrader) makeStandby(ctx context.Context, l layout, p plan, m manifest) error {
 	if err := datadir.WriteStandbySignal(l.newDir(), ""); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 
 // RollBack implements postgres.Upgrader.RollBackUpgrade.
 //
-// The private servers of the new version write only to the new cluster's own catalogs, never to a linked file, so the
-// old cluster is intact until the commit.
+// The temporary servers that the upgrade starts with the new version write only to the new cluster's own catalogs,
+// never to a linked file, so the old cluster is intact until the commit.
 func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "roll back upgrade")
 	record := u.current()
@@ -25,7 +25,8 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 		return u.removeLeftovers(ctx)
 	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
 		return postgres.ErrUpgradeCommitted
-	case postgres.UpgradeLinked: // from here on, the new cluster must not be committed
+	case postgres.UpgradeLinked:
+		// Record the earlier phase first, so that the new cluster cannot be committed after an interrupted rollback.
 		if err := u.enter(record, postgres.UpgradeLinking); err != nil {
 			return err
 		}
@@ -66,7 +67,8 @@ func restoreOldCluster(l layout) error {
 // removeLeftovers removes what an interrupted check or preparation has left.
 func (u *Upgrader) removeLeftovers(ctx context.Context) error {
 	data := u.realDataDir()
-	// Without a data directory, the work directory may hold the only cluster, whose record was lost with StateDir.
+	// If the data directory is missing, the work directory may hold the only cluster: the upgrade's state file can have
+	// been lost together with StateDir. Keep the work directory in that case.
 	abandoned := fsutil.Exists(data+workSuffix) && fsutil.Exists(controlFile(data)) && u.State().Phase == postgres.UpgradeNone
 	if !abandoned && !fsutil.Exists(data+checkSuffix) {
 		return nil

@@ -85,9 +85,9 @@ func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 	})
 }
 
-// advanceIdleSlots moves every logical slot of a private server to the end of the WAL, and returns the slots. It fails
-// if that would skip a change. pg_upgrade refuses a slot for any record that it has to decode, even that of an ANALYZE
-// or of a rollback in another database.
+// advanceIdleSlots moves every logical slot of a temporary server to the end of the WAL, and returns the slots. It
+// fails if that would skip a change. This is needed because pg_upgrade fails if a logical slot has unread WAL, even if
+// that WAL holds only an ANALYZE or a rollback in another database.
 func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]logicalSlot, error) {
 	slots, err := queryLogicalSlots(ctx, connect)
 	if err != nil {
@@ -108,7 +108,8 @@ func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]l
 }
 
 // advanceIfIdle advances the slot to the end of the WAL, unless there is a change after both its saved position and
-// confirmed. The slot's own plugin needs options that only its consumer knows, so a copy decodes with test_decoding.
+// confirmed. The slot's own plugin needs options that only its consumer knows, so the WAL is decoded through a copy of
+// the slot that uses test_decoding.
 func (slot logicalSlot) advanceIfIdle(ctx context.Context, conn *pgconn.PgConn, confirmed string) error {
 	const probe = "pgregent_upgrade_probe"
 	_, err := pgsql.QueryText(ctx, conn, `SELECT pg_replication_slot_advance(slot_name, $2) FROM pg_replication_slots

@@ -35,7 +35,7 @@ const (
 	maxManifestSize = 256 << 20 // bytes; enough for millions of relations
 )
 
-// manifest describes the stream.
+// manifest is the first entry of the archive that the primary sends to the standbys, and describes the rest.
 type manifest struct {
 	ID          string                 `json:"id"`
 	OldSystemID string                 `json:"old_system_id"`
@@ -114,7 +114,8 @@ func findLinkedRelations(l layout, entries []entry) (map[string]string, error) {
 	return relations, nil
 }
 
-// saveStream writes the stream file of l. The new cluster, whose pg_control is control, must not have run for clients.
+// saveStream writes the archive from which the standbys build their new data directories. The new cluster, whose
+// pg_control is control, must not have run for clients.
 func saveStream(ctx context.Context, l layout, m manifest, control datadir.Control) error {
 	entries, err := listCluster(l.newDir(), l.to, clusterEntries()...)
 	if err != nil {

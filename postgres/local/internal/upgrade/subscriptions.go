@@ -76,7 +76,7 @@ func (sub subscription) oidSQL() string {
 		WHERE datname = current_database() AND subname = ` + pgsql.QuoteLiteral(sub.Name) + ")"
 }
 
-// restore restores the state in a private server, which runs no apply workers.
+// restore restores the subscription's state in a temporary server of the new cluster, which runs no apply workers.
 func (sub subscription) restore(ctx context.Context, connect connector) error {
 	var sql strings.Builder
 	for _, oid := range slices.Sorted(maps.Keys(sub.Tables)) {

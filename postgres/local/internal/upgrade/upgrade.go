@@ -94,7 +94,7 @@ func (u *Upgrader) enter(record datadir.UpgradeRecord, phase postgres.UpgradePha
 		err = u.dir.WriteMarker(datadir.UpgradeFile, string(content))
 	}
 	if err != nil {
-		// The file may have been replaced before a sync failed.
+		// The write may have replaced the file and failed only to sync it, so read back which phase is on disk.
 		if onDisk, readErr := u.dir.ReadUpgrade(); readErr == nil {
 			u.setRecord(onDisk)
 		}
@@ -105,7 +105,7 @@ func (u *Upgrader) enter(record datadir.UpgradeRecord, phase postgres.UpgradePha
 	return nil
 }
 
-// attempt returns the record if it belongs to the attempt id and is in one of the phases.
+// attempt returns the state of the upgrade, provided that it has the given id and is in one of the phases.
 func (u *Upgrader) attempt(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
 	record := u.current()
 	if record.Phase == postgres.UpgradeNone || record.ID != id {
@@ -117,7 +117,7 @@ func (u *Upgrader) attempt(id string, phases ...postgres.UpgradePhase) (datadir.
 	return record, nil
 }
 
-// newRecord returns the record for an upgrade of the data directory to target, without a phase.
+// newRecord returns the initial state of an upgrade of the data directory to target, without a phase.
 func (u *Upgrader) newRecord(ctx context.Context, id string, target postgres.UpgradeTarget) (datadir.UpgradeRecord, error) {
 	binDir, err := u.findNewPrograms(ctx, target)
 	if err != nil {

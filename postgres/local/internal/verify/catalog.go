@@ -94,7 +94,9 @@ func (r *run) readAnyCatalog(ctx context.Context, db database, oid string) ([]re
 		return list, err
 	}
 	peer := r.peers[0].session
-	if confirming := oid != allOIDs; confirming { // The peer must not list what has been dropped here.
+	if confirming := oid != allOIDs; confirming {
+		// The caller is checking whether one relation still exists. Let the peer catch up, so that it does not list a
+		// relation that has been dropped here.
 		if err := peer.catchUp(ctx, r.local, awaitTimeout); err != nil {
 			return nil, err
 		}
@@ -111,7 +113,8 @@ func (r *run) readAnyCatalog(ctx context.Context, db database, oid string) ([]re
 	if len(theirs) == 0 {
 		return list, nil
 	}
-	// What only the peer lists must have been created here before it is looked for.
+	// Let the local server catch up with the peer. Otherwise a relation that the peer has just created would be
+	// reported as missing here.
 	if err := r.local.catchUp(ctx, peer, awaitTimeout); err != nil {
 		return nil, err
 	}

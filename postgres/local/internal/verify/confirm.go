@@ -54,8 +54,9 @@ func (r *run) updateWALEnd(ctx context.Context) error {
 const unlockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
 	AND relation = $2 AND mode = 'AccessExclusiveLock' AND granted)`
 
-// confirmOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The package
-// comment explains the order of the steps.
+// confirmOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The
+// package comment explains how its steps rule out differences that are not damage, such as hint bits or a truncation by
+// VACUUM.
 func (r *run) confirmOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
 	ours, err := r.readLocalPage(rel, block)
 	if err != nil {

@@ -53,7 +53,8 @@ func (p *page) lacksChangeOf(other *page) bool {
 	case p.lower() != other.lower() || p.upper() != other.upper():
 		return true
 	case p.special() < pageSize:
-		// Each index method has hints of its own, so only the amount of content is compared. A sequence has none.
+		// The page belongs to an index or a sequence. Each index method has its own unlogged hints, so an index page
+		// counts as changed only if its amount of content differs, which was checked above. A sequence has no hints.
 		return p.isSequence()
 	}
 	for at := pageHeaderSize; at+linePointerSize <= p.lower(); at += linePointerSize {

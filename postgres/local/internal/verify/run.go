@@ -68,11 +68,12 @@ func (r *run) execute(ctx context.Context, work func(context.Context) error) pos
 	return r.result
 }
 
-// checkpoint advances the horizon. A standby can do so only up to the last checkpoint of the primary that it has replayed.
+// checkpoint requests a checkpoint or restartpoint, so that more changes are known to be in the files and can be
+// verified. A standby can advance only to the last checkpoint of the primary that it has replayed.
 func (r *run) checkpoint(ctx context.Context) error {
 	const replayTimeout, checkpointTimeout = 10 * time.Second, 30 * time.Minute
 	for _, p := range r.peers {
-		// A delayed standby does not catch up, and is verified at an earlier horizon.
+		// Ignore the error: a delayed standby does not catch up, and is verified as of an earlier restartpoint.
 		_ = r.local.catchUp(ctx, p.session, replayTimeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
@@ -80,7 +81,7 @@ func (r *run) checkpoint(ctx context.Context) error {
 	return pgsql.Exec(ctx, r.local.conn, "SET statement_timeout = 0; CHECKPOINT")
 }
 
-// begin records the state on which the rules rely.
+// begin records the server's role, redo position and checksum setting at the start of the verification.
 func (r *run) begin(ctx context.Context) error {
 	supported, err := r.local.holds(ctx, "database_block_size = $1 AND blocks_per_segment = $2 FROM pg_control_init()",
 		pageSize, segmentPages)

@@ -83,7 +83,8 @@ func (r *run) isWritten(lsn wal.LSN) bool {
 	return lsn > gistBuildLSN && lsn <= r.result.Horizon
 }
 
-// scanLocalChunk applies the rules that need no peer, and returns the LSNs of the pages. The next call overwrites them.
+// scanLocalChunk runs the page checks that need no peer, and returns the LSNs of the pages. The next call overwrites
+// them.
 func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([]wal.LSN, error) {
 	f, offset, err := r.open(rel, first)
 	if f == nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// verdictFile holds the last verdict. It is in the state directory, because pg_rewind would delete it from the data
-// directory without repairing the damage.
+// verdictFile holds the result of the last verification. It is in the state directory, because pg_rewind would delete
+// it from the data directory without repairing the damage.
 const verdictFile = "verification"
 
 type verdict struct {
@@ -78,7 +78,8 @@ func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) p
 	return postgres.Verification{Incomplete: context.Cause(ctx).Error()}
 }
 
-// record saves the verdict of a verification. One that could have overlooked known damage does not clear it.
+// record saves the result of a verification. A verification that could have overlooked the damage found earlier does
+// not clear that damage.
 func (v *Verifier) record(result postgres.Verification, compared bool) error {
 	last := v.last.Load()
 	if needsPeer := len(last.Damage) > 0 && last.Compared; needsPeer && !compared {
