@@ -9,5 +9,6 @@
 //  3. Serve the handler with [NewServer], or with your own server.
 //
 // Without credentials, anyone who can reach the port can switch over or restart the cluster. Status requests are served
-// from the node's latest observations and never wait for PostgreSQL or the HA loop. docs/rest.md lists the endpoints.
+// from the node's latest observations and never wait for PostgreSQL or the HA loop. docs/rest.md lists the endpoints,
+// and docs/reference/openapi.json describes them for tools.
 package rest

@@ -77,7 +77,7 @@ func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
 	if rejection := s.checkOrigin(x.req); rejection != nil {
 		return rejection
 	}
-	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.memberToMember) && !s.inAllowlist(x.req.RemoteAddr) &&
+	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.isPeerTraffic) && !s.inAllowlist(x.req.RemoteAddr) &&
 		!(s.AllowMembers && a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report)) {
 		return &textResponse{http.StatusForbidden, "Access is denied"}
 	}

@@ -45,7 +45,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 					}
 					code, text, _ := call(n, o, m, e.Path, bodies[e.Path], auth...)
 					need := e.Role
-					if protect && need == RoleNone && !e.isHealthCheck {
+					if protect && need == RoleNone && !e.IsHealthCheck {
 						need = RoleRead
 					}
 					what := m + " " + e.Path + " by " + user + ": " + text

@@ -29,7 +29,7 @@ type auditLine struct {
 func (x *exchange) writeAuditLog() {
 	outcome := auditOutcome(x.statusCode)
 	what := x.req.Method + " " + x.endpoint.Path
-	if x.endpoint.memberToMember && x.endpoint.Role != RoleAdmin && outcome == "accepted" {
+	if x.endpoint.isPeerTraffic && x.endpoint.Role != RoleAdmin && outcome == "accepted" {
 		return
 	}
 	level := slog.LevelInfo

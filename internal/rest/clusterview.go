@@ -11,10 +11,10 @@ import (
 // MemberView is one member in GET /cluster and in the command-line member list.
 type MemberView struct {
 	Name                 string                           `json:"name"`
-	Role                 string                           `json:"role"`
-	State                string                           `json:"state"`
+	Role                 string                           `json:"role"`  // leader, standby_leader, sync_standby, quorum_standby or replica
+	State                string                           `json:"state"` // of PostgreSQL, or of replication on a replica
 	APIURL               string                           `json:"api_url,omitempty"`
-	Host                 string                           `json:"host,omitempty"`
+	Host                 string                           `json:"host,omitempty"` // of PostgreSQL
 	Port                 int                              `json:"port,omitempty"`
 	Timeline             wal.Timeline                     `json:"timeline,omitempty"`
 	PendingRestart       bool                             `json:"pending_restart,omitempty"`

@@ -15,28 +15,17 @@ var rewrite = flag.Bool("rewrite", false, "write the table of endpoints in docs/
 // docsTable renders the table of endpoints for docs/rest.md.
 func docsTable() string {
 	var b strings.Builder
-	b.WriteString("| Method | Path | Role | Parameters | Status | Description |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| Method | Path | Role | Description |\n|---|---|---|---|\n")
 	for _, e := range Endpoints() {
 		role := "-"
 		if e.Role != RoleNone {
 			role = "`" + e.Role.String() + "`"
 		}
-		var parameters []string
-		if e.Query != "" {
-			parameters = append(parameters, "query: "+e.Query)
-		}
-		if e.Body != "" {
-			parameters = append(parameters, "body: "+e.Body)
-		}
 		what := e.Description
 		if e.Extension {
 			what += " Not in Patroni."
 		}
-		cell := func(s string) string {
-			return strings.NewReplacer("|", `\|`, "<", "&lt;").Replace(s)
-		}
-		fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s | %s |\n", e.Method, e.Path, role,
-			cell(strings.Join(parameters, "; ")), e.Codes, cell(what))
+		fmt.Fprintf(&b, "| %s | `%s` | %s | %s |\n", e.Method, e.Path, role, what)
 	}
 	return b.String()
 }
@@ -69,7 +58,7 @@ func TestEndpoints(t *testing.T) {
 		for m := range strings.SplitSeq(e.Method, ", ") {
 			n := fuzzNode()
 			code, text, _ := call(n, Options{}, m, e.Path, "")
-			require.True(t, strings.Contains(e.Codes, fmt.Sprint(code)) || code == 411, "%s %s: %d %s", m, e.Path, code,
+			require.True(t, e.Codes[code] != "" || code == 411, "%s %s: %d %s", m, e.Path, code,
 				text)
 		}
 	}

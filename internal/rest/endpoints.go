@@ -2,190 +2,340 @@ package rest
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/postgres"
 )
 
-// Endpoint describes one endpoint of the REST API. The same table drives request routing and the reference
-// documentation.
+// Endpoint describes one endpoint of the REST API. The same table drives request routing, docs/rest.md and
+// docs/reference/openapi.json.
 type Endpoint struct {
 	Method, Path string
+	// ID is the operationId. Generated clients name their methods after it, so it must not change.
+	ID          string
+	Description string
 	// Role is what a caller needs once access control is configured. With Options.ProtectReads, every read
 	// needs at least RoleRead.
 	Role Role
-	// Description is a one-sentence description. Query and Body list the accepted parameters, if any.
-	Description, Query, Body string
-	// Codes lists the possible status codes, except those of access control (401, 403, 429) and body validation (400,
-	// 411, 413).
-	Codes string
 	// Extension reports whether the endpoint is a pgregent extension that Patroni does not have.
 	Extension bool
+	// MemberToMember reports whether the endpoint serves other members, and is not meant for tools.
+	MemberToMember bool
+	// IsHealthCheck marks an endpoint that stays public with Options.ProtectReads, but then omits its body.
+	IsHealthCheck bool
 
-	memberToMember bool // used between members
-	isHealthCheck  bool // a health check, which stays public with ProtectReads but omits its body
+	Query []Parameter
+	// Body is a value of the type of the JSON request body, or nil if there is no body.
+	Body         any
+	BodyOptional bool
+	// Result is a value of the type of a successful response, which is JSON unless the value is a MediaTypes. If it is
+	// nil, the response is a sentence, like every error.
+	Result any
+	// Codes describes the status codes, except those of access control (401, 403, 429) and body validation (400, 411,
+	// 413).
+	Codes Codes
+
+	// isPeerTraffic marks the routine requests of members. They are exempt from Options.AllowMembers, which depends on the
+	// DCS, and are audited only if they are rejected or need RoleAdmin.
+	isPeerTraffic bool
 	// serve handles the request. It returns the response to send, or nil if it has already responded.
 	serve func(*API, *exchange) *textResponse
 }
 
+// Parameter is a query parameter. Value is a value of its type. A bool is a flag that counts if it is present. A map
+// stands for all parameters whose names begin with Name.
+type Parameter struct {
+	Name        string
+	Value       any
+	Description string
+}
+
+// Codes maps HTTP status codes to their meaning.
+type Codes map[int]string
+
+// MediaTypes lists the possible content types of a response that is not JSON. It is empty if there is no body.
+type MediaTypes []string
+
+// Meanings of status codes that several endpoints share.
+const (
+	dcsReadFailed   = "The DCS could not be read."
+	dcsUnavailable  = "The DCS could not be read or written."
+	concurrentWrite = "Another client changed the same key meanwhile. Try again."
+	invalidSchedule = "The scheduled time is invalid or in the past."
+	outcomeNotKnown = "The operation failed, its outcome is unknown, or the DCS is unavailable. The text says which."
+)
+
 // Endpoints returns all endpoints in documentation order. Any other path is treated as a health check for GET, HEAD and
 // OPTIONS, and returns 501 for other methods.
 func Endpoints() []Endpoint {
-	list := append(healthEndpoints(), readEndpoints()...)
-	list = append(list, changeEndpoints()...)
-	list = append(list, rollingRestartEndpoints()...)
-	return append(list, memberEndpoints()...)
+	return slices.Concat(healthEndpoints(), readEndpoints(), changeEndpoints(), memberEndpoints())
 }
 
 // healthEndpoints returns the health checks. Those without a serve function are evaluated by healthCheckStatus.
 func healthEndpoints() []Endpoint {
-	const lag, tags = "lag", "tag_<name>"
-	e := func(path, what, query string) Endpoint {
-		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, Description: what, Query: query, Codes: "200 503",
-			isHealthCheck: true}
+	lag := Parameter{"lag", "", "The largest replay lag of a replica in bytes, optionally with the unit B, kB, MB, GB or TB. " +
+		"A value that cannot be parsed is ignored."}
+	tags := Parameter{"tag_", map[string]string{}, "Each tag_NAME=VALUE must match one of the member's published tags."}
+	check := func(path, id, description string, query ...Parameter) Endpoint {
+		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, ID: id, Description: description, IsHealthCheck: true,
+			Query: query, Result: statusJSON{}, Codes: Codes{200: "The check passed.", 503: "The check failed."}}
+	}
+	liveness := check("/liveness", "checkLiveness",
+		"200 if the last HA cycle started within ttl (2 * ttl on a replica), or the cluster is paused.")
+	liveness.Result = MediaTypes{}
+	liveness.serve = func(_ *API, x *exchange) *textResponse { return x.writeStatusCode(livenessStatus(x.report, x.now)) }
+	readiness := check("/readiness", "checkReadiness",
+		"200 on the leader, and on a streaming replica that is at most lag (by default, maximum_lag_on_failover) behind.",
+		lag, Parameter{"mode", "", "Measures the lag of replayed WAL (apply, the default) or of received WAL (write)."})
+	readiness.Result = MediaTypes{}
+	readiness.serve = func(_ *API, x *exchange) *textResponse {
+		return x.writeStatusCode(readinessStatus(x.report, x.query(), x.now))
 	}
 	return []Endpoint{
-		e("/", "Alias of /primary.", ""),
-		e("/primary", "200 on the leader once PostgreSQL accepts writes; also /master and /read-write.", ""),
-		e("/leader", "200 on the member that holds the leader lock, even before it is promoted.", ""),
-		e("/standby-leader", "200 on the leader of a standby cluster.", ""),
-		e("/replica", "200 on a running replica without the tag noloadbalance.", lag+", replication_state, "+tags),
-		e("/read-only", "200 if /primary or /replica returns 200.", lag+", "+tags),
-		e("/sync", "200 on a synchronous standby; also /synchronous.", lag+", "+tags),
-		e("/quorum", "200 on a quorum standby.", lag+", "+tags),
-		e("/async", "200 on an asynchronous replica; also /asynchronous.", lag+", "+tags),
-		e("/read-only-sync", "200 if /primary or /sync returns 200; also /read-only-synchronous.", lag+", "+tags),
-		e("/read-only-quorum", "200 if /primary or /quorum returns 200.", lag+", "+tags),
-		e("/health", "200 if PostgreSQL is running and responds.", tags),
-		{Method: "GET, HEAD, OPTIONS", Path: "/liveness",
-			Description: "200 if the last HA cycle started within ttl (2 * ttl on a replica), or the cluster is paused.",
-			Codes:       "200 503", isHealthCheck: true, serve: func(a *API, x *exchange) *textResponse {
-				return x.writeStatusCode(livenessStatus(x.report, x.now))
-			}},
-		{Method: "GET, HEAD, OPTIONS", Path: "/readiness",
-			Description: "200 on the leader, and on a streaming replica that is at most lag bytes behind.",
-			Query:       "lag, mode=apply|write", Codes: "200 503", isHealthCheck: true,
-			serve: func(a *API, x *exchange) *textResponse {
-				return x.writeStatusCode(readinessStatus(x.report, x.query(), x.now))
-			}},
+		check("/", "checkRoot", "Alias of /primary."),
+		check("/primary", "checkPrimary", "200 on the leader once PostgreSQL accepts writes; also /master and /read-write."),
+		check("/leader", "checkLeader", "200 on the member that holds the leader lock, even before it is promoted."),
+		check("/standby-leader", "checkStandbyLeader", "200 on the leader of a standby cluster."),
+		check("/replica", "checkReplica", "200 on a running replica without the tag noloadbalance.", lag, tags,
+			Parameter{"replication_state", "", `The required replication state: "streaming" or "in archive recovery".`}),
+		check("/read-only", "checkReadOnly", "200 if /primary or /replica returns 200.", lag, tags),
+		check("/sync", "checkSync", "200 on a synchronous standby; also /synchronous.", lag, tags),
+		check("/quorum", "checkQuorum", "200 on a quorum standby.", lag, tags),
+		check("/async", "checkAsync", "200 on an asynchronous replica; also /asynchronous.", lag, tags),
+		check("/read-only-sync", "checkReadOnlySync", "200 if /primary or /sync returns 200; also /read-only-synchronous.", lag, tags),
+		check("/read-only-quorum", "checkReadOnlyQuorum", "200 if /primary or /quorum returns 200.", lag, tags),
+		check("/health", "checkHealth", "200 if PostgreSQL is running and responds.", tags),
+		liveness,
+		readiness,
 	}
 }
 
 func readEndpoints() []Endpoint {
-	e := func(path, what, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: "GET", Path: path, Description: what, Codes: codes, serve: serve}
-	}
-	decisions := e("/decisions", "Recent HA decisions with their inputs, oldest first.", "200", func(a *API, x *exchange) *textResponse {
-		return x.writeJSON(a.node.Decisions())
-	})
-	decisions.Extension = true
-	operations := e("/operations", "This member's recent state changes and their phases, oldest first.", "200",
-		func(_ *API, x *exchange) *textResponse {
-			return x.writeJSON(append([]Operation{}, x.report.Operations...))
-		})
-	operations.Extension = true
-	eventLog := e("/events", "This member's event log, oldest first.",
-		"200 400", (*API).getEvents)
-	eventLog.Extension, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
-	overview := e("/overview", "Cluster summary: health, members, failover forecast and outage history.",
-		"200 502", (*API).getOverview)
-	overview.Extension = true
-	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS. With `?fresh`, it reads the DCS first.",
-		"200 503", serveSnapshot)
-	held.Extension, held.Query = true, "fresh"
-	ui := e("/ui", "The status page, or its live data with Accept: "+eventStreamContentType+".", "200 503", (*API).getUI)
-	ui.Extension = true
-	heartbeat := e(heartbeatPath, "With Accept: "+eventStreamContentType+", five heartbeats per second for a minute. Used by synchronous standbys.",
-		"200 503", (*API).getHeartbeat)
-	heartbeat.Extension = true
-	probes := e(api.ProbesPath, "Tests a commit, logins, the state directory and the connections to other members. "+
-		"With `?replication`, only the replication connections.",
-		"200", (*API).getProbes)
-	probes.Query = "timeout"
-	probes.Extension = true
-	probes.Role = RoleRead
-	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions. "+
-		"With `?observed`, only those that need no query.",
-		"200", (*API).getDiagnostics)
-	diagnostics.Extension = true
-	diagnostics.Role = RoleRead
-	comparison := e(api.ComparisonPath, "Compares the member's settings, libraries and locales with the leader's.",
-		"200", (*API).getComparison)
-	comparison.Extension = true
-	comparison.Role = RoleRead
-	upgrade := e("/upgrade", "The latest major upgrade, and each member's progress in it.", "200 404 502", (*API).getUpgrade)
-	upgrade.Extension, upgrade.Role = true, RoleRead
-	return []Endpoint{
-		e("/patroni", "This member's status. Health checks return the same body.", "200", func(a *API, x *exchange) *textResponse {
-			return a.writeStatus(x, http.StatusOK)
-		}),
-		e("/cluster", "All members, read directly from the DCS.", "200 502", (*API).getCluster),
-		e("/history", "Timeline history: [timeline, LSN, reason, time, new leader].", "200", (*API).getHistory),
-		e("/config", "The dynamic configuration. Commands and passwords are redacted except for the admin role.", "200 502", (*API).getConfig),
-		e("/failsafe", "The failsafe list: member names and API URLs.", "200 502", (*API).getFailsafe),
-		e("/metrics", "Prometheus metrics.", "200", (*API).getMetrics),
-		overview,
-		held,
-		eventLog,
-		decisions,
-		operations,
-		probes,
-		diagnostics,
-		comparison,
-		upgrade,
-		ui,
-		heartbeat,
-	}
+	return []Endpoint{{
+		Method: "GET", Path: "/patroni", ID: "getStatus", serve: (*API).getStatus,
+		Description: "This member's status. Health checks return the same body.",
+		Result:      statusJSON{},
+		Codes:       Codes{200: "The status as of the latest HA cycle."},
+	}, {
+		Method: "GET", Path: "/cluster", ID: "getCluster", serve: (*API).getCluster,
+		Description: "All members, read directly from the DCS.",
+		Result:      ClusterView{},
+		Codes:       Codes{200: "The members, sorted by name.", 502: dcsReadFailed},
+	}, {
+		Method: "GET", Path: "/history", ID: "getHistory", serve: (*API).getHistory,
+		Description: "The timeline history.",
+		Result:      [][]any{},
+		Codes: Codes{200: "One array for each timeline that has ended: its ID, its last LSN as a number, the reason and, " +
+			"if they are known, the time and the new leader."},
+	}, {
+		Method: "GET", Path: "/config", ID: "getConfig", serve: (*API).getConfig,
+		Description: "The dynamic configuration. Commands and passwords are redacted except for the admin role.",
+		Result:      dynamicConfig{},
+		Codes:       Codes{200: "The configuration as this member last read it.", 502: "The configuration is missing or malformed."},
+	}, {
+		Method: "GET", Path: "/failsafe", ID: "getFailsafe", serve: (*API).getFailsafe,
+		Description: "The failsafe list.",
+		Result:      map[string]string{},
+		Codes:       Codes{200: "The members' API URLs by name.", 502: "Failsafe mode is off."},
+	}, {
+		Method: "GET", Path: "/metrics", ID: "getMetrics", serve: (*API).getMetrics,
+		Description: "Prometheus metrics.",
+		Result:      MediaTypes{"text/plain"},
+		Codes:       Codes{200: "The metrics in Prometheus's text format; see docs/reference/metrics.md."},
+	}, {
+		Method: "GET", Path: "/overview", ID: "getOverview", Extension: true, serve: (*API).getOverview,
+		Description: "Cluster summary: health, members, failover forecast and outage history.",
+		Result:      Overview{},
+		Codes:       Codes{200: "The summary, which is computed at most once per second.", 502: "The summary could not be computed."},
+	}, {
+		Method: "GET", Path: "/store", ID: "getDCSSnapshot", Extension: true, serve: serveSnapshot,
+		Description: "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
+		Query:       []Parameter{{"fresh", true, "Reads the DCS instead of returning the last snapshot."}},
+		Result:      DCSSnapshot{},
+		Codes: Codes{200: "The snapshot. Secrets are redacted except for the admin role.",
+			503: "The member has no snapshot yet, or the fresh read failed."},
+	}, {
+		Method: "GET", Path: "/events", ID: "getEvents", Extension: true, serve: (*API).getEvents,
+		Description: "This member's event log.",
+		Query: []Parameter{
+			{"since", "", "Omits the events before this RFC 3339 timestamp."},
+			{"newest", 0, "Returns only this many of the latest events."},
+		},
+		Result: []events.Event{},
+		Codes:  Codes{200: "The events, oldest first.", 400: "A parameter is invalid.", 503: "Other requests for events are in progress."},
+	}, {
+		Method: "GET", Path: "/decisions", ID: "getDecisions", Extension: true, serve: (*API).getDecisions,
+		Description: "Recent HA decisions with their inputs.",
+		Result:      []DecisionRecord{},
+		Codes:       Codes{200: "The decisions, oldest first."},
+	}, {
+		Method: "GET", Path: "/operations", ID: "getOperations", Extension: true, serve: (*API).getOperations,
+		Description: "This member's recent state changes and their phases.",
+		Result:      []Operation{},
+		Codes:       Codes{200: "The state changes, oldest first."},
+	}, {
+		Method: "GET", Path: api.ProbesPath, ID: "getProbes", Role: RoleRead, Extension: true, serve: (*API).getProbes,
+		Description: "Tests a commit, logins, the state directory and the connections to other members.",
+		Query: []Parameter{
+			{"timeout", "", "How long the probes may take, from 1s to 20s. The default is 5s."},
+			{"replication", true, "Tests only the replication connections."},
+		},
+		Result: api.Probes{},
+		Codes:  Codes{200: "The results, including those of failed probes."},
+	}, {
+		Method: "GET", Path: "/diagnostics", ID: "getDiagnostics", Role: RoleRead, Extension: true, serve: (*API).getDiagnostics,
+		Description: "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
+		Query:       []Parameter{{"observed", true, "Returns only the facts that need no query."}},
+		Result:      Diagnostics{},
+		Codes:       Codes{200: "The facts."},
+	}, {
+		Method: "GET", Path: api.ComparisonPath, ID: "getComparison", Role: RoleRead, Extension: true, serve: (*API).getComparison,
+		Description: "Compares the member's settings, libraries and locales with the leader's.",
+		Result:      api.Comparison{},
+		Codes:       Codes{200: "The differences."},
+	}, {
+		Method: "GET", Path: RollingRestartPath, ID: "getRollingRestart", Extension: true, serve: (*API).getRollingRestart,
+		Description: "The progress of the current rolling restart, or the outcome of the last one.",
+		Result:      api.RollingRestartStatus{},
+		Codes:       Codes{200: "The rolling restart.", 404: "No rolling restart has been requested.", 502: dcsReadFailed},
+	}, {
+		Method: "GET", Path: "/upgrade", ID: "getUpgrade", Role: RoleRead, Extension: true, serve: (*API).getUpgrade,
+		Description: "The latest major upgrade, and each member's progress in it.",
+		Result:      upgradeView{},
+		Codes:       Codes{200: "The upgrade.", 404: "No upgrade has been requested.", 502: dcsReadFailed},
+	}, {
+		Method: "GET", Path: "/ui", ID: "getStatusPage", Extension: true, serve: (*API).getUI,
+		Description: "The status page, or its live data with Accept: " + eventStreamContentType + ".",
+		Result:      MediaTypes{"text/html", eventStreamContentType},
+		Codes:       Codes{200: "The page or the stream.", 503: "Too many streams are open."},
+	}, {
+		Method: "GET", Path: heartbeatPath, ID: "getHeartbeat", Extension: true, MemberToMember: true, serve: (*API).getHeartbeat,
+		Description: "With Accept: " + eventStreamContentType + ", five heartbeats per second for a minute. Used by synchronous standbys.",
+		Result:      MediaTypes{eventStreamContentType},
+		Codes:       Codes{200: "The stream, or no body without that header.", 503: "Too many streams are open."},
+	}}
 }
 
 func changeEndpoints() []Endpoint {
-	e := func(method, path, what, body, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: method, Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
-			serve: serve}
-	}
-	const commands = " Settings that run commands require the admin role."
-	cancel := e("DELETE", "/reinitialize", "Cancels a running or pending reinitialization.", "", "200 404",
-		(*API).cancelReinitialize)
-	cancel.Extension = true
-	upgrade := e("POST", "/upgrade", "Begins a major upgrade of the cluster, removes the old version's files, or returns to the old version. "+
-		"It returns when the request is in the DCS.", "to, bin_dir, dry_run, keep; or cleanup; or revert_to, allow_lag", "202 412 503", (*API).postUpgrade)
-	upgrade.Extension, upgrade.Role = true, RoleAdmin // It runs the programs in bin_dir, and cannot be undone.
-	cancelUpgrade := e("DELETE", "/upgrade", "Cancels a major upgrade that has not been committed.", "", "202 412 503", (*API).deleteUpgrade)
-	cancelUpgrade.Extension = true
-	return []Endpoint{
-		e("PATCH", "/config", "Updates the dynamic configuration. Objects are merged, other values are replaced, and null deletes a setting."+commands,
-			"the settings", "200 409 422 503", (*API).patchConfig),
-		e("PUT", "/config", "Replaces the entire dynamic configuration."+commands, "the configuration",
-			"200 409 422 502", (*API).putConfig),
-		e("POST", "/switchover", "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
-			"leader, candidate, member, site, scheduled_at, allow_degraded", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
-				return a.postFailover(x, ops.Switchover)
-			}),
-		e("DELETE", "/switchover", "Cancels the scheduled switchover or, on the leader, one that is being prepared.", "", "200 404 409 503", (*API).deleteSwitchover),
-		e("POST", "/failover", "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
-			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
-				return a.postFailover(x, ops.Failover)
-			}),
-		e("POST", "/restart", "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
-			"schedule, role, postgres_version, timeout, restart_pending; optional", "200 202 409 422 500 503",
-			(*API).postRestart),
-		e("DELETE", "/restart", "Cancels the scheduled restart, and one that is being prepared.", "", "200 404", (*API).deleteRestart),
-		e("POST", "/reinitialize", "Clones the replica again from another member and preserves its old data directory.",
-			"force, from_leader; optional", "200 503", (*API).postReinitialize),
-		cancel,
-		upgrade,
-		cancelUpgrade,
-		verifyEndpoint(),
-		e("POST", "/reload", "Reloads the local configuration, like SIGHUP, and lists the changes that have not taken effect. "+
-			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).postReload),
-		e("POST", "/sigterm", "Returns Patroni's response but has no effect.", "", "202", func(*API, *exchange) *textResponse {
-			return &textResponse{http.StatusAccepted, "shutdown scheduled"}
-		}),
-		e("POST", "/citus", "Citus is not supported.", "", "501", rejectCitusRequest),
-		e("POST", "/mpp", "Citus is not supported. Unlike in Patroni, access control applies.", "", "501",
-			rejectCitusRequest),
-	}
+	const (
+		privileged  = " Settings that run commands require the admin role."
+		unsupported = "A setting is valid, but this version or this member's controller does not support it."
+	)
+	return []Endpoint{{
+		Method: "PATCH", Path: "/config", ID: "patchConfig", Role: RoleOperator, serve: (*API).patchConfig,
+		Description: "Updates the dynamic configuration. Objects are merged, other values are replaced, and null deletes a setting." +
+			privileged,
+		Body:   dynamicConfig{},
+		Result: dynamicConfig{},
+		Codes: Codes{200: "The new configuration.", 409: concurrentWrite, 422: unsupported,
+			503: "The cluster has no configuration yet, or the DCS is unavailable."},
+	}, {
+		Method: "PUT", Path: "/config", ID: "replaceConfig", Role: RoleOperator, serve: (*API).putConfig,
+		Description: "Replaces the entire dynamic configuration." + privileged,
+		Body:        dynamicConfig{},
+		Result:      dynamicConfig{},
+		Codes:       Codes{200: "The new configuration.", 409: concurrentWrite, 422: unsupported, 502: dcsUnavailable},
+	}, {
+		Method: "POST", Path: "/switchover", ID: "switchover", Role: RoleOperator,
+		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Switchover) },
+		Description: "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
+		Body:        switchoverBody{},
+		Codes: Codes{200: "The new leader accepts writes. The text names it, because it may not be the candidate.",
+			202: "The switchover is scheduled.", 412: "The state of the cluster does not allow the switchover.",
+			422: invalidSchedule, 503: outcomeNotKnown},
+	}, {
+		Method: "DELETE", Path: "/switchover", ID: "cancelSwitchover", Role: RoleOperator, serve: (*API).deleteSwitchover,
+		Description: "Cancels the scheduled switchover or, on the leader, one that is being prepared.",
+		Codes:       Codes{200: "The switchover was canceled.", 404: "No switchover is scheduled.", 409: concurrentWrite, 503: dcsUnavailable},
+	}, {
+		Method: "POST", Path: "/failover", ID: "failover", Role: RoleOperator,
+		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Failover) },
+		Description: "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
+		Body:        failoverBody{},
+		Codes: Codes{200: "The new leader accepts writes.", 412: "The state of the cluster does not allow the failover.",
+			503: outcomeNotKnown},
+	}, {
+		Method: "POST", Path: "/restart", ID: "restart", Role: RoleOperator, serve: (*API).postRestart,
+		Description: "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
+		Body:        restartBody{}, BodyOptional: true,
+		Codes: Codes{200: "PostgreSQL was restarted.", 202: "The restart is scheduled.", 409: "Another restart is scheduled.",
+			422: invalidSchedule, 500: "A restart cannot be scheduled while the cluster is paused.",
+			503: "A condition does not hold, the member is busy, or the restart failed."},
+	}, {
+		Method: "DELETE", Path: "/restart", ID: "cancelRestart", Role: RoleOperator, serve: (*API).deleteRestart,
+		Description: "Cancels the scheduled restart, and one that is being prepared.",
+		Codes:       Codes{200: "The restart was canceled.", 404: "No restart is scheduled."},
+	}, {
+		Method: "POST", Path: RollingRestartPath, ID: "startRollingRestart", Role: RoleOperator, Extension: true,
+		serve:       (*API).postRollingRestart,
+		Description: "Starts or schedules a restart of all members, one at a time, and returns its steps without waiting for them.",
+		Body:        rollingRestartBody{}, BodyOptional: true,
+		Result: api.RollingRestartStatus{},
+		Codes: Codes{200: "The plan of a dry run.", 202: "The rolling restart was started or scheduled.",
+			409: "Another operation is in progress.", 412: "The state of the cluster does not allow a rolling restart.",
+			422: invalidSchedule, 503: dcsUnavailable},
+	}, {
+		Method: "DELETE", Path: RollingRestartPath, ID: "cancelRollingRestart", Role: RoleOperator, Extension: true,
+		serve:       (*API).deleteRollingRestart,
+		Description: "Cancels the rolling restart, or dismisses a failed one.",
+		Codes:       Codes{200: "The rolling restart was canceled.", 404: "There is none to cancel.", 503: dcsUnavailable},
+	}, {
+		Method: "POST", Path: "/reinitialize", ID: "reinitialize", Role: RoleOperator, serve: (*API).postReinitialize,
+		Description: "Clones the replica again from another member and preserves its old data directory.",
+		Body:        reinitializeBody{}, BodyOptional: true,
+		Codes: Codes{200: "The reinitialization has started.", 503: "The member is the leader or is busy, or the cluster has no leader."},
+	}, {
+		Method: "DELETE", Path: "/reinitialize", ID: "cancelReinitialize", Role: RoleOperator, Extension: true,
+		serve:       (*API).cancelReinitialize,
+		Description: "Cancels a running or pending reinitialization.",
+		Codes:       Codes{200: "The reinitialization was canceled.", 404: "There is none to cancel."},
+	}, {
+		// It needs the admin role because it runs the programs in bin_dir, and cannot be undone.
+		Method: "POST", Path: "/upgrade", ID: "upgrade", Role: RoleAdmin, Extension: true, serve: (*API).postUpgrade,
+		Description: "Begins a major upgrade of the cluster, removes the old version's files, or returns to the old version.",
+		Body:        api.UpgradeRequest{},
+		Result:      cluster.Upgrade{},
+		Codes: Codes{202: "The request is in the DCS. GET /upgrade shows its progress.",
+			412: "The state of the cluster does not allow the request.", 503: dcsUnavailable},
+	}, {
+		Method: "DELETE", Path: "/upgrade", ID: "cancelUpgrade", Role: RoleOperator, Extension: true, serve: (*API).deleteUpgrade,
+		Description: "Cancels a major upgrade that has not been committed.",
+		Result:      cluster.Upgrade{},
+		Codes:       Codes{202: "The request is in the DCS.", 412: "No upgrade can be canceled.", 503: dcsUnavailable},
+	}, {
+		Method: "POST", Path: verifyPath, ID: "verify", Role: RoleOperator, Extension: true, serve: (*API).postVerify,
+		Description: "Verifies this member's data files for `pgregent check --deep`, and returns the result. Disconnecting cancels it.",
+		Body:        VerifyRequest{},
+		Result:      postgres.Verification{},
+		Codes:       Codes{200: "The result, which may report damage or be incomplete.", 501: "This member cannot verify its data."},
+	}, {
+		Method: "POST", Path: "/reload", ID: "reload", Role: RoleOperator, serve: (*API).postReload,
+		Description: "Reloads the local configuration, like SIGHUP.",
+		Codes: Codes{202: "The file was accepted. Lines after the first list the changes that have not taken effect.",
+			422: "The file is invalid, and nothing was applied."},
+	}, {
+		Method: "POST", Path: "/sigterm", ID: "sigterm", Role: RoleOperator, serve: ignoreSigterm,
+		Description: "Returns Patroni's response but has no effect.",
+		Codes:       Codes{202: "Nothing was changed."},
+	}, {
+		Method: "POST", Path: "/citus", ID: "citus", Role: RoleOperator, serve: rejectCitusRequest,
+		Description: "Citus is not supported.",
+		Codes:       Codes{501: "Citus is not supported."},
+	}, {
+		Method: "POST", Path: "/mpp", ID: "mpp", Role: RoleOperator, serve: rejectCitusRequest,
+		Description: "Citus is not supported. Unlike in Patroni, access control applies.",
+		Codes:       Codes{501: "Citus is not supported."},
+	}}
+}
+
+func ignoreSigterm(*API, *exchange) *textResponse {
+	return &textResponse{http.StatusAccepted, "shutdown scheduled"}
 }
 
 func rejectCitusRequest(*API, *exchange) *textResponse {
@@ -193,27 +343,57 @@ func rejectCitusRequest(*API, *exchange) *textResponse {
 }
 
 func memberEndpoints() []Endpoint {
-	e := func(path, what, body, codes string, isExtension bool, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
-			Extension: isExtension, memberToMember: true, serve: serve}
-	}
-	transfer := e(api.WALPath, "Used by members to give a standby the WAL that the failed primary has not sent it.",
-		"scope, leader, timeline, from, to, data, disconnected_from", "200 503", true, (*API).postWAL)
-	transfer.Role = RoleAdmin // WAL can change any data.
-	return []Endpoint{
-		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",
-			"200 500 502", false, (*API).postFailsafe),
-		e("/pgregent/grant", "Used by the leader to request a failsafe grant during a DCS outage.",
-			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).postGrantOrVote),
-		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter, ttl",
-			"200 409", true, (*API).postGrantOrVote),
-		e(api.PrewarmPath, "Used by the leader to have a standby load the primary's hot pages.",
-			"scope, leader, seconds, throttled, pages", "200 503", true, (*API).postPrewarm),
-		transfer,
+	failsafeCodes := Codes{200: "The member's response, which may be a refusal.", 409: "The request is addressed to another member."}
+	list := []Endpoint{{
+		Method: "POST", Path: "/failsafe", ID: "acceptPatroniLeader", Role: RoleOperator, isPeerTraffic: true,
+		serve:       (*API).postFailsafe,
+		Description: "Used by a Patroni leader to remain the primary during a DCS outage.",
+		Body:        failsaferpc.PatroniLeader{},
+		Codes: Codes{200: "The member accepts the leader. The header lsn has its WAL position, if that is known.",
+			500: "The member does not accept the leader.", 502: "Failsafe mode is off."},
+	}, {
+		Method: "POST", Path: "/pgregent/grant", ID: "requestGrant", Role: RoleOperator, Extension: true, isPeerTraffic: true,
+		serve:       (*API).postGrantOrVote,
+		Description: "Used by the leader to request a failsafe grant during a DCS outage.",
+		Body:        failsaferpc.Request{},
+		Result:      failsaferpc.Response{},
+		Codes:       failsafeCodes,
+	}, {
+		Method: "POST", Path: "/pgregent/vote", ID: "requestVote", Role: RoleOperator, Extension: true, isPeerTraffic: true,
+		serve:       (*API).postGrantOrVote,
+		Description: "Used by a candidate to request a failsafe vote.",
+		Body:        failsaferpc.Request{},
+		Result:      failsaferpc.Response{},
+		Codes:       failsafeCodes,
+	}, {
+		Method: "POST", Path: api.PrewarmPath, ID: "prewarm", Role: RoleOperator, Extension: true, isPeerTraffic: true,
+		serve:       (*API).postPrewarm,
+		Description: "Used by the leader to have a standby load the primary's hot pages.",
+		Body:        api.PrewarmRequest{},
+		Result:      postgres.Warmth{},
+		Codes:       Codes{200: "The pages that were loaded.", 503: "The member is busy, refuses the request, or failed to load the pages."},
+	}, {
+		// It needs the admin role because WAL can change any data.
+		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,
+		serve:       (*API).postWAL,
+		Description: "Used by members to give a standby the WAL that the failed primary has not sent it.",
+		Body:        api.WALTransfer{},
+		Codes:       Codes{200: "The standby's position includes the WAL.", 503: "The member is busy, refuses the WAL, or failed to write it."},
+	}, {
 		// The catalogs include password hashes, so all of access control applies, and every transfer is audited.
-		{Method: "POST", Path: api.UpgradeStreamPath, Role: RoleAdmin, Body: "id", Codes: "200 403 404 503", Extension: true,
-			Description: "Used by a standby to fetch the catalogs of the upgraded primary.", serve: (*API).postUpgradeStream},
+		Method: "POST", Path: api.UpgradeStreamPath, ID: "streamUpgrade", Role: RoleAdmin, Extension: true,
+		serve:       (*API).postUpgradeStream,
+		Description: "Used by a standby to fetch the catalogs of the upgraded primary.",
+		Body:        api.UpgradeStreamRequest{},
+		Result:      MediaTypes{"application/octet-stream", "application/json"},
+		Codes: Codes{200: "The catalogs, or an empty JSON object if id is empty.", 404: "This member does not have the catalogs.",
+			403: "Access control refuses the caller, or there is none and the caller's address is not a member's.",
+			503: "The catalogs could not be read."},
+	}}
+	for i := range list {
+		list[i].MemberToMember = true
 	}
+	return list
 }
 
 // buildRoutes indexes the endpoints by method and first path segment, which is how Patroni routes requests.

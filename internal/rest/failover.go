@@ -78,7 +78,7 @@ func parseFailover(m map[string]any, r *Report, kind ops.ChangeKind, now time.Ti
 	if err := ops.ValidateCandidate(f, r.Paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
-	return f, rejectMisspelledField(m, "leader", "candidate", "member", "site", "scheduled_at", "allow_degraded")
+	return f, rejectMisspelledField(m, fieldNames[switchoverBody]()...)
 }
 
 // deleteSwitchover handles DELETE /switchover.

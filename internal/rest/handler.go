@@ -71,7 +71,7 @@ func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, routes: buildRoutes(), jsonContentType: []string{"application/json"},
 		eventsSem: make(chan struct{}, 1), bulkSem: make(chan struct{}, 2), startedAt: time.Now()}
 	a.uiStreams.ctx, a.uiStreams.cancel = context.WithCancel(context.Background())
-	a.healthEndpoint = Endpoint{Path: "/primary", isHealthCheck: true, serve: (*API).serveHealthCheck}
+	a.healthEndpoint = Endpoint{Path: "/primary", IsHealthCheck: true, serve: (*API).serveHealthCheck}
 	a.Configure(context.Background(), o)
 	return a
 }
@@ -150,14 +150,14 @@ func (a *API) serveRead(x *exchange) {
 		x.endpoint = &a.healthEndpoint
 	}
 	login := loginAccepted
-	if x.settings.ProtectReads || !x.endpoint.isHealthCheck { // public health checks never look at credentials
+	if x.settings.ProtectReads || !x.endpoint.IsHealthCheck { // public health checks never look at credentials
 		login = a.login(x)
 	}
 	protected := x.settings.ProtectReads || x.endpoint.Role != RoleNone
 	if protected && !a.authorizeRead(x, login) {
 		return
 	}
-	if x.req.Method != http.MethodGet && !x.endpoint.isHealthCheck {
+	if x.req.Method != http.MethodGet && !x.endpoint.IsHealthCheck {
 		a.serveHead(x, first)
 		return
 	}
@@ -174,7 +174,7 @@ func (a *API) authorizeRead(x *exchange, login loginResult) bool {
 		x.writeStatusCode(healthCheckStatus(x.report, x.req.URL.Path, x.query(), x.now))
 		return false
 	}
-	if x.endpoint.isHealthCheck {
+	if x.endpoint.IsHealthCheck {
 		return true
 	}
 	x.writeText(x.settings.authorize(x, login, RoleRead))
@@ -307,6 +307,14 @@ func eventsToJSONArray(lines events.Lines) []byte {
 		all = append(all, line...)
 	}
 	return append(all, ']')
+}
+
+func (a *API) getStatus(x *exchange) *textResponse { return a.writeStatus(x, http.StatusOK) }
+
+func (a *API) getDecisions(x *exchange) *textResponse { return x.writeJSON(a.node.Decisions()) }
+
+func (a *API) getOperations(x *exchange) *textResponse {
+	return x.writeJSON(append([]Operation{}, x.report.Operations...))
 }
 
 func (a *API) getHistory(x *exchange) *textResponse {

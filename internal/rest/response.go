@@ -69,13 +69,15 @@ func marshalJSON(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// writeJSON sends v as a JSON response.
-func (x *exchange) writeJSON(v any) *textResponse {
+// writeJSON sends v as a JSON response with status 200.
+func (x *exchange) writeJSON(v any) *textResponse { return x.writeJSONWithCode(http.StatusOK, v) }
+
+func (x *exchange) writeJSONWithCode(code int, v any) *textResponse {
 	b, err := marshalJSON(v)
 	if err != nil {
 		return encodingError(err)
 	}
-	return x.writeResponse(http.StatusOK, "application/json", b)
+	return x.writeResponse(code, "application/json", b)
 }
 
 // writeText sends w. A nil w means that the handler has already responded. Patroni uses text/html, but 4xx responses

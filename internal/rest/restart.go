@@ -49,7 +49,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 // parseRestart parses the schedule and conditions of a restart.
 func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		if !slices.Contains([]string{"schedule", "role", "postgres_version", "timeout", "restart_pending"}, k) {
+		if !slices.Contains(fieldNames[restartBody](), k) {
 			return r, badRequest("Unknown filter for the scheduled restart: %s", humanize.QuoteInput(k))
 		}
 	}
@@ -99,7 +99,8 @@ func (a *API) postReinitialize(x *exchange) *textResponse {
 	}
 	in := fieldReader{values: m}
 	r := ReinitializeRequest{Force: in.anyTrue("force"), FromLeader: in.anyTrue("from_leader", "from-leader")}
-	if rejection := cmp.Or(rejectMisspelledField(m, "force", "from_leader", "from-leader"), in.rejection); rejection != nil {
+	known := append(fieldNames[reinitializeBody](), "from-leader")
+	if rejection := cmp.Or(rejectMisspelledField(m, known...), in.rejection); rejection != nil {
 		return rejection
 	}
 	x.auditDetails = map[string]any{"force": r.Force, "from_leader": r.FromLeader}

@@ -16,18 +16,6 @@ import (
 // RollingRestartPath is the path of the endpoints for rolling restarts.
 const RollingRestartPath = "/rolling-restart"
 
-func rollingRestartEndpoints() []Endpoint {
-	return []Endpoint{
-		{Method: "GET", Path: RollingRestartPath, Extension: true, Codes: "200 404 502", serve: (*API).getRollingRestart,
-			Description: "The progress of the current rolling restart, or the outcome of the last one."},
-		{Method: "POST", Path: RollingRestartPath, Role: RoleOperator, Extension: true, Codes: "200 202 409 412 422 503",
-			serve: (*API).postRollingRestart, Body: "schedule, restart_pending, allow_degraded, timeout, dry_run; optional",
-			Description: "Starts or schedules a restart of all members, one at a time, and returns its steps without waiting for them."},
-		{Method: "DELETE", Path: RollingRestartPath, Role: RoleOperator, Extension: true, Codes: "200 404 503",
-			serve: (*API).deleteRollingRestart, Description: "Cancels the rolling restart, or dismisses a failed one."},
-	}
-}
-
 func (a *API) getRollingRestart(x *exchange) *textResponse {
 	c, rejection := a.readCluster(x, http.StatusBadGateway)
 	if rejection != nil {
@@ -59,17 +47,13 @@ func (a *API) postRollingRestart(x *exchange) *textResponse {
 	if q.DryRun {
 		return x.writeJSON(status)
 	}
-	b, err := marshalJSON(status)
-	if err != nil {
-		return encodingError(err)
-	}
-	return x.writeResponse(http.StatusAccepted, "application/json", b)
+	return x.writeJSONWithCode(http.StatusAccepted, status)
 }
 
 // parseRollingRestart rejects every unknown field, because a filter of POST /restart would otherwise be ignored.
 func parseRollingRestart(m map[string]any, now time.Time) (q api.RollingRestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		if !slices.Contains([]string{"schedule", "restart_pending", "allow_degraded", "timeout", "dry_run"}, k) {
+		if !slices.Contains(fieldNames[rollingRestartBody](), k) {
 			return q, badRequest("%s: unknown field; expected schedule, restart_pending, allow_degraded, timeout or dry_run", humanize.QuoteInput(k))
 		}
 	}

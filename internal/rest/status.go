@@ -14,42 +14,45 @@ import (
 
 // statusJSON is the body of GET /patroni and of the health checks. The fields are in Patroni's order.
 type statusJSON struct {
-	State                string                     `json:"state"`
-	PostmasterStart      string                     `json:"postmaster_start_time,omitempty"`
-	Role                 string                     `json:"role"`
-	ServerVersion        int                        `json:"server_version,omitempty"`
-	XLog                 any                        `json:"xlog,omitempty"` // primaryXLog or replicaXLog
+	State                string                     `json:"state"`                           // of PostgreSQL, such as running, starting or stopped
+	PostmasterStart      string                     `json:"postmaster_start_time,omitempty"` // as in 2026-11-22 19:55:24.909680+00:00
+	Role                 string                     `json:"role"`                            // primary, replica, standby_leader, demoted or uninitialized
+	ServerVersion        int                        `json:"server_version,omitempty"`        // server_version_num
+	XLog                 any                        `json:"xlog,omitempty"`                  // PrimaryXLog or ReplicaXLog; omitted if PostgreSQL does not respond
 	SyncStandby          bool                       `json:"sync_standby,omitempty"`
 	QuorumStandby        bool                       `json:"quorum_standby,omitempty"`
 	Timeline             wal.Timeline               `json:"timeline,omitempty"`
 	Replication          []replicationJSON          `json:"replication,omitempty"`
-	ReplicationState     string                     `json:"replication_state,omitempty"`
-	Pause                bool                       `json:"pause,omitempty"`
-	ClusterUnlocked      bool                       `json:"cluster_unlocked,omitempty"`
+	ReplicationState     string                     `json:"replication_state,omitempty"` // "streaming" or "in archive recovery"
+	Pause                bool                       `json:"pause,omitempty"`             // the cluster is in maintenance mode
+	ClusterUnlocked      bool                       `json:"cluster_unlocked,omitempty"`  // no leader is known
 	FailsafeActive       bool                       `json:"failsafe_mode_is_active,omitempty"`
-	DCSLastSeen          int64                      `json:"dcs_last_seen"`
+	DCSLastSeen          int64                      `json:"dcs_last_seen"` // Unix time of the last read of the DCS; 0 if none
 	Tags                 cluster.Tags               `json:"tags,omitempty"`
 	SystemID             string                     `json:"database_system_identifier,omitempty"`
 	PendingRestart       bool                       `json:"pending_restart,omitempty"`
-	PendingRestartReason map[string]postgres.Change `json:"pending_restart_reason,omitempty"`
+	PendingRestartReason map[string]postgres.Change `json:"pending_restart_reason,omitempty"` // by parameter
 	Patroni              patroniJSON                `json:"patroni"`
 	Site                 string                     `json:"site,omitempty"`
-	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"`
-	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`
+	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"` // the fields of the request
+	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`   // the member cannot become the leader now
 	Pgregent             *PgregentStatus            `json:"pgregent,omitempty"`
 }
 
-type primaryXLog struct {
+// PrimaryXLog is a primary's WAL position, in bytes.
+type PrimaryXLog struct {
 	Location uint64 `json:"location"`
 }
 
-type replicaXLog struct {
+// ReplicaXLog holds a replica's WAL positions, in bytes.
+type ReplicaXLog struct {
 	ReceivedLSN       uint64  `json:"received_location"`
 	ReplayedLSN       uint64  `json:"replayed_location"`
 	ReplayedTimestamp *string `json:"replayed_timestamp"` // null until a transaction is replayed
 	Paused            bool    `json:"paused"`
 }
 
+// replicationJSON is a row of pg_stat_replication.
 type replicationJSON struct {
 	User            string  `json:"usename"`
 	ApplicationName string  `json:"application_name"`
@@ -59,6 +62,7 @@ type replicationJSON struct {
 	SyncPriority    int     `json:"sync_priority"`
 }
 
+// patroniJSON identifies the member, its cluster and the version of Patroni's protocol.
 type patroniJSON struct {
 	Version string `json:"version"`
 	Scope   string `json:"scope"`
@@ -91,9 +95,9 @@ func newStatusJSON(r *Report, now time.Time) statusJSON {
 	b.PostmasterStart = pythonTime(s.PostmasterStart)
 	switch s.Role {
 	case postgres.RolePrimary:
-		b.XLog = primaryXLog{uint64(p.Location)}
+		b.XLog = PrimaryXLog{uint64(p.Location)}
 	case postgres.RoleReplica:
-		x := replicaXLog{ReceivedLSN: uint64(p.Received), ReplayedLSN: uint64(p.Replayed), Paused: s.ReplayPaused}
+		x := ReplicaXLog{ReceivedLSN: uint64(p.Received), ReplayedLSN: uint64(p.Replayed), Paused: s.ReplayPaused}
 		if !s.ReplayedAt.IsZero() {
 			x.ReplayedTimestamp = new(pythonTime(s.ReplayedAt))
 		}

@@ -149,7 +149,7 @@ func (a *API) login(x *exchange) loginResult {
 	addr, _ := clientAddr(x.req.RemoteAddr)
 	user, _, _ := x.req.BasicAuth()
 	peer := peerLogin{addr: addr, user: user}
-	betweenMembers := x.endpoint.memberToMember || x.endpoint.Path == "/patroni"
+	betweenMembers := x.endpoint.isPeerTraffic || x.endpoint.Path == "/patroni"
 	throttled, exhausted := a.loginThrottle.recordAttempt(addr, credentials, valid, x.now)
 	if exhausted {
 		x.settings.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginRefillInterval)

@@ -61,7 +61,7 @@ func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	if err != nil {
 		return failoverErrorResponse(err)
 	}
-	return x.writeResponse(http.StatusAccepted, "application/json", cluster.EncodeOperation(x.visibleUpgrade(u)))
+	return x.writeJSONWithCode(http.StatusAccepted, x.visibleUpgrade(u))
 }
 
 // visibleUpgrade returns the record as the caller may see it. The author names a user of the API.

@@ -17,17 +17,10 @@ const verifyPath = "/verify"
 
 // VerifyRequest is the body of POST /verify.
 type VerifyRequest struct {
-	// CheckpointOnly is the field of postgres.VerifyOptions.
+	// CheckpointOnly requests a checkpoint or restartpoint instead of a verification.
 	CheckpointOnly bool `json:"checkpoint_only,omitempty"`
 	// MaxRate, if not nil, overrides the setting deep_check_rate. The unit is MB per second, and 0 means no limit.
 	MaxRate *uint32 `json:"max_rate,omitempty"`
-}
-
-func verifyEndpoint() Endpoint {
-	return Endpoint{Method: "POST", Path: verifyPath, Role: RoleOperator, Extension: true, serve: (*API).postVerify,
-		Description: "Verifies this member's data files for `pgregent check --deep`, and returns the result. " +
-			"Disconnecting cancels it.",
-		Body: "checkpoint_only, max_rate", Codes: "200 501"}
 }
 
 // postVerify handles POST /verify.

@@ -1,5 +1,5 @@
-// Command docgen generates the settings, metrics and reasons pages of docs/reference from the code. Its test fails if
-// the files are out of date. Run it from the root of the repository.
+// Command docgen generates the settings, metrics and reasons pages and the OpenAPI description in docs/reference from the
+// code. Its tests fail if the files are out of date. Run it from the root of the repository.
 package main
 
 import (
@@ -25,7 +25,12 @@ func writePages(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+	openAPI, err := openAPIDocument(".")
+	if err != nil {
+		return err
+	}
 	all := renderPages()
+	all["openapi.json"] = openAPI
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(all[name]),
 			0o644); err != nil {

@@ -28,3 +28,14 @@ func TestReference(t *testing.T) {
 		}
 	}
 }
+
+// TestOpenAPIIsCurrent checks the committed description. Package test/openapi compares it with the real handlers.
+func TestOpenAPIIsCurrent(t *testing.T) {
+	want, err := openAPIDocument("../../..")
+	require.NoError(t, err)
+	have, err := os.ReadFile("../../../docs/reference/openapi.json")
+	require.NoError(t, err)
+	if want != string(have) {
+		t.Error("docs/reference/openapi.json is old: run go run ./cmd/internal/docgen")
+	}
+}
