@@ -14,8 +14,8 @@ func toThirdPerson(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
-// whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
-// It returns "" if there is no such decision.
+// whyDeferredTo explains the choice of a leader that recorded no event, from the decision of a member that deferred to
+// it. It returns "" if there is no such decision.
 func whyDeferredTo(next term, decisions []Decision) (why string) {
 	for _, n := range decisions {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
@@ -39,7 +39,7 @@ func formatCount(n int) string {
 
 func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 
-// describeTermEnd describes why a term ended.
+// describeTermEnd describes why a member stopped accepting writes.
 func (h *history) describeTermEnd(t term) string {
 	if e := t.endEvent; e != nil && e.Reason != ReasonLost {
 		return toThirdPerson(t.member, e.Detail)
@@ -57,12 +57,12 @@ func (h *history) describeTermEnd(t term) string {
 	return fmt.Sprintf("%s became unreachable and recorded no cause; it was last seen at %s", t.member, formatTimeOfDay(t.until.earliest()))
 }
 
-// nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
+// nextRoleEvent returns the member's first Follows or BecamePrimary event after term t, or nil if that is unknown.
 func (h *history) nextRoleEvent(t term) *Event {
 	for e := range h.eventsSince(t.until.at, Follows, BecamePrimary) {
 		if e.Member == t.member && e.At.After(t.until.at) {
 			if h.findLogGap(t.member, t.until.at, e.At) != nil {
-				return nil // an earlier one may be lost
+				return nil // An earlier event may be lost in the gap.
 			}
 			return e
 		}
@@ -88,7 +88,7 @@ func (h *history) rejoinAfterGap(t term) *Event {
 	return nil
 }
 
-// describeLastLeaderFate describes what happened to the last leader.
+// describeLastLeaderFate describes whether the previous leader has rejoined, and what became of its diverged WAL.
 func (h *history) describeLastLeaderFate(last, next term) string {
 	e := h.rejoinEvent(last)
 	switch {
@@ -121,8 +121,8 @@ func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 	return int64(a.End.LSN - from.LSN)
 }
 
-// rollbackLoss is the loss of a leader change that involved a rolled-back data directory. What such a member has
-// afterwards says nothing about what it had written.
+// rollbackLoss describes the data lost in a leader change that involved a rolled-back data directory, and reports
+// whether there was one. The WAL that such a member has afterwards says nothing about what it had written.
 func rollbackLoss(last, next term) (Loss, bool) {
 	l := previousLeaderInfo(last, next)
 	switch {
@@ -149,7 +149,9 @@ func (h *history) assessLoss(last, next term) Loss {
 	l, rejoin := previousLeaderInfo(last, next), h.rejoinEvent(last)
 	from := l.From
 	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
-		from = rejoin.Divergence.Fork // the next leader did not record it; use the fork point that the last one found
+		// The next leader did not record where its own WAL begins. Use the position at which the previous leader found
+		// its WAL to diverge.
+		from = rejoin.Divergence.Fork
 	}
 	switch {
 	case l.Complete && l.Crashed:

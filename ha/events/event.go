@@ -14,10 +14,10 @@ const (
 	AgentStopped     = "agent-stopped"     // the agent shut down gracefully
 	BecamePrimary    = "became-primary"    // the member began to accept writes
 	StoppedWrites    = "stopped-writes"    // the member stopped accepting writes
-	ContinuedPrimary = "continued-primary" // it kept accepting writes while its agent was down, or into a new epoch
+	ContinuedPrimary = "continued-primary" // the member kept accepting writes while its agent was down, or into a new epoch
 	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
-	Follows          = "follows"           // it follows Other, which accepts writes
-	NoLeader         = "no-leader"         // it sees no leader
+	Follows          = "follows"           // the member follows Other, which accepts writes
+	NoLeader         = "no-leader"         // the member sees no leader
 	Promoted         = "promoted"          // the `history` key shows that Other, a failed or Patroni member, created Timeline
 	Operation        = "operation"         // a state transition completed; see rest.Operation
 	Decided          = "decided"           // a decision during a state transition
@@ -46,7 +46,7 @@ type Event struct {
 	Began time.Time `json:"began,omitzero"`
 
 	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
-	Timeline wal.Timeline `json:"timeline,omitempty"` // BecamePrimary, Follows, Promoted
+	Timeline wal.Timeline `json:"timeline,omitempty"` // set for BecamePrimary, Follows and Promoted
 	// Other is the other member involved: the one followed, the previous leader, or the successor.
 	Other string `json:"other,omitempty"`
 	// Reason is the reason code of a decision (docs/reference/reasons.md) or the kind of an operation. Detail is the
@@ -64,7 +64,7 @@ type Event struct {
 	Planned bool `json:"planned,omitempty"`
 
 	Divergence *Divergence `json:"divergence,omitempty"` // what happened to WAL that Other lacked (Follows)
-	Took       Seconds     `json:"seconds,omitempty"`    // operation
+	Took       Seconds     `json:"seconds,omitempty"`    // the duration of an Operation
 	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
@@ -73,15 +73,15 @@ type Event struct {
 type PreviousLeader struct {
 	Member   string `json:"member,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
-	Released bool   `json:"released,omitempty"` // it had released the lease
+	Released bool   `json:"released,omitempty"` // the previous leader had released the lease
 	// Timeline distinguishes the terms of a Patroni member, which have no epochs. It is 0 for other members.
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	// LastSeen is the last sign of activity from the leader, and By is its source: the lease record or a replicated
 	// commit.
 	LastSeen time.Time `json:"last_seen,omitzero"`
 	By       string    `json:"by,omitempty"`
-	// Version is the version of the lease record, or 0 if the source was a commit. If several members saw the same
-	// version, the earliest observation counts.
+	// Version is the version of the lease record that LastSeen refers to, or 0 if LastSeen comes from a commit. If
+	// several members saw the same version, the earliest observation counts.
 	Version uint64 `json:"version,omitempty"`
 	// AcquiredAt is when the successor acquired the lease, and From is where the successor's own WAL begins.
 	AcquiredAt time.Time    `json:"acquired_at,omitzero"`
@@ -109,7 +109,7 @@ type PreviousLeader struct {
 
 // Divergence describes the divergent WAL of a member that rejoined as a replica.
 type Divergence struct {
-	Fork     wal.Position `json:"fork,omitzero"` // the last common position
+	Fork     wal.Position `json:"fork,omitzero"` // the last position shared with the new leader's WAL
 	End      wal.Position `json:"end,omitzero"`  // the end of the member's own WAL
 	Bytes    int64        `json:"bytes,omitempty"`
 	SavedTo  string       `json:"saved_to,omitempty"`

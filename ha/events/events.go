@@ -5,7 +5,7 @@
 // member records nothing while it is down. A report therefore merges the logs of all members and states how certain
 // each conclusion is.
 //
-// ha.Node.Subscribe delivers a member's new [Event] values; the field What holds the kind of each. To build a report,
+// ha.Node.Subscribe delivers a member's new [Event] values; the field Kind holds the kind of each. To build a report,
 // collect the events of all members from GET /events and pass them to [Reconstruct].
 package events
 
@@ -71,7 +71,7 @@ type Outage struct {
 	After  string `json:"after,omitempty"` // what happened to From afterward
 	// Advice explains whether the outage may recur, and how to prevent or shorten it.
 	Advice string `json:"advice,omitempty"`
-	// Caveat explains UnrecordedLeaders and Patroni.
+	// Caveat warns that another member may have accepted writes during the outage; see UnrecordedLeaders and Patroni.
 	Caveat string `json:"caveat,omitempty"`
 
 	Loss         Loss       `json:"loss"`
@@ -102,6 +102,6 @@ type Phase struct {
 type Decision struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`
-	Reason string    `json:"reason"` // docs/reference/reasons.md
+	Reason string    `json:"reason"` // a reason code; see docs/reference/reasons.md
 	Detail string    `json:"detail"`
 }

@@ -26,7 +26,7 @@ type Incident struct {
 
 // Incidents returns the incidents derived from the events of all members, newest first.
 func Incidents(all []Event, now time.Time) (incidents []Incident) {
-	var relevant []Event // the few events that are relevant
+	var relevant []Event
 	for _, e := range all {
 		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.Kind) {
 			relevant = append(relevant, e)
@@ -152,7 +152,8 @@ func (h *history) findPauses() (all []Incident) {
 		on := i >= 0 && all[i].Until.IsZero()
 		switch {
 		case e.Kind == Started:
-			if delete(open, e.Member); on && len(open) == 0 { // reopened below if the member records the pause again
+			if delete(open, e.Member); on && len(open) == 0 {
+				// The pause is reopened below if the member records it again.
 				all[i].Until = e.At
 			}
 		case !e.Since.IsZero():
@@ -192,7 +193,8 @@ func (r Incident) timeRange() string {
 	return "from " + formatTimeOfDay(r.From) + " to " + formatTimeOfDay(r.Until)
 }
 
-// splitNoticePhase attributes the time before the next leader acted to pauses and DCS outages, where known.
+// splitNoticePhase splits the first phase of an outage, the time before the next leader acted, into pauses, DCS outages
+// and the rest.
 func (h *history) splitNoticePhase(o Outage) []Phase {
 	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
 		return o.Phases

@@ -19,7 +19,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		return o
 	}
 	o.Ended, o.To = next.from.at, next.member
-	if o.Began.After(o.Ended) { // both accepted writes for a while
+	if o.Began.After(o.Ended) { // Both members accepted writes for a while.
 		o.Began = o.Ended
 	}
 	o.UnrecordedLeaders, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
@@ -107,7 +107,7 @@ func (h *history) classifyOutage(last, next term) string {
 	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isObserved() || previous.Released):
 		return KindSwitchover
 	case e == nil && previous.Complete && !previous.Crashed:
-		return KindSwitchover // it shut down cleanly and published that
+		return KindSwitchover // The previous leader shut down cleanly and published the end of its WAL.
 	}
 	return KindFailover
 }
@@ -144,7 +144,7 @@ func (h *history) unrecordedLeaders(last, next term) int {
 // patroniMayHaveLed reports whether a Patroni member may have been the leader between two terms without being observed.
 func patroniMayHaveLed(last, next term) bool {
 	least := maxObservedUncertainty
-	if next.firstEpoch == 0 { // next may itself have been the leader briefly before
+	if next.firstEpoch == 0 { // A Patroni successor may itself have been the leader briefly before.
 		least = time.Second
 	}
 	return (last.mayIncludePatroni || next.mayIncludePatroni) && next.from.at.Sub(last.until.earliest()) > least

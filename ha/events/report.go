@@ -84,7 +84,7 @@ func isDuplicate(before []*Event, e *Event) bool {
 }
 
 // uncertainTime is a point in time that lies between lowerBound and at. The field at is zero if it has not occurred,
-// and after is zero if no lower bound is known. The field imprecise is true if no member observed it.
+// and lowerBound is zero if none is known. The field imprecise is true if no member observed it.
 type uncertainTime struct {
 	lowerBound, at time.Time
 	imprecise      bool

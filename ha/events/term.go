@@ -103,7 +103,7 @@ func markPatroniTerms(terms []term) {
 	}
 	for at, found, i := (time.Time{}), false, len(terms)-1; i >= 0; i-- {
 		near(i, &at, &found)
-		found = false // a member that was present later need not have been present earlier
+		found = false // A Patroni member that was present later need not have been present earlier.
 	}
 }
 
@@ -139,7 +139,7 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 		case e.Kind == StoppedWrites:
 			t := &terms[i]
 			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isObserved() && !t.until.lowerBound.After(t.from.at) {
-				t.until.lowerBound = t.from.lowerBound // neither was observed
+				t.until.lowerBound = t.from.lowerBound // Neither the start nor the end of the term was observed.
 			}
 			delete(open, e.Member)
 		default:
@@ -151,9 +151,9 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 	return terms, ends
 }
 
-// termStart returns the start of a term according to the member's own event. If the event does not record a lease
-// acquisition, and the member either lost events or was restarted after an unrecorded term, it was already the leader
-// before. The other members' events are then more accurate.
+// termStart returns when the member that recorded e began to accept writes. If e records no lease acquisition, and the
+// member either lost events or was restarted after an unrecorded term, it was already the leader before e. The other
+// members' events are then more accurate.
 func (h *history) termStart(e *Event, before []term) uncertainTime {
 	at := uncertainTimeOf(e)
 	if e.Last != nil || e.Reason != reasonRestarting && h.findLogGap(e.Member, time.Time{}, e.At) == nil ||
@@ -187,7 +187,7 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 				t.from.at.Sub(e.Began).Abs() < maxObservedUncertainty)
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
-			// The start was not observed, and the leader may have recorded it late.
+			// No member observed the promotion, and the leader may have written the history key late.
 			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: uncertainTime{at: e.Began, imprecise: true}})
 		}
 	}
@@ -220,9 +220,9 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 	return terms
 }
 
-// continuedTermIndex returns the index of the term to which e belongs if e shows a Patroni leader with an unknown
-// start. That is the member's latest term, unless there has been another leader since. Timelines are not compared,
-// because the `history` key may have a different ID. It returns -1 if there is no such term.
+// continuedTermIndex returns the index of the term to which the Follows event e belongs, if e names a Patroni leader
+// and no start time. That is the leader's latest term, unless there has been another leader since. Timelines are not
+// compared, because the `history` key may show a different timeline ID. It returns -1 if there is no such term.
 func continuedTermIndex(e *Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
@@ -280,7 +280,9 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 	for _, e := range h.previousLeaderEvents {
 		l := e.Last
 		if !t.matches(*l) || !e.At.After(t.from.at) || e.Kind == Started && l.Epoch == 0 {
-			continue // epochs restart if the record is deleted, and a previous run need not have been leader
+			// Skip events about another term with the same epoch, which repeats if the lease record is deleted, and
+			// about a previous run that was not the leader.
+			continue
 		}
 		switch {
 		case l.Version == 0 && l.LastSeen.After(at):
@@ -296,7 +298,7 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 }
 
 // leaderlessSince returns when other members found the cluster without a leader after term t, or zero if they did not.
-// A member that never saw a Patroni member as the leader names the leader before it.
+// If t is a Patroni member's term that another member missed, that member's event names the leader before t.
 func (h *history) leaderlessSince(t term) (at time.Time) {
 	for e := range h.eventsOfKind(NoLeader, Follows) {
 		switch {

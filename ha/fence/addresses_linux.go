@@ -13,10 +13,10 @@ import (
 
 // addressRemoval tracks the removal of Options.Addresses while this host runs no primary.
 type addressRemoval struct {
-	agentKeepsUntil     time.Duration // the agent may keep them until then; 0: remove them now
+	agentKeepsUntil     time.Duration // the agent may keep the addresses until then; 0: remove them now
 	epochClosedAt       time.Duration // when the last epoch was closed
-	checkedSinceLastAdd bool          // checked since an address could last have been added
-	inProgress          bool          // a background goroutine is removing them
+	checkedSinceLastAdd bool          // the interfaces were checked since an address could last have been added
+	inProgress          bool          // a background goroutine is removing the addresses
 }
 
 // addressHandoverTimeout is how long after the epoch closes the agent may keep the addresses while it waits for the
@@ -46,7 +46,8 @@ func (g *guard) reconcileAddresses() {
 	all, dir, busy := g.options.Addresses, g.dataDir, g.rules.HasLiveProcesses()
 	go func() { // the kernel or the disk may be slow, and must not delay a start of PostgreSQL
 		var err error
-		// A primary that was started manually, or left by a paused Patroni, keeps them until an agent adopts it.
+		// A primary that was started manually, or left by a paused Patroni, keeps the addresses until an agent adopts
+		// it.
 		if _, foreign := FindPostmaster(dir); busy || !foreign {
 			err = removeAddresses(all)
 		}

@@ -17,10 +17,11 @@ import (
 // admissionControl uses nftables to cut TCP clients off from a primary at its deadline, without help from user space.
 // When a set element times out, the kernel drops all packets to and from the port, including those of established
 // connections, so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program,
-// and does not cover Unix-domain sockets. The port is open while the server is a replica. A nil admission does nothing.
+// and does not cover Unix-domain sockets. The port is open while the server is a replica. A nil admissionControl does
+// nothing.
 //
-// nft creates the table once, while no server runs. After that the guard uses netlink directly: it must not start a
-// program while a primary runs (invariant I21), and its child would be mistaken for one of PostgreSQL's.
+// nft creates the table once, while no server runs. After that the guard uses netlink directly: starting a program
+// while a primary runs could delay fencing (invariant I21), and the child would be mistaken for one of PostgreSQL's.
 type admissionControl struct {
 	port         uint16
 	nftTable     string
@@ -82,7 +83,7 @@ func (a *admissionControl) admitClientsFor(d time.Duration) error {
 		batch = append(batch, a.setElementMessage(unix.NFT_MSG_NEWSETELEM, "leading", 0))
 	}
 	err := a.sendBatch(batch)
-	if errors.Is(err, unix.ENOENT) && a.inLeaseSet { // it has timed out
+	if errors.Is(err, unix.ENOENT) && a.inLeaseSet { // The port's entry in the set has timed out.
 		a.inLeaseSet = false
 		return a.admitClientsFor(d)
 	}

@@ -146,7 +146,7 @@ func spawnGuard(c Config) error {
 		return fmt.Errorf("fence: open the guard's log file: %w", err)
 	}
 	defer func() { _ = out.Close() }()
-	cmd := exec.Command(program[0], program[1:]...) // it outlives every context of the agent
+	cmd := exec.Command(program[0], program[1:]...) // no CommandContext: the guard outlives every context of the agent
 	cmd.Env = append(withoutSecrets(os.Environ()), guardEnv+"="+c.Dir)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, "/"
 	cmd.SysProcAttr = osproc.Attr{NewSession: true}.SysProcAttr()
@@ -157,7 +157,8 @@ func spawnGuard(c Config) error {
 	return nil
 }
 
-// withoutSecrets removes the variables that PostgreSQL must not inherit (hazard E2).
+// withoutSecrets removes the environment variables that the guard and PostgreSQL must not inherit, such as PATRONI_*
+// variables with passwords (hazard E2).
 func withoutSecrets(environ []string) []string {
 	return slices.DeleteFunc(environ, func(kv string) bool {
 		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
@@ -353,8 +354,8 @@ func (g *Guard) CloseEpoch(ctx context.Context, epoch uint64) error {
 	return err
 }
 
-// AllowPromote marks the running replica as a primary of the open epoch, so that the deadline applies to it. Call it
-// before the promotion.
+// AllowPromote marks the running replica as a primary of the open epoch, so that the guard stops it at the lease
+// deadline. Call it before the promotion.
 func (g *Guard) AllowPromote(ctx context.Context, epoch uint64) error {
 	_, err := g.call(ctx, request{Op: opPromote, Epoch: epoch})
 	return err

@@ -6,7 +6,8 @@ import "context"
 type Client interface {
 	// State returns the guard's current state.
 	State(ctx context.Context) (State, error)
-	// Start starts a postmaster. A primary is started only under the open epoch (rule R7).
+	// Start starts a postmaster. It starts a primary only while the request's epoch is open and its deadline has not
+	// passed (rule R7).
 	Start(ctx context.Context, req StartRequest) (pid int, err error)
 	// Stop stops the postmaster and returns when all its processes have exited.
 	Stop(ctx context.Context, mode Mode) error
@@ -16,10 +17,11 @@ type Client interface {
 	OpenEpoch(ctx context.Context, t Term) error
 	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
 	Extend(ctx context.Context, t Term) error
-	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as there is proof that it accepts
-	// no more writes (rule R8).
+	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as the server can acknowledge no
+	// more writes. The lease may be released afterwards (rule R8).
 	Retire(ctx context.Context, epoch uint64) (Proof, error)
-	// CloseEpoch permanently closes the epoch and terminates whatever runs under it (rule R8).
+	// CloseEpoch kills the epoch's primary, if any, and closes the epoch permanently. The lease may be released
+	// afterwards (rule R8).
 	CloseEpoch(ctx context.Context, epoch uint64) error
 	// AllowPromote lets the running replica become primary under the epoch.
 	AllowPromote(ctx context.Context, epoch uint64) error

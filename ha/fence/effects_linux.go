@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// applyEffects performs the effects in order.
+// applyEffects performs, in order, the actions that the state machine in package fencerules has requested.
 func (g *guard) applyEffects(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
@@ -53,13 +53,13 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 	}
 }
 
-// applyEffectsOrFail applies the effects of a call to the rules and passes its error through.
+// applyEffectsOrFail applies the effects that a call to the state machine has returned, and passes its error through.
 func (g *guard) applyEffectsOrFail(effects []fencerules.Effect, err error) error {
 	g.applyEffects(effects)
 	return err
 }
 
-// armTimers sets the guard's timer and the kernel timer for the next step.
+// armTimers sets the guard's timer for the next fencing step, and the kernel timer that kills a frozen guard.
 func (g *guard) armTimers() {
 	if g.timer != nil {
 		g.timer.Stop()
@@ -77,14 +77,14 @@ func (g *guard) armTimers() {
 	g.applyEffects(g.rules.ArmKernelTimer(now))
 }
 
-// runDueStep performs the step that is due.
+// runDueStep performs the fencing step that is due.
 func (g *guard) runDueStep() {
 	now := g.clock.Now()
 	g.applyEffects(g.rules.Step(now, g.observeSessions(now)))
 }
 
-// observeSessions tells the rules whether freezing is complete, and returns the number of the postmaster's children if
-// the step that is due needs it.
+// observeSessions tells the state machine whether all sessions have been sent SIGSTOP. It returns the number of the
+// postmaster's children if the step that is due needs it, and 0 otherwise.
 func (g *guard) observeSessions(now time.Duration) int {
 	if g.freezer.isComplete() {
 		g.rules.SessionsFrozen()
@@ -156,7 +156,8 @@ func (g *guard) serverProcesses() []int {
 	return childPIDs(self)
 }
 
-// reapServerProcesses collects the exited postmaster and orphans, and tells the rules how many processes remain.
+// reapServerProcesses collects the exited postmaster and orphans, and tells the state machine how many processes
+// remain.
 func (g *guard) reapServerProcesses() {
 	none := g.reapExitedChildren()
 	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.ServerPresent(), 0

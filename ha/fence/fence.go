@@ -142,9 +142,13 @@ const (
 
 // State is the status that the guard reports.
 type State struct {
-	Version int    `json:"version"` // protocol version
-	PID     int    `json:"pid"`
-	Nonce   string `json:"nonce"` // generated at startup; unique to this guard
+	Version int `json:"version"` // protocol version
+	PID     int `json:"pid"`
+
+	// Nonce is a random ID that the guard generates at startup. The lease record holds it to identify the holder's
+	// guard.
+	Nonce string `json:"nonce"`
+
 	// PreviousNonces holds the nonces of previous guards in this directory. They and the servers they started are gone.
 	PreviousNonces []string      `json:"previous_nonces,omitempty"`
 	BootID         string        `json:"boot_id"`
@@ -154,7 +158,7 @@ type State struct {
 	Postmaster     Postmaster    `json:"postmaster"`
 	Orphans        int           `json:"orphans"` // processes that outlived the postmaster
 	LastExit       Exit          `json:"last_exit"`
-	Memo           string        `json:"memo,omitempty"` // of the last Term
+	Memo           string        `json:"memo,omitempty"` // Term.Memo as last sent by an agent
 	// Mechanisms lists the active fencing mechanisms.
 	Mechanisms []Mechanism `json:"mechanisms,omitempty"`
 	// Bounded reports whether a primary stops by the deadline whatever happens to the agent.

@@ -46,7 +46,7 @@ func (g *guard) adoptPostmaster(pid int) error {
 		pollExit(fd, -1)
 		g.completions <- func() {
 			if g.adoptedPostmaster == f && g.rules.State().Postmaster.Running {
-				g.onProcessExited(pid, 0) // reap kills any orphans
+				g.onProcessExited(pid, 0) // reapServerProcesses kills any orphans
 			}
 		}
 	}()

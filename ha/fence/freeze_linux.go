@@ -20,8 +20,8 @@ type sessionFreezer struct {
 	canceled              bool // send no more signals
 }
 
-// freezeSessions sends SIGSTOP to client backends (rules.Freeze). It runs in the background, because reading process
-// titles may block on swapped-out memory.
+// freezeSessions sends SIGSTOP to client backends (fencerules.FreezeSessions). It runs in the background, because
+// reading process titles may block on swapped-out memory.
 //
 // Safety: if the guard dies from here on, the postmaster still receives SIGQUIT. It forwards the signal and kills the
 // remaining backends 5 s later; until then the stopped ones acknowledge nothing (hazards A2, A4). Other PostgreSQL

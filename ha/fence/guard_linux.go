@@ -60,13 +60,14 @@ func lockMainThread() error {
 // tied to the thread that created the child. Other goroutines read the socket or do file I/O, and send their results to
 // it.
 //
-// The main goroutine never blocks on disk I/O while a primary runs (invariant I21); it opens what it needs beforehand.
+// The main goroutine never blocks on disk I/O while a primary runs, because a hung disk must not delay fencing
+// (invariant I21). It opens what it needs beforehand.
 type guard struct {
-	dataDir              string          // the data directory
+	dataDir              string
 	stateDir             string          // Config.Dir
-	serverLogDone        <-chan struct{} // see startLogRelay; nil before the first start
+	serverLogDone        <-chan struct{} // closed when the server's output has been written; nil before the first start
 	rules                *fencerules.Machine
-	state                State // excludes the fields that the rules hold; see currentState
+	state                State // excludes the fields that the state machine holds; see currentState
 	options              Options
 	problems             mechanismProblems
 	clock                dcs.Clock
@@ -96,7 +97,7 @@ type guard struct {
 type agentConn struct {
 	conn                *net.UnixConn
 	pid                 int
-	announcedDisconnect bool // it has announced a clean disconnect
+	announcedDisconnect bool // the agent has announced a clean disconnect
 }
 
 type incomingRequest struct {
@@ -105,7 +106,7 @@ type incomingRequest struct {
 	disconnected bool
 }
 
-// deferredRequest identifies a request that the rules answer later.
+// deferredRequest identifies a request that is answered later, when the server has stopped or the epoch is closed.
 type deferredRequest struct {
 	conn      *agentConn
 	requestID uint64
@@ -123,7 +124,7 @@ func runGuard(dir string) error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("become a child subreaper: %w", err)
 	}
-	// Not signal.Ignore, because children inherit ignored signals.
+	// Discard these signals with Notify. With signal.Ignore, PostgreSQL would inherit them as ignored.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	l, err := listenForAgents(dir)
 	if err != nil {
@@ -133,8 +134,8 @@ func runGuard(dir string) error {
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
-	// A full disk must not keep the member down. An unsaved nonce only makes a later guard more cautious: it does not
-	// recognize a lease that was paused under this guard as its own.
+	// A full disk must not keep the member down. If this guard's ID is not saved, a later guard merely fails to
+	// recognize a paused lease of this one as its own, and does not take it over.
 	if g.state.PreviousNonces, err = rememberNonce(dir, g.state.Nonce); err != nil {
 		fmt.Fprintln(os.Stderr, "failed to save the guard's nonce:", err)
 	}
@@ -177,8 +178,8 @@ func lockStateDir(dir string) (*os.File, error) {
 	}
 }
 
-// rememberNonce durably adds the nonce to the directory's list and returns the earlier ones. No server runs yet, so it
-// may block.
+// rememberNonce durably adds this guard's random ID to the list in dir, and returns the IDs of earlier guards. No
+// server runs yet, so it may block on the disk.
 func rememberNonce(dir, nonce string) (earlier []string, err error) {
 	path := filepath.Join(dir, noncesFileName)
 	if b, err := os.ReadFile(path); err == nil {
@@ -299,7 +300,7 @@ func (g *guard) loop() {
 const periodicCheckInterval = 5 * time.Second
 
 // needsPeriodicChecks reports whether the guard may have to exit, to count leftover processes, or to remove an address
-// that was added behind its back. Otherwise it sleeps until a request, an exit or a deadline.
+// that was added without its knowledge. Otherwise it sleeps until a request, an exit or a deadline.
 func (g *guard) needsPeriodicChecks() bool {
 	p := g.rules.State().Postmaster
 	return g.agent == nil || !p.Running || !p.Primary && len(g.options.Addresses) > 0
@@ -332,8 +333,8 @@ func (g *guard) pushEvent(e Event) {
 	}
 }
 
-// sendReply never blocks the guard: it disconnects an agent that has let the socket buffer fill up. A write deadline would
-// also expire while the guard itself waits for a CPU, and so disconnect a sound agent.
+// sendReply never blocks the guard: it disconnects an agent that has let the socket buffer fill up. A write deadline
+// would also expire while the guard itself waits for a CPU, and so disconnect a healthy agent.
 func (c *agentConn) sendReply(r reply) {
 	b, err := json.Marshal(r)
 	if err != nil {

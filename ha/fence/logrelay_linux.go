@@ -30,7 +30,8 @@ func startLogRelay(path string) (pipe *os.File, done <-chan struct{}, err error)
 	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
 		return nil, nil, fmt.Errorf("create a pipe for the server log: %w", err)
 	}
-	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, logPipeSize) // The default size only drops output sooner.
+	// If this fails, the default size only drops output sooner.
+	_, _ = unix.FcntlInt(uintptr(fds[0]), unix.F_SETPIPE_SZ, logPipeSize)
 	r := &logRelay{in: os.NewFile(uintptr(fds[0]), "server output")}
 	r.capacity, _ = unix.FcntlInt(r.in.Fd(), unix.F_GETPIPE_SZ, 0)
 	finished := make(chan struct{})
@@ -44,7 +45,7 @@ func startLogRelay(path string) (pipe *os.File, done <-chan struct{}, err error)
 // logRelay is the reading side of the pipe.
 type logRelay struct {
 	in       *os.File
-	capacity int   // of the pipe, in bytes
+	capacity int   // size of the pipe, in bytes
 	dropped  int64 // bytes that were discarded and are not reported yet
 }
 

@@ -177,8 +177,8 @@ func Alive(pid int) bool {
 // postmasterIDFileName is the file in the guard's directory that identifies its postmaster, for the next guard.
 const postmasterIDFileName = "postmaster"
 
-// recordPostmaster writes that file in the background, because the main goroutine must not block on disk I/O while a
-// primary runs.
+// recordPostmaster saves the postmaster's identity, so that the next guard can kill it if this one dies. It writes in
+// the background, because the main goroutine must not block on disk I/O while a primary runs.
 func (g *guard) recordPostmaster(pid int) {
 	path, id := filepath.Join(g.stateDir, postmasterIDFileName), []byte(processIdentity(pid))
 	go func() { _ = os.WriteFile(path, id, 0o600) }()

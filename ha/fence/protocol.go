@@ -53,13 +53,13 @@ const (
 type request struct {
 	ID      uint64        `json:"id"`
 	Op      string        `json:"op"`
-	Version int           `json:"version,omitempty"` // of hello
-	Options *Options      `json:"options,omitempty"` // of hello
+	Version int           `json:"version,omitempty"` // for opHello
+	Options *Options      `json:"options,omitempty"` // for opHello
 	Start   *StartRequest `json:"start,omitempty"`
 	Mode    Mode          `json:"mode,omitempty"`
-	Term    *Term         `json:"term,omitempty"`  // of open and extend
-	Epoch   uint64        `json:"epoch,omitempty"` // of promote, retire and close
-	PID     int           `json:"pid,omitempty"`   // of adopt
+	Term    *Term         `json:"term,omitempty"`  // for opOpen and opExtend
+	Epoch   uint64        `json:"epoch,omitempty"` // for opPromote, opRetire and opClose
+	PID     int           `json:"pid,omitempty"`   // for opAdopt
 }
 
 // reply is what the guard sends: a response or an event.

@@ -30,7 +30,7 @@ func Self() (Program, error) {
 // ClosedEpoch describes an epoch that the guard closed while no agent was connected to release the lease. No write of that
 // epoch can ever be acknowledged again.
 type ClosedEpoch struct {
-	Nonce string `json:"nonce"` // the guard's
+	Nonce string `json:"nonce"` // the random ID of the guard; see State.Nonce
 	Epoch uint64 `json:"epoch"`
 	Proof Proof  `json:"proof"`
 }

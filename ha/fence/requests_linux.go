@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handleRequest responds to one request, or passes it to the rules for a later response.
+// handleRequest responds to one request, or passes it to the state machine for a later response.
 func (g *guard) handleRequest(in incomingRequest) {
 	c, r := in.from, in.req
 	if in.disconnected {
@@ -104,7 +104,8 @@ func (g *guard) applyOptions(o Options) error {
 	return nil
 }
 
-// executeRequest executes a request. deferred means that the rules respond later.
+// executeRequest executes a request. deferred means that the response is sent later, when the server has stopped or the
+// epoch is closed.
 func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred bool) {
 	var err error
 	switch r.Op {
@@ -130,7 +131,7 @@ func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred boo
 			err = ErrRunning
 			break
 		}
-		g.exiting = true // after standby.signal is written
+		g.exiting = true // the guard exits once standby.signal is written
 	}
 	if err != nil {
 		return reply{Code: errorCode(err), Error: err.Error()}, false

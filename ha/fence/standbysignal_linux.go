@@ -16,8 +16,9 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// A stopped data directory contains standby.signal (hazard A17). The file is written once the server is up as a
-// primary, when it no longer reads it, and is removed only for a start as a primary.
+// A stopped data directory contains standby.signal, so that a server started without the agent is read-only (hazard
+// A17). The guard writes the file once the server is up as a primary and no longer reads it, and removes it only for a
+// start as a primary.
 
 const (
 	standbySignalName     = "standby.signal"
@@ -84,9 +85,9 @@ func (g *guard) watchForCleanShutdown() {
 }
 
 // isPrimary reports whether this postmaster is up as a primary: its lock file says "ready" and pg_control says "in
-// production". pg_control alone is not enough, because a crash leaves that state behind. The lock file alone would do,
-// but a later start goes by pg_control. old is the lock file of the previous server, which may have had the same
-// process ID: both are 1 in a PID namespace, and IDs repeat in containers.
+// production". pg_control alone is not enough, because a crash leaves that state behind. The lock file would suffice
+// for the running server, but a later start depends on the state in pg_control. old is the lock file of the previous
+// server, which may have had the same process ID: both are 1 in a PID namespace, and IDs repeat in containers.
 func isPrimary(dir string, pid int, old os.FileInfo) bool {
 	path := filepath.Join(dir, "postmaster.pid")
 	// Stat before reading. In the other order, the old file's contents would be accepted if the new server replaced it
@@ -144,7 +145,7 @@ func (g *guard) watchForPromotion() {
 	g.watchingForPromotion = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
-		dirs := []string{dir, filepath.Join(dir, "global")} // of postmaster.pid and pg_control
+		dirs := []string{dir, filepath.Join(dir, "global")} // the directories of postmaster.pid and pg_control
 		if pollAfterWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil && g.watchingForPromotion {

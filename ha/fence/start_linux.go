@@ -53,7 +53,8 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 	g.prepareMechanisms()
 	g.previousPIDFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
 	if req.Primary {
-		if err := g.applyEffectsOrFail(g.rules.BeforePrimaryStart(g.clock.Now(), req.Epoch)); err != nil { // the disk or nft may have been slow
+		if err := g.applyEffectsOrFail(g.rules.BeforePrimaryStart(g.clock.Now(), req.Epoch)); err != nil {
+			// The deadline may have passed while the disk or nft was slow.
 			return 0, err
 		}
 	}
@@ -82,8 +83,8 @@ func (g *guard) prepareMechanisms() {
 }
 
 // forkPostmaster creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the
-// guard dies, and then terminates its sessions; SIGKILL would let busy ones finish (hazard A4). As the init process of
-// a PID namespace it receives SIGKILL, and the kernel kills the rest.
+// guard dies, and then terminates its sessions. After SIGKILL, busy sessions would still complete and acknowledge their
+// commits (hazard A4). As the init process of a PID namespace it receives SIGKILL, and the kernel kills the rest.
 func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 type watchdog struct {
 	config  Watchdog
 	file    *os.File
-	timeout time.Duration // as set
+	timeout time.Duration // the timeout that is set on the device; 0 if none is
 }
 
 const defaultWatchdogDevice = "/dev/watchdog"
@@ -79,7 +79,7 @@ func (w *watchdog) feed(t Term) error {
 	}
 	switch {
 	case err != nil && w.timeout == 0:
-		w.disarm() // it was just opened and would get no keepalives
+		w.disarm() // The device was just opened, and would reset the machine for lack of keepalives.
 		return err
 	case w.file == nil:
 		return err
@@ -119,7 +119,7 @@ func (w *watchdog) setTimeout(timeout time.Duration, t Term) error {
 	if err != nil {
 		return fmt.Errorf("failed to read the watchdog timeout: %w", err)
 	}
-	have := time.Duration(seconds) * time.Second // drivers round
+	have := time.Duration(seconds) * time.Second // the driver may have rounded the timeout
 	if have > timeout || have < t.LoopWait {
 		return fmt.Errorf("the watchdog has a fixed timeout of %v; it must be between loop_wait (%v) and %v", have, t.LoopWait, timeout)
 	}

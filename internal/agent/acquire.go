@@ -15,7 +15,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// acquireLease acquires the lease and opens the epoch (rules R4 to R6).
+// acquireLease writes the lease record with the next epoch and the leader key in one compare-and-swap transaction. It
+// then opens that epoch in the guard, which runs no primary without one (rules R4 to R7).
 func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	v := n.failsafe.Voter()
 	if err := v.BeginAcquire(); err != nil {
@@ -54,7 +55,8 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if err := sched.WithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
-		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
+		// The guard has not opened the epoch, so no primary runs in it and the lease can safely be released (rule R8).
+		n.closeEpoch()
 		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.Epoch(), err)
 	}
 	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
@@ -62,12 +64,13 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	return nil
 }
 
-// fillAcquireTxn adds the related writes to an acquisition: the announced promotion, the sync key, a new cluster's
-// first keys, and the removal of the failover request.
+// fillAcquireTxn adds the writes that must be atomic with an acquisition of the lease: the ID of the promotion that
+// this node is about to make, the sync key, a new cluster's first keys, and the removal of the failover request.
 func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
 		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())
-		if metadata := n.leaderMetadata(p); metadata != nil { // Otherwise a renewal announces it.
+		if metadata := n.leaderMetadata(p); metadata != nil {
+			// Without metadata, a later renewal publishes the promotion's ID.
 			if err := step.SetMetadata(metadata); err != nil {
 				return err
 			}
@@ -88,7 +91,8 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 		if err := forgetPreviousSystem(step); err != nil {
 			return err
 		}
-	} else if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
+	} else if n.config.SynchronousMode != "" {
+		// This node's eligibility was decided from the sync key, so the acquisition must fail if that key has changed.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := replication.VotesFromSyncKey(n.store.Sync)
 		if next := now.AfterTakeover(n.cfg.Name, n.cleanPredecessor()); !reflect.DeepEqual(next, now) {

@@ -74,8 +74,9 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	switch a := a.(type) {
 	case policy.Renew:
 		err := n.renewLease(ctx, a)
-		// A renewal that times out leaves only the time for one round of grant requests. The next decision would request
-		// them too late, because the DCS calls that precede it time out as well.
+		// After a renewal has timed out, there is time for only one round of failsafe grant requests before the primary
+		// is fenced. The next decision would request the grants too late, because the DCS calls that precede it time
+		// out as well.
 		if errors.Is(err, dcs.ErrUnknown) {
 			v.Lease = n.lease.View(n.host.Now())
 			if policy.GrantsDue(v, policy.Config{Dynamic: n.config.Dynamic}) {
@@ -118,7 +119,8 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		n.requests.refuseRequest(a)
 		if a.Request == policy.RequestRestart && v.Preparation.Request == a.Request {
-			n.preparer.discard() // The next request may arrive before the next cycle.
+			// Discard the preparation now, because the next restart request may arrive before the next cycle.
+			n.preparer.discard()
 		}
 		return true, nil
 	case policy.Prepare:
@@ -253,10 +255,13 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkUpstreamVerified()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
 	up.History = a.History
-	if _, isLeader := n.lease.LatestEpoch(); isLeader { // It is about to be promoted, so the cluster is waiting for it.
+	if _, isLeader := n.lease.LatestEpoch(); isLeader {
+		// The leader's standby is about to be promoted, so the cluster has no primary until it has started.
 		limit = n.config.StartTimeout()
 	}
-	if n.awaitsPromotion() { // A hot standby would show its unreplicated commits too (hazard B4).
+	if n.awaitsPromotion() {
+		// A former primary may have commits that no standby has received. As a hot standby it would show them to
+		// clients, although a failover could still lose them (hazard B4).
 		settings.RejectClients = n.syncRep.HoldClients(n.wasLastPrimary())
 	}
 	n.server.ExpectExit(false)

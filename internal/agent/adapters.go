@@ -40,7 +40,8 @@ func (d Deps) withAdapters() Deps {
 	return d
 }
 
-// callOrAbandon calls f through sched.CallUserCode, or through sched.Call if f is trusted; see Deps.Trusted.
+// callOrAbandon calls f through sched.CallUserCode, which abandons a call that ignores its context. If trusted is set,
+// it calls f through sched.Call instead; see Deps.Trusted.
 func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace time.Duration,
 	f func() (T, error)) (T, error) {
 	if trusted {
@@ -49,7 +50,8 @@ func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace
 	return sched.CallUserCode(ctx, h, grace, f)
 }
 
-// adaptRoster returns the adapter of Config.Roster, or nil if that is nil.
+// adaptRoster wraps Config.Roster, which lists the cluster's data members, so that a call yields the host. It returns
+// nil if roster is nil.
 func (d Deps) adaptRoster(roster func(context.Context) ([]string, error)) dcsstate.RosterFunc {
 	if roster == nil {
 		return nil
@@ -109,7 +111,8 @@ func (s sessionAdapter) Renew(ctx context.Context) error {
 
 func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) { return s.session.Renewed() }
 
-// peerRequestGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
+// peerRequestGrace is how long a request to another member may take to return after its context is done. It is much
+// shorter than sched.UserCodeGrace, because elections wait for these requests.
 const peerRequestGrace = 20 * time.Millisecond
 
 type peersAdapter struct {
@@ -235,7 +238,7 @@ type diskAdapter struct {
 	host sched.Host
 }
 
-// Load does not yield. The node calls it only during startup, or without the host.
+// Load blocks without yielding the host. The node calls it only during startup, or from a goroutine outside the host.
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {

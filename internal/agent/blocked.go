@@ -24,7 +24,7 @@ type decisionProblems struct {
 type stuckState struct {
 	enteredAt      time.Duration // 0 if the member is not in the state
 	reportedAt     time.Duration
-	reportedReason policy.Reason // of the decision last reported
+	reportedReason policy.Reason // reason of the decision last reported
 }
 
 // shouldReport records that the member is in the state, and reports whether to raise or update the problem. That is
@@ -110,7 +110,8 @@ func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy
 // guardSilenceLimit is how long the guard may fail to respond before that is reported. A busy machine can delay one response.
 const guardSilenceLimit = 5 * time.Second
 
-// reportSilentGuard reports a guard that does not respond. Its standby keeps streaming, and only an election would reveal it.
+// reportSilentGuard reports a guard that does not respond. The standby under that guard keeps streaming, so the fault
+// would otherwise go unnoticed until the standby has to be promoted.
 func (b *decisionProblems) reportSilentGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
 	var found []problem.Problem
 	if guard.Err == nil {
@@ -138,7 +139,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 		b.noLeader.enteredAt = max(v.Now, 1)
 	}
 	remedy, stuck := noLeaderRemedies[d.Reason]
-	// Members poll each other between two more informative decisions.
+	// An election alternates between polling the members and a more informative decision. Only the latter is reported.
 	polling := d.Reason == policy.ReasonNoLeader && d.PollPeers
 	leaderInFailsafe := v.Failsafe.GrantedTo != "" && v.Server.Streaming
 	if !stuck || polling || leaderInFailsafe || !b.noLeader.shouldReport(d.Reason, v.Now, c.Dynamic.TTL) {
@@ -192,7 +193,8 @@ func reportRestoredData(p *component.Problems, v policy.View, d policy.Decision)
 		p.Clear(problem.BackupRestored)
 	case !r.Present || d.Reason == policy.ReasonAcquiring:
 		p.Clear(problem.BackupRestored, problem.RecoveryFailed)
-	case r.Target == "" && v.Cluster.Leader.Name != "": // It becomes a replica, and the advice to promote it would lose commits.
+	case r.Target == "" && v.Cluster.Leader.Name != "":
+		// The restored data directory becomes a replica of the leader, and the advice to promote it would lose commits.
 		p.Clear(problem.BackupRestored)
 	}
 }

@@ -17,11 +17,11 @@ import (
 
 // bootstrap is the state of a cluster creation by this process.
 type bootstrap struct {
-	FailureReason  string        // why this node no longer tries to create a cluster; empty if it may
+	FailureReason  string        // why this node has given up creating a cluster; empty if it has not
 	WroteConfigKey bool          // this node's bootstrap wrote the config key
-	Epoch          uint64        // in which this process created the cluster; 0 if it did not
-	GuardNonce     string        // of the guard in which that epoch was opened
-	NextAttemptAt  time.Duration // next attempt to create the users of an earlier bootstrap
+	Epoch          uint64        // the epoch in which this process created the cluster; 0 if it did not
+	GuardNonce     string        // identifies the guard in which Epoch was opened
+	NextAttemptAt  time.Duration // time of the next attempt to create the users of an earlier bootstrap
 	backoff        time.Duration
 }
 
@@ -73,9 +73,9 @@ const (
 //
 // Safety: a failed bootstrap is undone only by the process that acquired the lease to create the cluster, and only in
 // that epoch. Such a cluster was never complete, and its data is preserved. A cluster that an earlier process created
-// may have been in use and hold the only copy of acknowledged commits (invariant I16), so there the failure is reported
-// and retried with backoff. The task still succeeds: the server is running, and must be restarted without delay if it
-// crashes.
+// may have been in use and hold the only copy of acknowledged commits (invariant I16), so for such a cluster the
+// failure is reported and retried with backoff. The task still succeeds: the server is running, and must be restarted
+// without delay if it crashes.
 func (n *Node) createUsersAndPostBootstrap(ctx context.Context, epoch uint64) error {
 	var unprepared bool
 	if err := n.inbox.RunInLoop(ctx, func() error { unprepared = n.lineage.BootstrapIncomplete; return nil }); err != nil || !unprepared {
@@ -145,7 +145,7 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	return errors.Join(why, err)
 }
 
-// errGuardReplaced ends the attempts to remove the keys of a failed bootstrap.
+// errGuardReplaced means that the DCS keys of a failed bootstrap cannot be removed safely, so the attempts stop.
 var errGuardReplaced = errors.New("the guard was restarted and cannot prove that PostgreSQL has stopped")
 
 // awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
@@ -167,11 +167,12 @@ func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string)
 }
 
 // removeClusterKeys removes, in one transaction, the keys that the acquisition of the given epoch wrote for the
-// bootstrap. It releases the lease with a record that says that no cluster exists. A record that is already released or
-// belongs to another guard counts as success: either the response was lost, or another member has removed the keys.
+// bootstrap. It releases the lease and marks the lease record to say that no cluster exists. A lease record that is
+// already released or belongs to another guard counts as success: either the response was lost, or another member has
+// removed the keys.
 //
 // Safety: this is an ordinary release (rule R8). The guard has stopped PostgreSQL and permanently closed the epoch
-// beforehand, so any member that reads the record may acquire the lease immediately (R4a).
+// beforehand, so any member that reads the record may acquire the lease immediately (rule R4a).
 //
 // nonce identifies the guard under which the cluster was created. A replacement guard cannot prove that the epoch is
 // closed, so the result is then errGuardReplaced and the record is left to expire (rule R4b).

@@ -26,7 +26,8 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source) error {
 		n.problems.Set(problem.CloneFallback, failed, "repair the method that failed, or remove it from create_replica_methods")
 		n.walAvailability.ResetAfterClone()
 		if src.SystemID != "" {
-			// Otherwise the next observation forgets where the data came from.
+			// Set the new system identifier now. Otherwise the next observation would see it change and discard the
+			// record of where the data came from.
 			n.lineage.SetSystemID(src.SystemID)
 		}
 		n.peers.ForgetComparison()

@@ -17,7 +17,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// A standby compares itself with the leader ahead of time, because the leader is gone when an election needs the result.
+// A standby regularly compares its profile (postgres.Profile) with the leader's, to find out whether it would serve
+// clients worse. It does so ahead of time, because the leader is gone when an election needs the result.
 
 const (
 	// comparisonInterval applies while WAL is replayed or the standby is degraded, and idleComparisonInterval otherwise.
@@ -41,7 +42,7 @@ type comparisonState struct {
 	running   bool
 	startedAt time.Duration
 	replayed  wal.LSN
-	leader    compare.Member // its last known profile
+	leader    compare.Member // the leader's last known profile
 	result    api.Comparison
 }
 
@@ -68,7 +69,8 @@ func (n *Node) Comparison(ctx context.Context) (result api.Comparison) {
 		return result
 	}
 	n.host.Do(func() {
-		n.refreshComparison(context.WithoutCancel(ctx)) // Other requests share the result.
+		// Other requests share the result, so this one must not cancel it.
+		n.refreshComparison(context.WithoutCancel(ctx))
 		result = n.comparison.result
 	})
 	return result
@@ -93,7 +95,8 @@ func (n *Node) refreshComparison(ctx context.Context) {
 	c.running = false
 }
 
-// compareWithLeader falls back on what it last knew of either server. A failure must not make a degraded member look sound.
+// compareWithLeader compares the local server's profile with the leader's. If either is unavailable, it falls back on
+// the last known result, so that a failure does not make a degraded member look healthy.
 func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	c := &n.comparison
 	profile, err := n.localProfile(ctx)
@@ -163,7 +166,8 @@ func (n *Node) publishDegradation(ctx context.Context, differences []problem.Pro
 	if slices.Equal(before, after) {
 		return
 	}
-	// The first cycle writes the key. The second call returns only after that cycle.
+	// Wait for the loop twice. The first call returns before the cycle that writes the member key, and the second after
+	// it.
 	ctx, cancel := n.host.Within(ctx, time.Second)
 	defer cancel()
 	for range 2 {

@@ -136,7 +136,7 @@ type Config struct {
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
-	// Judge, if not nil, provides the verdict for the metrics and the overview.
+	// Judge, if not nil, evaluates the health of the cluster for the metrics and the overview.
 	Judge Judge
 
 	Clock dcs.Clock // defaults to CLOCK_BOOTTIME

@@ -10,11 +10,12 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// dataDisk detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the status
-// query, which writes nothing. Without a probe, the leader would keep its lease while all commits hang.
+// dataDisk detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the
+// status query, which writes nothing. Without a periodic test write, the leader would keep its lease while all commits
+// hang.
 type dataDisk struct {
 	host     sched.Host
-	write    func() // see Deps.ProbeDataDisk
+	write    func() // writes to the disks; see Deps.ProbeDataDisk
 	progress diskwait.Progress
 	probedAt time.Duration
 }
@@ -42,16 +43,18 @@ func (n *Node) diskProblems() []problem.Problem {
 		n.dataDisk.progress.Problems(n.host.Now(), "data", "the data directory or its pg_wal")...)
 }
 
-// diskFailed reports whether one of those disks has failed.
+// diskFailed reports whether the disk of the state directory, the data directory or the WAL has stopped completing
+// writes.
 func (n *Node) diskFailed() bool {
 	return n.stateDir.Failed() || n.dataDisk.stalledFor() >= diskwait.Timeout
 }
 
-// probeDataDisk writes to the file systems of the data directory and the WAL. It skips that of the state directory, which
-// has its own probe.
+// probeDataDisk writes to the file systems of the data directory and the WAL. It skips that of the state directory,
+// which has its own probe.
 //
-// It syncs a new access time of the directory. A file would need free space, would be copied by backups, and would make
-// an empty data directory unusable for initdb and pg_basebackup. Errors are ignored, because only a hang matters.
+// The write is an update of the directory's access time, followed by fsync. A file would need free space, would be
+// copied by backups, and would make an empty data directory unusable for initdb and pg_basebackup. Errors are ignored,
+// because only a hang matters.
 func probeDataDisk(dataDir, stateDir string) {
 	probed := stateDir
 	for _, dir := range []string{dataDir, filepath.Join(dataDir, "pg_wal")} {

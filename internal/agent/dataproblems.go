@@ -121,7 +121,8 @@ func certificateRejectionReason(err error) string {
 	}
 	_, cause, _ := strings.Cut(err.Error(), "x509: ")
 	cause, _, _ = strings.Cut(cause, "\n")
-	cause, _, _ = strings.Cut(cause, ": current time") // The text of a problem must not change.
+	// The current time is cut off, because a problem is logged again whenever its text changes.
+	cause, _, _ = strings.Cut(cause, ": current time")
 	return cause
 }
 

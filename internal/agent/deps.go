@@ -32,6 +32,7 @@ type Deps struct {
 	// Calls to it then need no separate activity that the node can abandon.
 	Trusted bool
 	// Watch starts to report DCS changes until ctx is done. It returns a function that waits until the watch has ended.
+	// The argument of changed is true for a change of the lease record.
 	Watch func(ctx context.Context, changed func(record bool)) (ended func())
 	// Instance uniquely identifies this node. PID is the ID of its process.
 	Instance string
@@ -42,6 +43,7 @@ type Deps struct {
 	// If nil, the node uses its own.
 	Decode func(dcs.Snapshot) cluster.Cluster
 
-	// openUpgradeStream is the method of Peers, which withAdapters sets. Neither it nor its stream yields.
+	// openUpgradeStream is Peers.OpenUpgradeStream; withAdapters sets it. The function and reads from its stream block
+	// without yielding the host.
 	openUpgradeStream func(ctx context.Context, apiURL, id string) (io.ReadCloser, error)
 }

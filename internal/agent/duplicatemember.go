@@ -11,9 +11,9 @@ import (
 // duplicateMember detects another node that runs under this node's name. Run finds such a node through its REST API. If
 // that is not served, both nodes write the member key, and replicas and clients alternate between them.
 type duplicateMember struct {
-	lastKeyVersion uint64        // of its last write to this member's key
-	writeCount     int           // number of its writes
-	lastWriteAt    time.Duration // time of the last one
+	lastKeyVersion uint64        // version of the other node's last write to this member's key
+	writeCount     int           // number of the other node's writes
+	lastWriteAt    time.Duration // time of the other node's last write
 }
 
 const (

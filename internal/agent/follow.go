@@ -45,11 +45,13 @@ func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 // upstreamOf returns the connection details for streaming from a member.
 func (n *Node) upstreamOf(member string) postgres.Upstream {
 	r, _, _, _ := n.lease.Record()
-	// Patroni may have replaced the holder under the same name. It never changes the record, and its leader key excludes
-	// the acquisition that relied on this replica.
+	// A Patroni member may have replaced the lease holder under the same name. Patroni never changes the lease record,
+	// so this replica would stay disconnected forever. Reconnecting is safe, because Patroni's leader key prevents any
+	// acquisition that relied on the disconnection.
 	replacedByPatroni := n.store.Leader.Name == member && n.store.Leader.Session != r.Session
 	if member == r.Holder && !replacedByPatroni && n.failsafe.Voter().MustNotStream(r.Stamp()) {
-		// Other members may rely on this replica not streaming from the holder (rule R15).
+		// This replica has disconnected from the lease holder, and a candidate may rely on that. If it streamed again,
+		// the holder could acknowledge commits that the next leader lacks (rule R15).
 		member = ""
 	}
 	up := postgres.Upstream{Name: member, Remote: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
@@ -97,12 +99,12 @@ func (n *Node) roleName(r postgres.Role) string {
 	return cluster.RoleReplica
 }
 
-// beginStopStreaming starts the task that disconnects this replica from the lease holder for as long as the record is
-// unchanged.
+// beginStopStreaming starts the task that disconnects this replica from the lease holder until the lease record
+// changes.
 //
-// Safety: other members act on this as soon as it is published, so the order matters. It is saved to disk, to survive
-// an agent restart. Then the upstream is removed from the configuration, and the WAL receiver is stopped. Only then is
-// the end of the WAL read.
+// Safety: a candidate may take over as soon as the disconnection is published, so the order matters. First the
+// disconnection is saved to disk, to survive an agent restart. Then the upstream is removed from the configuration, and
+// the WAL receiver is stopped. Only then is the end of the WAL read, so that the published position is final.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
 	stamp := n.peers.CurrentStamp()

@@ -12,9 +12,10 @@ import (
 
 // checkStoredFormats returns an error if one of the agent's files has a format that this release does not support.
 //
-// Safety: the agent then exits before it has written anything or connected to the guard. Its components treat a file that they
-// cannot decode as lost, and replace it. That would erase a failsafe grant, a disconnection or the newest lease record for
-// the release that can read it. To the cluster, a member that does not start is just a member that is down.
+// Safety: the agent then exits before it has written anything or connected to the guard. Its components treat a file
+// that they cannot decode as lost, and replace it. The release that wrote the file would then have lost a failsafe
+// grant, the record of a disconnection from the leader, or the newest lease record. To the cluster, a member that does
+// not start is just a member that is down.
 func (n *Node) checkStoredFormats() error {
 	for _, file := range []struct {
 		disk   component.Disk

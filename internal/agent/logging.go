@@ -118,7 +118,7 @@ func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
 var taskMessages = map[policy.TaskKind]string{
 	policy.TaskInitdb:       "initialized data directory",
 	policy.TaskClone:        "cloned data directory",
-	policy.TaskRewind:       "data directory is ready to rejoin", // see successMessage
+	policy.TaskRewind:       "data directory is ready to rejoin", // successMessage may replace this
 	policy.TaskStartPrimary: "started PostgreSQL as primary",
 	policy.TaskStartReplica: "started PostgreSQL as standby",
 	policy.TaskPromote:      "promoted PostgreSQL",
@@ -128,7 +128,7 @@ var taskMessages = map[policy.TaskKind]string{
 	policy.TaskRestart:      "restarted PostgreSQL",
 }
 
-// The steps with which the Controller of package local ends a rewind, as values of postgres.Progress.Method.
+// The last steps that the Controller of package local reports for a rewind, as values of postgres.Progress.Method.
 const (
 	stepPgRewind   = "pg_rewind"
 	stepBaseBackup = "basebackup"

@@ -39,8 +39,9 @@ func (n *Node) hasPrimaryData() bool {
 	return n.server.Data == postgres.DataReady && !isBackup && !inRecovery
 }
 
-// mustRemoveStandbySignal reports whether standby.signal exists although the data directory is open for maintenance.
-// The guard writes the file once for each primary, and it is removed once. An operator who creates it again wants a standby.
+// mustRemoveStandbySignal reports whether standby.signal exists although the data directory is that of the last primary
+// of a paused cluster. The guard writes the file once for each run of a primary, and the agent removes it only once. An
+// operator who creates it again wants a standby.
 func (n *Node) mustRemoveStandbySignal() bool {
 	alreadyRemoved := n.lineage.Maintenance.SignalRemovedFor == n.lastPrimaryRun()
 	return n.server.Control.SignalStandby && !alreadyRemoved && n.isOpenForMaintenance()
@@ -66,8 +67,9 @@ func (n *Node) trackManualPromotion() {
 	n.lineage.SetMaintenance(m)
 }
 
-// reconcileStandbySignal removes standby.signal while the data directory is open for maintenance, and creates it again
-// afterwards (hazard A17). It runs at the end of an HA cycle in which no task is running.
+// reconcileStandbySignal removes standby.signal from the last primary while the cluster is paused, so that pg_upgrade
+// can run. Afterwards it creates the file again, so that a server started without the agent is read-only (hazard A17).
+// It runs at the end of an HA cycle in which no task is running.
 func (n *Node) reconcileStandbySignal(ctx context.Context) {
 	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil || !n.store.HasRead {
 		return
@@ -99,13 +101,14 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 	})
 }
 
-// unconfirmedDataMajor returns the value of cluster.Member.DataMajor.
+// unconfirmedDataMajor returns the major version of the data directory if its system identifier differs from the one in
+// the initialize key, as after a manual pg_upgrade. Otherwise it returns 0. See cluster.Member.DataMajor.
 func (n *Node) unconfirmedDataMajor() int {
 	if n.server.Data != postgres.DataReady || n.server.Control.SystemID == n.store.Initialize.SystemID {
 		return 0
 	}
 	if phase := n.server.Upgrade.Phase; phase == postgres.UpgradeLinking || phase == postgres.UpgradeLinked {
-		return 0 // The upgrade record decides, and may require a failover on the old version.
+		return 0 // pgregent itself is running this upgrade, and may still have to fail over on the old version.
 	}
 	return n.server.Control.CatalogMajor
 }

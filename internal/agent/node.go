@@ -37,7 +37,7 @@ import (
 //
 // A Node owns its components and coordinates them. No component refers to the Node.
 type Node struct {
-	cfg          Config // as of the start; config has the settings that a reload can change
+	cfg          Config // the configuration at startup; config has the settings that a reload can change
 	deps         Deps
 	host         sched.Host
 	log          *slog.Logger
@@ -96,7 +96,7 @@ type Node struct {
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
-	dataReplaced bool // see observeReplacedData
+	dataReplaced bool // an operator has restored or upgraded the local data; see observeReplacedData
 
 	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
 
@@ -217,7 +217,8 @@ func (n *Node) serve(ctx context.Context) error {
 	// The loop outlives ctx, because a graceful shutdown needs the DCS and PostgreSQL.
 	runCtx, end := n.host.Within(context.WithoutCancel(ctx), sched.NoTimeout)
 	defer end()
-	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
+	// Connect to the guard first. A new guard kills the PostgreSQL processes that a dead one has left, which must not
+	// wait for the DCS.
 	err := n.loadStateAndConnect(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
 		if nameErr := n.peers.CheckName(ctx); nameErr != nil {
@@ -245,7 +246,8 @@ func (n *Node) serve(ctx context.Context) error {
 	n.config.AwaitDynamicFileSave()
 	n.store.Tracker.AwaitSave(context.WithoutCancel(ctx))
 	n.stateDir.Close()
-	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
+	// The callbacks finish first, because the guard removes their virtual IP addresses once the agent has disconnected.
+	n.host.Call(n.publisher.close)
 	_ = n.guard.Close()
 	return err
 }
@@ -274,7 +276,8 @@ func (n *Node) loadStateAndConnect(ctx, runCtx context.Context) error {
 	return nil
 }
 
-// releaseMemberName clears the published instance, so that a name check by another node finds the name free.
+// releaseMemberName clears the instance ID in the published status, so that another node that starts under this member
+// name does not find the name in use.
 func (n *Node) releaseMemberName() {
 	n.report.update(func(r *api.Report) { r.Instance = "" })
 	n.inbox.Close()
@@ -353,7 +356,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}
-	// A failed write disallows the cache again. A rolling restart waits for member keys, which are not watched.
+	// After a decision that changes nothing, the next cycle may use the watch cache, unless a write fails in between. A
+	// rolling restart needs real reads, because it waits for member keys, which are not watched.
 	n.store.AllowCache(isPassive(d) && !n.store.RollingRestart.InProgress())
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
@@ -372,7 +376,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.requests.expireRestart(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()
 	n.store.Tracker.Save(ctx)
-	// A promotion waits for this cycle to end, so publishing is left to the next one.
+	// A new promotion task waits for this cycle to end. Publishing would prolong the outage, so it is left to the next
+	// cycle.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publishMemberState(ctx)
 	}
@@ -397,7 +402,8 @@ func isDestructive(d policy.Decision) bool {
 	})
 }
 
-// isPassive reports whether a decision does nothing except possibly renew the lease at its known version.
+// isPassive reports whether a decision does nothing except possibly renew the lease. Such a decision may be based on
+// cached DCS data, because a renewal fails if the lease record has changed.
 func isPassive(d policy.Decision) bool {
 	return !d.RequestVotes && !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		r, renews := a.(policy.Renew)

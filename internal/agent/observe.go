@@ -17,11 +17,12 @@ import (
 func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	asked := n.host.Now()
 	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatched() && n.server.StatusAge() < time.Second {
-		asked -= n.server.StatusAge() // The cycle that renewed the lease has just observed the server.
+		// The cycle that renewed the lease has just observed PostgreSQL, so that observation is accepted.
+		asked -= n.server.StatusAge()
 	} else {
 		n.server.RequestRefresh()
 	}
-	n.refreshGuardState(ctx) // First, so that a dead guard is replaced without waiting for the DCS.
+	n.refreshGuardState(ctx) // The guard comes first, so that a dead one is replaced without waiting for the DCS.
 	if reused := mayReuseRead && n.store.ReuseLastRead(); !reused {
 		if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
 			n.applySnapshot(snap, sent)
@@ -41,9 +42,11 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	if n.store.HasRead {
 		n.config.SetSlotSettings(n.slots.RequiredSettings())
 	}
-	// The servers that pg_upgrade starts listen elsewhere. The guard would write standby.signal for them.
+	// The temporary servers of pg_upgrade do not respond at the usual address. They must not be adopted, because the
+	// guard would write standby.signal for them.
 	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
-	// A bootstrap from a backup runs servers of its own, which end recovery before they are shut down.
+	// A bootstrap from a backup runs temporary servers, which leave recovery before they are shut down. The guard must
+	// not adopt them as primaries.
 	bootstrapping := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskInitdb && !n.store.Initialize.Valid()
 	if !mayBePgUpgrade && !bootstrapping && n.guard.AdoptForeignPostmaster(ctx, n.server.Status) {
 		n.refreshGuardState(ctx)
@@ -70,11 +73,13 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	return n.buildPolicyView()
 }
 
-// observeReplacedData determines whether an operator has restored or upgraded the local data. Such a member begins a new
-// incarnation in an empty DCS, instead of writing its copy back and waiting for the other members (rules R16, R17).
+// observeReplacedData determines whether an operator has restored or upgraded the local data. If the DCS is empty, such
+// a member starts the cluster again from that data. Any other member writes its saved copy of the DCS keys back and
+// waits for the others to confirm the lease record (rules R16, R17).
 //
 // A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
-// running as the leader. Such data counts only if this member's last lease was released or could not expire.
+// running as the leader. Such data counts as restored only if this member's last lease was released or could not
+// expire.
 func (n *Node) observeReplacedData() {
 	known, control := n.store.Tracker, n.server.Control
 	hasData := n.server.Data == postgres.DataReady
@@ -90,14 +95,16 @@ func (n *Node) observeReplacedData() {
 	default:
 		recovered := n.lineage.RecoveredManually(string(known.Lease.Metadata))
 		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.ResumedPausedEpoch())
-		// Tools also remove the keys of a stopped cluster and start its primary first. Asynchronous mode allows for that.
+		// Some tools remove the DCS keys of a stopped cluster and then start its primary first. With asynchronous
+		// replication, a leader that shut down last may do so without waiting for the other members.
 		mayStartAlone := n.config.SynchronousMode == "" && len(known.Lease.Members) <= 1 && !n.store.Initialize.Present
 		n.dataReplaced = n.dataReplaced || mayStartAlone && known.StoppedAsLastLeader()
 	}
 	known.SetHasClusterData(hasData && isSameSystem && !n.dataReplaced)
 }
 
-// refreshGuardState refreshes the guard's state. A new guard gives this node a new lease identity.
+// refreshGuardState refreshes the guard's state. A new guard cannot continue the old one's lease, so the lease state is
+// then reset.
 func (n *Node) refreshGuardState(ctx context.Context) {
 	other := n.guard.Refresh(ctx, n.handleGuardEvent)
 	if n.guard.Err != nil {
@@ -115,14 +122,13 @@ func (n *Node) refreshGuardState(ctx context.Context) {
 		// The guard closed the epoch by itself, because the deadline passed or no agent was connected.
 		n.closeEpoch()
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
-			return // The task requested this.
+			return // The demotion or fence task asked the guard to close the epoch.
 		}
 		n.log.Warn("guard fenced PostgreSQL because the lease was not renewed in time or the agent was down", "epoch", epoch)
 		n.publisher.notifyLeaseReleased(epoch)
 	}
 }
 
-// handleGuardEvent handles an event from the guard.
 func (n *Node) handleGuardEvent(e fence.Event) {
 	switch e.Kind {
 	case fence.EventExit:
@@ -157,7 +163,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	confirmed := n.lease.ConfirmRecordCurrent(snap)
 	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(record))
 	if record.Epoch != 0 && record.RestoredAt != n.store.Tracker.Lease.RestoredAt {
-		n.publisher.forgetWrittenKeys() // The restore has reverted what this member had published.
+		n.publisher.forgetWrittenKeys() // The restore of the DCS has reverted the keys that this member had written.
 	}
 	n.store.Tracker.Observe(snap, &n.store.Cluster, record, confirmed)
 	n.failsafe.UpdateFromDCS()

@@ -211,12 +211,14 @@ func (n *Node) CheckName(ctx context.Context) (err error) {
 	return err
 }
 
-// Grant handles a leader's request for a failsafe grant (rule R12). It does not wait for the loop.
+// Grant handles a leader's request for a failsafe grant: this member's commitment not to let another member acquire the
+// lease for a limited time (rule R12). It does not wait for the loop.
 func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse {
 	return n.failsafe.HandleGrantRequest(q)
 }
 
-// Vote handles a candidate's vote request (rule R13). It does not wait for the loop.
+// Vote handles a candidate's request for the vote that it needs in failsafe mode to replace a leader whose lease has
+// expired (rule R13). It does not wait for the loop.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.HandleVoteRequest(q) }
 
 // Accept handles a Patroni leader's failsafe request. It does not wait for the loop.

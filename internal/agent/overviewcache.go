@@ -49,7 +49,7 @@ func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Pol
 
 const (
 	overviewMaxAge      = time.Second
-	overviewReadTimeout = 2 * time.Second // for reading the DCS
+	overviewReadTimeout = 2 * time.Second // timeout for reading the DCS
 	overviewRetention   = time.Minute     // cached events are dropped after this long without a request
 )
 

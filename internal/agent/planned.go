@@ -15,14 +15,15 @@ const (
 	settleTimeout = 6 * time.Second
 )
 
-// plannedTracker follows a planned operation, so that a check can tell it from a failure. No decision depends on it.
+// plannedTracker follows a switchover, restart or upgrade, so that a health check can tell the interruption from a
+// failure. No decision depends on it.
 type plannedTracker struct {
 	operation api.PlannedOperation
 	until     time.Time
-	wasLeader bool // in the previous report
+	wasLeader bool // the member was the leader in the previous report
 }
 
-// update derives the operation from a new report and adds it there.
+// update derives the planned operation from a new report, and stores it in that report.
 func (t *plannedTracker) update(r *api.Report) {
 	kind := plannedKind(r)
 	inProgress := t.operation.Kind != "" && !t.operation.Settling

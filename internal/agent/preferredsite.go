@@ -13,7 +13,8 @@ import (
 // stableSiteDuration is how long the preferred site must keep the leadership for its return to count as a success.
 const stableSiteDuration = time.Hour
 
-// preferredSiteTimer measures how long policy.PreferredSiteIsReady has held in every HA cycle.
+// preferredSiteTimer measures how long the preferred site has been ready to take over without interruption; see
+// policy.PreferredSiteIsReady.
 type preferredSiteTimer struct {
 	running  bool
 	since    time.Duration
@@ -39,7 +40,7 @@ func (t *preferredSiteTimer) addToView(v *policy.View, c policy.Config) {
 type siteFlaps struct {
 	preferred  string
 	wasAway    bool // another site has had the leadership
-	returned   bool // the preferred site has it again
+	returned   bool // the preferred site has regained the leadership
 	returnedAt time.Duration
 	count      int
 }

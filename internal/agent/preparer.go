@@ -114,7 +114,8 @@ func (r *preparer) view() policy.Preparation {
 	return v
 }
 
-// publishPreparationAfter keeps a quick preparation from costing writes to the DCS.
+// publishPreparationAfter is how long a preparation must run before it appears in the member key. A quick one then
+// costs no write to the DCS.
 const publishPreparationAfter = 500 * time.Millisecond
 
 // progress returns the description of a running preparation for the member key, or "".

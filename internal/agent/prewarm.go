@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Prewarm loads the leader's hot pages into this standby's shared buffers, and returns the resulting warmth. It stops
-// when ctx is done, the leader changes, or a task such as a promotion starts.
+// Prewarm loads the leader's hot pages into this standby's shared buffers, and returns how many of those pages are now
+// resident. It stops when ctx is done, the leader changes, or a task such as a promotion starts.
 func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
 	return sched.Do(n.host, func() (postgres.Warmth, error) {
 		if n.tasks.Current != nil {
@@ -22,8 +22,8 @@ func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warm
 	})
 }
 
-// prewarmCandidate warms the candidate of a requested switchover. No other handover waits for that: not a manual
-// failover, whose request names no leader, nor the handover of an agent that stops or a primary that is unhealthy.
+// prewarmCandidate has the candidate of a requested switchover load the primary's hot pages. Urgent handovers skip
+// that: a manual failover, whose request names no leader, and the handover of a stopping agent or an unhealthy primary.
 func (n *Node) prewarmCandidate(ctx context.Context, p *preparation, candidate cluster.Member) {
 	// The preparation fails at its own timeout, so prewarming must leave its second half for the checkpoints.
 	timeout := min(n.config.PrewarmTimeout, p.startedAt+policy.PreparationTimeout/2-n.host.Now())

@@ -23,17 +23,17 @@ var criticalProbes = []postgres.ProbeKind{postgres.ProbeCommit, postgres.ProbeLo
 // probeFunc runs a member's probes outside the host. A repeated run omits the commit and the connections to other members.
 type probeFunc func(ctx context.Context, repeated bool) []postgres.ProbeResult
 
-// probeMonitor publishes the probes that have failed, so that the continuous verdict includes them, and repeats the probes
-// until they pass. It does nothing while none has failed. No decision depends on it.
+// probeMonitor publishes the probes that have failed, so that the periodic health evaluation includes them, and repeats
+// the probes until they pass. It does nothing while none has failed. No decision depends on it.
 //
-// A commit is attempted only on request, and no observation proves that one would succeed. Its failure therefore stands
-// until the next request, or until PostgreSQL restarts or changes its role.
+// The probe that commits a transaction runs only on an operator's request, and no observation proves that it would
+// succeed. Its failure therefore stands until the next request, or until PostgreSQL restarts or changes its role.
 type probeMonitor struct {
 	host   sched.Host
 	report *report
 
 	failed       []postgres.ProbeResult
-	server       probedServer // the one on which they failed
+	server       probedServer // the server on which those probes failed
 	backoff      time.Duration
 	dueAt        time.Duration
 	requested    bool               // a request is being served
@@ -120,8 +120,9 @@ func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServe
 	m.report.update(m.fillReport)
 }
 
-// isRetested reports whether results supersede an earlier failure. A probe is also absent from them if its target no longer
-// exists, so absence counts unless the sessions that it needs were not tested.
+// isRetested reports whether results replace the earlier failure old. A probe is also missing from results if its
+// target no longer exists. A missing probe therefore clears the failure, unless it is the commit probe or the login
+// that it needs was not tested.
 func isRetested(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
 	isComplete := old.Kind != postgres.ProbeCommit
 	for _, r := range results {
@@ -137,7 +138,8 @@ func isRetested(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
 	return isComplete
 }
 
-// fillReport adds the failures to r. After a restart or a change of role, a repetition must confirm them first.
+// fillReport adds the failed probes to r. After PostgreSQL has restarted or changed its role, they are omitted until
+// they have failed again.
 func (m *probeMonitor) fillReport(r *api.Report) {
 	r.FailedProbes = nil
 	if probedServerOf(r) == m.server {

@@ -138,7 +138,8 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	if journal.IsEventLogFile(name) { // No space is reserved for events.
 		return atomicfile.Replace(f.path(name), b)
 	}
-	// The state, votes and grants (lease rule R14) must be saved even if the disk is full.
+	// These files, which include failsafe votes and grants, must be saved even if the disk is full, so their space is
+	// reserved (rule R14).
 	return atomicfile.WriteReserved(f.path(name), b)
 }
 

@@ -32,7 +32,8 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.setSyncStandbysForPromotion(ctx); err != nil {
 			return err
 		}
-		if err := n.stateDir.Flush(ctx); err != nil { // The next agent must know whether clients are rejected.
+		if err := n.stateDir.Flush(ctx); err != nil {
+			// The setting that rejects clients must be on disk before the promotion, in case the agent restarts.
 			return err
 		}
 		if n.config.StandbyCluster {
@@ -102,7 +103,7 @@ func (n *Node) confirmPromotion(ctx context.Context, t *task, from wal.Position)
 	return n.inbox.RunInLoop(ctx, func() error {
 		t.askedToConfirm = true
 		if n.tasks.Current != t || ctx.Err() != nil {
-			return errTaskReplaced // For example by a fence.
+			return errTaskReplaced // A fence, for example, has replaced the task.
 		}
 		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != from {
 			return fmt.Errorf("%w (from %v to %v)", errWALPositionChanged, from, s.Position())
@@ -127,7 +128,8 @@ func (n *Node) awaitPromotionConfirmation(ctx context.Context) {
 			return
 		}
 		n.inbox.Drain()
-		n.store.ForceRead() // The cycle now has more than the echo of its own write to process.
+		// Events other than this node's own renewal have arrived, so the next cycle must read the DCS.
+		n.store.ForceRead()
 	}
 }
 

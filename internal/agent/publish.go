@@ -137,13 +137,14 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.reportRefusedRejoin()
 	n.reportChangedScope()
 	if n.store.ReadErr != nil {
-		if n.tasks.Current == nil && n.store.HasRead { // Without a read, the members' slots would look obsolete.
+		if n.tasks.Current == nil && n.store.HasRead {
+			// Before the first DCS read no members are known, so their slots would look obsolete.
 			n.slots.Reconcile(ctx)
 		}
 		return
 	}
-	// During an early failover, the write would delay the status that the other standbys are polling for. It is left to
-	// the next cycle that reads the DCS.
+	// During an early failover, a cycle reuses the last DCS read. Writing the member key would delay the status that
+	// the other standbys are polling for, so that is left to the next cycle that reads the DCS.
 	if n.lease.SessionID() != "" && !n.store.ReadReused {
 		if ops := n.memberKeyOps(); ops != nil {
 			if err := n.lease.Commit(ctx, dcs.Txn{Then: ops}); err == nil {
@@ -161,7 +162,8 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if n.tasks.Current != nil {
 		return
 	}
-	if op := n.syncRep.Reconcile(ctx); op != nil { // First, because clients may be waiting for it.
+	if op := n.syncRep.Reconcile(ctx); op != nil {
+		// Synchronous replication comes first, because commits may be waiting for it.
 		n.writeSyncKey(ctx, *op)
 	}
 	n.publishNewSlots(ctx)
@@ -246,8 +248,8 @@ func (n *Node) publishNewSlots(ctx context.Context) {
 		switch _, published := n.store.Status.Slots[slot.Name]; {
 		case published || status.Slots[slot.Name] == 0:
 		case slot.Type == "logical":
-			// Replicas may restart to copy it. That can wait for the renewal, so that they first reconnect to a leader
-			// that has just started.
+			// A replica may restart to copy a new logical slot. The slot is published only with the next renewal, so
+			// that replicas first reconnect to a leader that has just started.
 			delete(status.Slots, slot.Name)
 		default:
 			hasNewSlot = true
@@ -302,7 +304,8 @@ func (n *Node) localMember() cluster.Member {
 	if role == cluster.RoleStandbyLeader {
 		m.Remote = n.peers.RemoteCluster
 	}
-	m.Pause = m.Pause && !n.mustRemoveStandbySignal() // Tools wait for this before they stop the agent.
+	// Upgrade tools stop the agent once the member key shows the pause, so standby.signal must be gone by then.
+	m.Pause = m.Pause && !n.mustRemoveStandbySignal()
 	m.DataMajor = n.unconfirmedDataMajor()
 	m.Preparing = n.preparer.progress()
 	m.Recovering = n.tasks.Current != nil && n.tasks.Current.longRecovery && !s.Responding
@@ -371,14 +374,16 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStarting, role
 	case n.guard.Postmaster.Running:
 		return cluster.StateStarting, role
-	case n.server.IsDownAfterCrash() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
+	case n.server.IsDownAfterCrash() && !n.config.Pause:
+		// In a paused cluster a crashed server stays down, and tools wait for the state "stopped".
 		return cluster.StateCrashed, role
 	}
 	return cluster.StateStopped, role
 }
 
-// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease. It advances the lease
-// record too, because a backup of the DCS with an older sync key must be recognizable as older (rule R16).
+// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease. The same
+// transaction increments the counter in the lease record. Otherwise members could not detect that the DCS was restored
+// from a backup with an older sync key, and might promote a standby that lacks commits (rule R16).
 func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 	txn, err := n.lease.AdvanceTxn()
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// releaseLease releases the lease (rule R8). Nothing is sent unless the guard has proved that the epoch is closed.
-// pg_control supplies the end of the WAL.
+// releaseLease marks the lease as released in the DCS, with the end of the WAL from pg_control. Another member may then
+// take over at once, so nothing is written until the guard has closed the epoch and no primary can run in it (rule R8).
 func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.Proof) error {
 	call, cancel := n.host.Within(ctx, fencing.CallTimeout)
 	defer cancel()
@@ -37,7 +37,9 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	metadata, _ := n.lease.Metadata()
 	if p, b := metadata.Promotion, n.lineage.LocalBranch(); n.lineage.IsOnlyAnnounced(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
-		metadata = ancestry.WithoutPromotion(metadata) // The announced promotion never happened. No member may follow it or be compared with it.
+		// The promotion that was published in the lease metadata never happened. Remove it, or members would compare
+		// their WAL with a timeline that does not exist.
+		metadata = ancestry.WithoutPromotion(metadata)
 	}
 	metadata = n.standbyLeaderMetadata(metadata)
 	metadata.Target, metadata.End = a.Target, a.End

@@ -17,7 +17,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// renewLease renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
+// renewLease renews the DCS session, writes the lease record, and then extends the guard's deadline (rule R1). The same
+// transaction writes the leader's other keys if they have changed.
 func (n *Node) renewLease(ctx context.Context, a policy.Renew) error {
 	return n.renewLeaseWith(ctx, a, nil)
 }
@@ -30,8 +31,8 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 			return err
 		}
 	}
-	// After a pause, the lease stays unbounded for one more renewal if the previous renewal is too old to serve as a
-	// deadline.
+	// When a pause ends, the guard's deadline counts from the previous renewal. If that is too old, the primary would
+	// be fenced almost at once, so the lease stays marked as paused for one more renewal.
 	n.lease.SetPaused(n.config.Pause || n.lease.HasNoDeadline() &&
 		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.TTL())/2)
 	ttl := n.lease.LeaseRecordTTL()
@@ -48,7 +49,8 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 		}
 	}
 	if step.Shorten != 0 {
-		// R10: the guard's deadline is shortened before the write is sent.
+		// The guard must have the earlier deadline before a lower ttl is written. If the response were lost, the
+		// primary would otherwise serve for longer than candidates wait (rule R10).
 		if err := n.guard.SetDeadline(ctx, n.lease.GuardTerm(step.Shorten, sent)); err != nil {
 			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
@@ -100,8 +102,9 @@ func (n *Node) pauseClients(ctx context.Context) {
 	n.scripts.runDemotionHook(ctx)
 }
 
-// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this
-// node is about to make or, once it is the primary on that timeline, has made (hazard B10).
+// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata holds the ID of the promotion
+// that this node is about to make or has made. Members need it because two independent promotions can choose the same
+// timeline ID (hazard B10).
 func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata, ok := n.lease.Metadata()
 	if !ok {
@@ -142,7 +145,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 }
 
 // standbyLeaderMetadata adapts the metadata if this node follows a remote cluster, or has its data from one and no
-// member has been promoted since. Otherwise it returns note unchanged.
+// member has been promoted since. Otherwise it returns metadata unchanged.
 func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
 	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {

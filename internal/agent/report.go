@@ -32,7 +32,7 @@ type report struct {
 	atomic.Pointer[api.Report]
 	task atomic.Pointer[task] // the task that the published status names, or nil
 	decisionRing
-	lastDecision     policy.Decision // the last one
+	lastDecision     policy.Decision
 	decisionProblems decisionProblems
 	planned          plannedTracker
 }
@@ -46,7 +46,7 @@ func newReport(env component.Env) *report {
 	}
 }
 
-// update updates the published status before the cycle ends.
+// update changes the published status immediately, without waiting for the end of the cycle.
 func (r *report) update(f func(*api.Report)) {
 	now := *r.Load()
 	f(&now)
@@ -145,7 +145,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	if t := n.tasks.Current; t != nil {
 		r.Task, r.Progress = n.taskName(), t.progress.Load()
 		if t.kind == policy.TaskStartPrimary && d.Reason == policy.ReasonBusy {
-			r.Detail = cmp.Or(t.cause, r.Detail) // It says why the leader recovers instead of failing over.
+			// The task's cause says why the leader recovers instead of failing over.
+			r.Detail = cmp.Or(t.cause, r.Detail)
 		}
 	}
 	// The lease may have been released during this cycle.

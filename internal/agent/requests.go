@@ -29,7 +29,7 @@ type requests struct {
 	pendingRestart   *pendingRestart
 	ScheduledRestart *scheduledRestart
 	PendingReinit    *pendingReinit
-	StartTimeout     time.Duration // of the restart in progress; 0 means primary_start_timeout
+	StartTimeout     time.Duration // start timeout of the restart in progress; 0 means primary_start_timeout
 
 	droppedAt time.Duration // when an accepted request was last reported as dropped
 }
@@ -49,7 +49,8 @@ type pendingRestart struct {
 	api.RestartRequest
 	requestedAt time.Duration
 	inProgress  bool
-	// serverWasDown reports whether PostgreSQL was down, so that the restart is complete as soon as it responds.
+	// serverWasDown reports whether PostgreSQL was down when the restart began, so that the restart is complete as soon
+	// as it responds.
 	serverWasDown bool
 	// completed reports whether the restart has ended, with err as its result.
 	completed bool
@@ -63,7 +64,7 @@ type scheduledRestart struct {
 
 type pendingReinit struct {
 	api.ReinitializeRequest
-	cloneStarted bool // the clone has started
+	cloneStarted bool
 }
 
 // addToView adds the pending requests to the policy's view.

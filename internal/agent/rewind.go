@@ -37,7 +37,8 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		return err
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
-	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
+	// reports success. The local WAL would then be mistaken for the leader's, although it has diverged (hazards B10,
+	// B11).
 	history := n.server.ObserveNow(ctx).Control.TimelineHistory
 	if tip := history.Tip; !src.Remote && tip != 0 && tip < metadata.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
@@ -52,8 +53,9 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	})
 }
 
-// usesPlannedEnd reports whether the planned duration of pg_rewind is the estimate for a step of a rewind. That applies
-// to crash recovery and the scan of the WAL, which report no progress. A copy is estimated only from its own rate.
+// usesPlannedEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That applies to
+// crash recovery and the scan of the WAL, which report no progress. A step that copies files is estimated from its own
+// rate.
 func usesPlannedEnd(p postgres.Progress) bool {
 	return p.EstimatedEnd.IsZero() && p.TotalBytes == 0 && p.Method != stepBaseBackup
 }
@@ -66,7 +68,8 @@ func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {
 	}
 	end, err := find(ctx)
 	if err != nil {
-		// Withdraw an end that was read from the tail. Other members would keep deferring to it in the election.
+		// Withdraw an end of WAL that was read only from the last segments. Other members would otherwise keep
+		// deferring to that position in the election.
 		n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}) })
 		return err
 	}

@@ -70,7 +70,8 @@ func (n *Node) rollingRestartView() policy.RollingRestart {
 	return v
 }
 
-// publishedPostmasterStart returns the value of cluster.Member.PostmasterStart.
+// publishedPostmasterStart returns the postmaster's start time for the member key, in Unix microseconds. It is 0 unless
+// a rolling restart is in progress and PostgreSQL responds.
 func (n *Node) publishedPostmasterStart() int64 {
 	if !n.store.RollingRestart.InProgress() || !n.server.Responding {
 		return 0

@@ -19,8 +19,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// startPrimary starts PostgreSQL as primary on its current timeline. The guard refuses unless the epoch is open (rule
-// R7, hazard A17).
+// startPrimary starts PostgreSQL as primary on its current timeline. The guard refuses the start unless the epoch is
+// open and its deadline has not passed (rule R7).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
 	settings := n.settingsBetweenCycles(ctx, postgres.RolePrimary, true)
@@ -101,7 +101,9 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 
 // launchPostmaster starts the configured server through the guard and waits until it accepts connections.
 func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch uint64) error {
-	if err := n.stateDir.Flush(ctx); err != nil { // The next agent must know, for example, that clients are rejected.
+	if err := n.stateDir.Flush(ctx); err != nil {
+		// Saved state, such as whether clients are rejected, must be on disk before the start, in case the agent
+		// restarts.
 		return err
 	}
 	cmd, err := n.postgres.Command(ctx, role)
@@ -113,7 +115,8 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		abandoned = errStandbyCluster
 	}
 	if abandoned != nil {
-		// Restore standby.signal, which a stopped data directory must have (hazard A17).
+		// Preparing the start as primary may have removed standby.signal. Restore it, so that a server started without
+		// the agent is read-only (hazard A17).
 		if role == postgres.RolePrimary {
 			_, err = n.postgres.Command(context.WithoutCancel(ctx), postgres.RoleReplica)
 		}

@@ -34,7 +34,7 @@ type demotionParams struct {
 	epoch          uint64
 	target         string        // cluster.RemotePrimary if this node becomes the standby leader
 	targetOptional bool          // proceed even without the target; any member with all WAL may take over
-	prepared       bool          // see policy.Demote
+	prepared       bool          // the checkpoints have already been run; see policy.Demote
 	stepTimeout    time.Duration // timeout of the checkpoints and of before_stop
 	stopTimeout    time.Duration // primary_stop_timeout; 0 if it is not set
 	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
@@ -61,17 +61,20 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	})
 }
 
-// demote performs a planned demotion. The lease is released as soon as the guard has proof of the shutdown, without
-// waiting for the archiver, slow replicas or the release of shared memory (hazard A19).
+// demote performs a planned demotion. The lease is released as soon as the guard has seen the shutdown checkpoint in
+// pg_control or the exit of all processes, without waiting for the archiver, slow replicas or the release of shared
+// memory (hazard A19).
 func (n *Node) demote(ctx context.Context, d demotionParams) error {
-	// prepareDemotion clears a target that is behind. It may be the only standby, so its WAL sender stays protected.
+	// prepareDemotion clears d.target if the candidate is behind. That member may be the only standby, so its WAL
+	// sender must still be protected during the shutdown.
 	candidate := d.target
 	if err := n.prepareDemotion(ctx, &d); err != nil {
 		return err
 	}
 	n.tracer.StartPhase(api.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
-	// Retire returns at the checkpoint; see awaitArchiverAndSenders.
+	// Retire returns once the shutdown checkpoint is written. awaitArchiverAndSenders waits for the remaining
+	// processes.
 	stop, cancel := n.server.SuperviseShutdown(ctx, plan, d.stopTimeout, func([]string) {})
 	stopBegan := n.host.Now()
 	n.writeTracker.RecordStopRequest(stopBegan)
@@ -166,9 +169,10 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 		d.target, d.patroniCandidate = "", cluster.Member{}
 	}
 	n.tracer.StartPhase(api.StepBeforeStop)
-	// Run it late, because nothing undoes its effects if the demotion is canceled.
+	// before_stop runs as late as possible, because nothing undoes its effects if the demotion is canceled.
 	n.scripts.runBeforeStop(ctx, d.stepTimeout)
-	if d.target != cluster.RemotePrimary { // Otherwise no member of this cluster would resume the clients.
+	if d.target != cluster.RemotePrimary {
+		// If a remote cluster takes over, no member of this cluster would resume the clients.
 		n.pauseClients(ctx)
 	}
 	return ctx.Err() // A fence may have replaced this task and canceled the script.
@@ -180,7 +184,7 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 	for began := n.host.Now(); failed != nil && !errors.Is(failed, dcs.ErrClosed); {
 		n.log.Warn("failed to release leader lease; retrying", "error", failed)
 		if n.host.Now()-began >= takeoverTimeout || !sched.Sleep(ctx, n.host, releaseRetryInterval) {
-			return // A later cycle releases it, once all processes have exited.
+			return // A later cycle releases the lease, once all processes have exited.
 		}
 		failed = n.inbox.RunInLoop(ctx, func() error {
 			if !n.lease.NeedsRelease() {

@@ -63,15 +63,15 @@ func newTasks(env component.Env, stateDir *statedir.Dir, config *settings.Config
 type task struct {
 	kind              policy.TaskKind
 	member            string
-	cause             string // the Detail of the decision that started it
+	cause             string // Detail of the decision that started the task
 	startedAt         time.Duration
 	cancel            context.CancelFunc
-	hasReturned       bool // it has returned; see finishedAt and err
+	hasReturned       bool // the task has returned; see finishedAt and err
 	askedToConfirm    bool // a promotion has asked the loop for confirmation
-	longRecovery      bool // it starts a crashed primary with at least longRecoveryBytes to replay
-	clientsPaused     bool // clients are paused until it ends
+	longRecovery      bool // the task starts a crashed primary with at least longRecoveryBytes to replay
+	clientsPaused     bool // clients are paused until the task ends
 	finishedAt        time.Duration
-	observationsAtEnd uint64 // the server's observation count when it returned
+	observationsAtEnd uint64 // number of observations of PostgreSQL when the task returned
 	err               error
 	onDone            func(error) // if not nil, called in the loop with the result
 	progress          atomic.Pointer[postgres.Progress]
@@ -105,7 +105,8 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	t.logTaskStart(next)
 	t.host.Go(func() {
 		var err error
-		if kind.NeedsStateDirectory() { // The loop does not wait for its writes, so the task does.
+		if kind.NeedsStateDirectory() {
+			// The loop does not wait for its writes to the state directory, so the task does.
 			err = t.stateDir.Flush(call)
 		}
 		if err == nil {
@@ -133,8 +134,8 @@ func (t *tasks) recordTaskEnd(old *task, err error) {
 	t.server.RequestRefresh()
 }
 
-// callOnDone calls done for a finished task. For the current task this waits until settle, or the caller's next request
-// would find it still running.
+// callOnDone calls onDone once for a finished task. For the current task, only collectFinishedTask calls it. If the
+// requester were notified earlier, its next request would find the task still running.
 func (t *task) callOnDone() {
 	if t.hasReturned && t.onDone != nil {
 		t.onDone(t.err)
@@ -160,13 +161,14 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 		}
 		next.Permanent = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
 			errors.Is(err, errPrePromoteRefused) || errors.Is(err, postgres.ErrNotAtCheckpoint) ||
-			// Another member should take over if it can.
+			// A standby that does not start in time counts as a permanent failure, so that another member takes over if
+			// it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
 		if start := (*postgres.StartError)(nil); errors.As(err, &start) {
 			next.Permanent, next.Damaged = true, start.Damaged
 		}
 	}
-	// Neither says anything about the outcome of a next try.
+	// A canceled task or a declined start says nothing about the next attempt, so neither counts toward the backoff.
 	if !errors.Is(old.err, context.Canceled) && !errors.Is(old.err, lineage.ErrStartDeclined) {
 		next.retries = next.retries.TaskFinished(next.Outcome, next.finishedAt)
 	}

@@ -15,7 +15,7 @@ func reportUnmanagedPrimary(p *component.Problems, v policy.View, c policy.Confi
 	leader := v.Cluster.Leader.Name
 	agentIsGone := leader == "" || leader == record.Holder && !hasMemberKey
 	isUnfenced := record.Paused && record.State != lease.StateReleased && !c.Dynamic.StandbyCluster
-	// Without the holder's member key, its address is no longer recognized.
+	// Without the holder's member key, the standby's upstream address can no longer be mapped to the holder's name.
 	followsHolder := v.Server.Upstream.Is(record.Holder) || v.Server.Upstream == policy.UnknownUpstream && !hasMemberKey
 	isEvidence := v.Server.Streaming && followsHolder
 	cause := ""

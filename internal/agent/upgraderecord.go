@@ -25,7 +25,7 @@ func (n *Node) writeUpgrade(ctx context.Context, u cluster.Upgrade) error {
 }
 
 // changeSystemID extends a write of the lease so that it moves the cluster to another database system, and writes u.
-// The lineage, the timeline history and the WAL positions in the DCS describe the previous system and are discarded.
+// The promotions, the timeline history and the WAL positions in the DCS describe the previous system and are discarded.
 // The sync key stays: a member that gets the new system's data has every commit that precedes it.
 func (n *Node) changeSystemID(step *lease.Step, u cluster.Upgrade, systemID string) error {
 	if err := step.SetMetadata([]byte("{}")); err != nil {
@@ -47,7 +47,8 @@ func (n *Node) changeSystemID(step *lease.Step, u cluster.Upgrade, systemID stri
 // commitUpgrade carries out policy.CommitUpgrade.
 //
 // Safety: the transaction is a renewal, so it is conditional on the lease record. A standby of the old version has
-// either acquired the lease before, and the commit fails, or it has to read the committed upgrade before it can try.
+// either acquired the lease before, in which case this transaction fails, or it reads the committed upgrade before it
+// can try to acquire the lease.
 func (n *Node) commitUpgrade(ctx context.Context, u cluster.Upgrade) error {
 	return n.renewLeaseWith(ctx, policy.Renew{}, func(step *lease.Step) error { return n.changeSystemID(step, u, u.NewSystemID) })
 }
@@ -56,7 +57,8 @@ func (n *Node) commitUpgrade(ctx context.Context, u cluster.Upgrade) error {
 // node has committed the upgrade with the given ID, and the old files have not been removed.
 func (n *Node) OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error) {
 	return sched.Do(n.host, func() (io.ReadCloser, error) {
-		// A standby can read the commit before this node has the response to it.
+		// A standby may read the committed upgrade from the DCS before this node has received the response to that
+		// write.
 		committed := func() bool { return n.store.Upgrade.ID == id && n.store.Upgrade.Committed() }
 		if n.store.Upgrade.State == cluster.UpgradeCutover {
 			n.host.Await(ctx, n.config.RetryTimeout, committed)

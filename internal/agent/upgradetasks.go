@@ -40,7 +40,8 @@ func (n *Node) startUpgradeTask(ctx context.Context, kind policy.TaskKind, membe
 }
 
 func (n *Node) beginUpgradePrimary(ctx context.Context) error {
-	if err := n.lineage.MarkRestartDue(); err != nil { // The cluster may be paused before the server runs again.
+	if err := n.lineage.MarkRestartDue(); err != nil {
+		// PostgreSQL must be started again even if the cluster is paused in the meantime.
 		return err
 	}
 	u, epoch := n.store.Upgrade, n.lease.Epoch()
@@ -67,9 +68,11 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 		return ctx.Err()
 	}
 	plan := n.server.PlanShutdown(ctx, "")
-	if drainErr == nil { // Consumers that keep up are given the time to confirm the rest.
+	if drainErr == nil {
+		// The consumers of logical slots have kept up, so their WAL senders stay connected to confirm the remaining
+		// WAL.
 		plan.Expendable = slices.DeleteFunc(plan.Expendable, func(w postgres.Walsender) bool { return w.Logical })
-	} else { // UpgradePrimary fails if a change is missing.
+	} else { // UpgradePrimary fails later if a consumer has really missed a change.
 		n.log.Warn("consumers of logical slots did not confirm all WAL; continuing the upgrade", "error", drainErr)
 	}
 	n.tracer.StartPhase(api.StepStop)
@@ -86,9 +89,9 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	})
 }
 
-// keepClientsPaused calls Config.BeforeDemotion, and repeats that until stop is called, because poolers are resumed if
-// a pause outlasts an ordinary demotion. Unlike pauseClients, it does not shorten the lease, which has to survive the
-// I/O load of pg_upgrade.
+// keepClientsPaused calls Config.BeforeDemotion, and repeats that until stop is called, because connection poolers
+// resume their clients if they are paused for longer than an ordinary demotion takes. Unlike pauseClients, it does not
+// shorten the lease, which has to survive the I/O load of pg_upgrade.
 func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
 	n.scripts.runDemotionHook(ctx)
 	stopped, returned := false, false
@@ -98,7 +101,8 @@ func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
 		}
 		returned = true
 	})
-	return func() { // A pause that is still in flight could otherwise arrive after the resume.
+	return func() {
+		// Wait for a call that is still pausing clients. It could otherwise take effect after they have been resumed.
 		stopped = true
 		n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return returned })
 	}
@@ -123,7 +127,8 @@ func (n *Node) beginRelink(ctx context.Context, a policy.Relink) {
 }
 
 func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) error {
-	if err := n.lineage.MarkRestartDue(); err != nil { // A pause does not leave the upgrade half done.
+	if err := n.lineage.MarkRestartDue(); err != nil {
+		// PostgreSQL must be started again even if the cluster is paused, or the upgrade would stay half done.
 		return err
 	}
 	u, id := n.store.Upgrade, n.server.Upgrade.ID

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// Judge returns the verdict on an observation of the cluster. It may block until ctx is done.
+// Judge evaluates the health of an observed cluster. It may block until ctx is done.
 type Judge func(context.Context, api.Observation) health.Verdict
 
 const (
@@ -27,12 +27,14 @@ const (
 	verdictRetryInterval = 5 * time.Second
 	// verdictDelay keeps an evaluation from competing with the failover that has triggered it, and merges changes.
 	verdictDelay = 2 * time.Second
-	// Every member polls every other, so the times above grow by their own length for this many members.
+	// Every member polls every other, so the intervals grow with the cluster: by their base value for every
+	// verdictMembersPerStep members.
 	verdictMembersPerStep = 8
 	judgeTimeout          = 3 * time.Second
 )
 
-// verdictMonitor keeps this member's verdict on the cluster current. No decision depends on it.
+// verdictMonitor periodically evaluates the health of the cluster, and publishes the result, the verdict, in this
+// member's status. No decision depends on it.
 type verdictMonitor struct {
 	self   component.Identity
 	host   sched.Host
@@ -110,7 +112,8 @@ func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr
 		Statuses: statuses, Observer: m.report.Load()}
 	call, cancel := m.host.Within(ctx, m.scaled(judgeTimeout))
 	defer cancel()
-	// The rules run like user code, without the host's lock, so that neither their duration nor a panic affects the lease.
+	// The health rules run without the host's lock and with panics recovered, so that they cannot delay or prevent a
+	// lease renewal.
 	verdict, err := sched.CallUserCode(call, m.host, 0, func() (health.Verdict, error) { return m.judge(call, observation), nil })
 	if err != nil {
 		verdict = health.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: "check_failed",

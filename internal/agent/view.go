@@ -121,7 +121,8 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v.Rollback = n.rollback.View()
 	v.Crash = n.server.CrashView(now)
 	if v.Crash.Redo != 0 && n.server.Responding {
-		// The position is from before the crash, so it may miss the last commits (invariant I23).
+		// The WAL position was observed before the crash. It may miss the last commits, so a failover must not rely on
+		// it (invariant I23).
 		v.Branch.End = wal.Position{}
 	}
 	if at := n.server.StandbyLostAt; at > 0 {
@@ -189,7 +190,7 @@ func (n *Node) missingScriptsMessage() string {
 
 // preferOtherLeaderReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) preferOtherLeaderReason() string {
-	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // including the disk of the embedded etcd
+	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // This includes the disk of the embedded etcd.
 		return cause
 	}
 	if n.server.DiskProblem != "" {

@@ -58,7 +58,8 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	}
 	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
 	defer cancel()
-	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One may have come first.
+	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One of them may have
+	// completed while this call waited for the lock, so the sender is checked again.
 	defer n.postgres.LockUntilCanceled(cancel)()
 	if err := n.checkWALSender(q); err != nil {
 		return err
@@ -72,7 +73,8 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 }
 
 // checkWALSender accepts WAL from the leader while the local server is set up to stream from it. It also accepts WAL
-// from a standby, if both have disconnected from the current lease record, which no member has acquired or renewed since.
+// from a standby, during an election: both must have stopped streaming from the lease holder, and the lease must not
+// have been acquired or renewed since.
 func (n *Node) checkWALSender(q api.WALTransfer) error {
 	isLeader := q.Scope == n.cfg.Scope && q.Leader != "" && q.Leader == n.store.Leader.Name
 	stamp := n.revocation.DisconnectedFrom

@@ -16,20 +16,21 @@ import (
 // identities of the promotions in that history.
 type Branch struct {
 	History    wal.History
-	End        wal.Position // the LSN is 0 if unknown
+	End        wal.Position // the end of the WAL; the LSN is 0 if unknown
 	Promotions []cluster.Promotion
 }
 
 // Relation is the result of comparing two branches; see [Compare].
 type Relation int
 
-// Results of Compare(mine, theirs).
+// Results of Compare(local, remote).
 const (
 	RelationUnknown        Relation = iota // not enough information
-	RelationBehind                         // theirs contains all of mine: streaming is possible
-	RelationDiverged                       // mine has WAL past the fork point: rewind
+	RelationBehind                         // remote contains all of local: streaming is possible
+	RelationDiverged                       // local has WAL that remote lacks: rewind
 	RelationOtherPromotion                 // same timeline ID, different promotion: pg_rewind cannot detect it; re-clone
-	// RelationRestored means that a restore separates the branches. Neither streaming nor pg_rewind is safe: re-clone.
+	// RelationRestored means that a point-in-time restore separates the two servers' WAL. Neither streaming nor
+	// pg_rewind is safe: re-clone.
 	RelationRestored
 )
 

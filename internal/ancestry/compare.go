@@ -6,15 +6,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Compare returns the relation of local to remote and the position at which they fork. If remote contains all of local,
-// the position is the end of local.
+// Compare returns how the local WAL relates to the remote WAL, and the last position that they share. If remote
+// contains all of local, that position is the end of local.
 //
 // Compare prevents streaming from, or rewinding to, a server whose timeline has the same ID but comes from a different
 // promotion. PostgreSQL chooses the ID after the highest history file that the server sees, so two servers promoted
 // independently get the same ID, often at the same LSN, and pg_rewind then reports "no rewind required".
 //
-// A timeline matches only if it has the same parent, switch point and promotion ID on both sides. If neither side has an
-// ID, as for promotions by Patroni members, the switch point alone decides, as in Patroni.
+// A timeline matches only if it has the same parent, switch point and promotion ID on both sides. If neither side has
+// an ID, as for promotions by Patroni members, the switch point alone decides, as in Patroni.
 func Compare(local, remote Branch) (Relation, wal.Position) {
 	if !local.History.Known() || !remote.History.Known() || local.End.LSN == 0 || local.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
@@ -44,13 +44,13 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 	if fork != local.End {
 		return RelationDiverged, fork
 	}
-	// The ends are not compared on their current timeline. Theirs was observed earlier and may have advanced, and a
-	// primary sends only flushed WAL, so no standby on its timeline can be ahead of it.
+	// The two ends are not compared if they are on the same timeline. The remote end was observed earlier and may have
+	// advanced. A primary sends only flushed WAL, so no standby on its timeline can be ahead of it.
 	return RelationBehind, local.End
 }
 
-// missesRestore reports whether b does not descend from the latest restore in h: it predates the restore or belongs to
-// another lineage.
+// missesRestore reports whether b does not descend from the latest restore in h: it predates the restore or has
+// diverged from it.
 //
 // Such a member is re-cloned even if its WAL ends before the restore target. If the history file says "1 ended at
 // 0/5000000, 2 ended at 0/3000000", PostgreSQL trusts the first entry. A primary then sends a lagging standby its
@@ -59,7 +59,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 func missesRestore(b Branch, h wal.History) bool {
 	r := h.Restored
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {
-		return false // in the second case, b's history has not been read yet
+		return false // Either h has no restore, or b's WAL has reached it and b's history is not known yet.
 	}
 	_, on := b.History.Begin(r)
 	return !on || b.History.From(r) != h.From(r)
@@ -67,7 +67,7 @@ func missesRestore(b Branch, h wal.History) bool {
 
 // compareBeyondHistory compares WAL that ends on a timeline missing from local.History. This happens when pg_control
 // predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
-// so only its promotion ID can prove a match. Without a match, the returned fork point is a lower bound.
+// so only its promotion ID can prove a match. Without a match, the returned position of divergence is a lower bound.
 func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	tip, end := local.History.Tip, local.End.Timeline
 	if end < tip {
@@ -76,7 +76,8 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	_, on := remote.History.Begin(end)
 	x, known := promotionIDAt(local, end)
 	y, remoteKnown := promotionIDAt(remote, end)
-	if on && known && remoteKnown && x == y { // the remote history up to that timeline is also the local one
+	if on && known && remoteKnown && x == y {
+		// The promotion IDs match, so the remote history up to that timeline is also the local one.
 		if remote.History.Contains(local.End) {
 			return RelationBehind, local.End
 		}
@@ -92,7 +93,8 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 			return rel, fork
 		}
 	}
-	// Any of the later remote timeline IDs, up to end, may also occur in the unknown part of local.
+	// A later remote timeline ID, up to end, may also occur in the unknown part of the local history, from another
+	// promotion. pg_rewind would not detect that.
 	for _, tl := range branchTimelines(remote) {
 		if tl > tip && tl <= end {
 			return RelationOtherPromotion, fork

@@ -8,19 +8,19 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// maxBeforeChainLength limits the length of the Before chain, that is, the number of consecutive announced promotions
-// whose outcome is unknown.
+// maxBeforeChainLength limits the nesting of LeaseMetadata.Before. Each level keeps the metadata from before a
+// promotion that was published but may never have happened.
 const maxBeforeChainLength = 4
 
-// maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
-// may miss.
+// maxRemotePromotions limits how many promotions of a remote cluster the lease metadata of a standby cluster lists, and
+// thus how many of them a member may miss.
 const maxRemotePromotions = 8
 
 // MaxPromotions is the maximum number of earlier promotions in the lease metadata.
 const MaxPromotions = 32
 
-// Lineage returns the promotions in the cluster's WAL lineage, sorted by timeline. It omits promotions on abandoned
-// branches, that is, those followed by a promotion from WAL that does not contain them.
+// Lineage returns the promotions that have led to the cluster's current WAL, sorted by timeline. It omits an abandoned
+// promotion: one that was followed by a promotion from WAL that does not contain it.
 func Lineage(n cluster.LeaseMetadata) []cluster.Promotion {
 	var line []cluster.Promotion
 	for _, p := range append(slices.Clip(n.Promotions), n.Promotion) {
@@ -35,10 +35,9 @@ func Lineage(n cluster.LeaseMetadata) []cluster.Promotion {
 	return line
 }
 
-// WithPromotion returns the metadata after a server with the WAL local has made or announced promotion p. Promotion
-// becomes p, and Promotions becomes the earlier promotions in the history of local. All other
-// promotions in n are on an abandoned branch, which is kept
-// in Before in case p is announced but never happens.
+// WithPromotion returns the lease metadata n updated for promotion p, which a server with the WAL local has made or is
+// about to make. Promotion becomes p, and Promotions becomes the earlier promotions in the history of local. If that
+// drops the previous Promotion, the old metadata is kept in Before, so that it can be restored if p never happens.
 func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) cluster.LeaseMetadata {
 	line := slices.DeleteFunc(slices.Clone(local.Promotions), func(old cluster.Promotion) bool {
 		_, on := local.History.Begin(old.Timeline)
@@ -53,8 +52,9 @@ func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) c
 		n.Before = &cluster.LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 			Discarded: n.Discarded, Before: before}
 	}
-	// A promotion can end on a later timeline than announced, after replaying others from the archive or the old upstream.
-	// They may have no IDs, but members must not be promoted past their switch points (invariant I12).
+	// A promotion can end on a later timeline than the one published for it, after the server has replayed further
+	// timelines from the archive or its old upstream. Those may have no promotion IDs. They are listed, because a
+	// member whose WAL continues past their switch points must not be promoted (invariant I12).
 	skippedTimelines := n.Promotion.ID == p.ID && n.Promotion.Timeline < p.Timeline
 	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
 		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
@@ -64,7 +64,8 @@ func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) c
 	return n
 }
 
-// discardedBy returns the value of Discarded once the leader's WAL has the promotions kept.
+// discardedBy returns the IDs of the latest promotions in n that are not in kept, the promotions in the leader's WAL.
+// The result is the new value of LeaseMetadata.Discarded.
 func discardedBy(n cluster.LeaseMetadata, kept []cluster.Promotion) (ids []string) {
 	candidates := slices.Clone(n.Discarded)
 	for _, p := range Lineage(n) {
@@ -78,7 +79,8 @@ func discardedBy(n cluster.LeaseMetadata, kept []cluster.Promotion) (ids []strin
 	return ids[max(0, len(ids)-maxRemotePromotions):]
 }
 
-// ForPrimary returns the metadata for a leader whose server runs as primary with the WAL local.
+// ForPrimary returns the lease metadata n updated to list the promotions of the running primary, whose WAL local
+// describes.
 func ForPrimary(n cluster.LeaseMetadata, local Branch) cluster.LeaseMetadata {
 	for _, p := range local.Promotions {
 		if p.Timeline != local.History.Tip {
@@ -106,7 +108,7 @@ func remotePromotions(h wal.History, own []cluster.Promotion) []cluster.Promotio
 	return all[max(0, len(all)-maxRemotePromotions):]
 }
 
-// SameLineage reports whether n and other describe the same WAL lineage.
+// SameLineage reports whether n and other list the same promotions, both of this cluster and of remote clusters.
 func SameLineage(n cluster.LeaseMetadata, other cluster.LeaseMetadata) bool {
 	return slices.Equal(Lineage(n), Lineage(other)) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
 }
@@ -133,8 +135,8 @@ func ForStandbyLeader(n cluster.LeaseMetadata, local Branch, receives bool) clus
 	return popPromotion(n)
 }
 
-// popPromotion returns n with Promotion replaced by the last element of Promotions. Members are compared with Promotion
-// first.
+// popPromotion returns n with Promotion replaced by the last element of Promotions. Promotion must hold the latest
+// promotion, because the WAL of members is compared with it first.
 func popPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
 	n.Promotion = cluster.Promotion{}
 	if k := len(n.Promotions); k > 0 {
@@ -152,9 +154,10 @@ func truncateBeforeChain(n *cluster.LeaseMetadata, maximum int) *cluster.LeaseMe
 		Discarded: n.Discarded, Before: truncateBeforeChain(n.Before, maximum-1)}
 }
 
-// WithoutPromotion returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
+// WithoutPromotion returns the lease metadata as it was before the leader published Promotion. Use it if that promotion
+// never happened.
 func WithoutPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
-	if n.Before == nil { // the promotion continued the current lineage
+	if n.Before == nil { // Publishing the promotion dropped no earlier one.
 		return popPromotion(n)
 	}
 	n.Discarded = n.Before.Discarded

@@ -8,7 +8,7 @@ import (
 // ComparisonPath is the endpoint that returns a Comparison.
 const ComparisonPath = "/comparison"
 
-// Comparison is a member's profile and, for a standby, how it differs from the leader's.
+// Comparison is the profile of a member's PostgreSQL server and, for a standby, how it differs from the leader's.
 type Comparison struct {
 	Member      string            `json:"member"`
 	Profile     postgres.Profile  `json:"profile,omitzero"`

@@ -42,5 +42,5 @@ var ErrNoStatus = errors.New("the member responded without a valid status")
 // Refusals of a Patroni leader's failsafe request that correspond to a Patroni response.
 var (
 	ErrFailsafeOff = errors.New("failsafe mode is off")
-	ErrPrimary     = errors.New("Running as a leader") // Patroni's message
+	ErrPrimary     = errors.New("Running as a leader") // the text is Patroni's
 )

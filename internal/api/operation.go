@@ -36,7 +36,7 @@ type Phase = events.Phase
 // Phase names for the steps of tasks.
 const (
 	StepCheckpoint       = "checkpoint"
-	StepBeforeStop       = "before-stop" // the script
+	StepBeforeStop       = "before-stop" // the before_stop script
 	StepStop             = "stop"
 	StepRelease          = "release"
 	StepDrain            = "finish-shutdown" // waiting for the archiver and WAL senders after the release

@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// PlannedOperation describes a requested interruption of a member's PostgreSQL. The member reports it only while it is
-// within its time.
+// PlannedOperation describes a requested interruption of a member's PostgreSQL. The member stops reporting it once it
+// takes longer than expected, so that it then counts as a failure.
 type PlannedOperation struct {
 	Kind  string    `json:"kind"` // switchover, restart or upgrade
 	Began time.Time `json:"began"`

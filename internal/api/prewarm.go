@@ -1,6 +1,7 @@
 package api
 
-// PrewarmPath is the endpoint that takes a PrewarmRequest and returns a postgres.Warmth.
+// PrewarmPath is the endpoint that takes a PrewarmRequest and returns how many of the pages are resident, as a
+// postgres.Warmth.
 const PrewarmPath = "/prewarm"
 
 // PrewarmRequest asks a standby to load the leader's hot pages.

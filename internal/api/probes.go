@@ -59,7 +59,8 @@ func (p Probes) FailedReplication(to string) (_ postgres.ProbeResult, failed boo
 	return postgres.ProbeResult{}, false
 }
 
-// WithProbes returns a copy of a with the member's probes. Those of a complete run replace the member's last poll of the others.
+// WithProbes returns a copy of a with the member's probe results. If the member has run its probes, they also replace
+// its list of the members that it cannot reach.
 func (a PollResult) WithProbes(p Probes) PollResult {
 	a.Probes = p
 	if p.Member == "" {

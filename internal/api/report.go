@@ -21,7 +21,7 @@ type Report struct {
 	Name, Scope string
 	Site        string
 	Tags        cluster.Tags
-	// Verdict is the member's latest verdict on the cluster, or nil if it has none yet.
+	// Verdict is the member's latest evaluation of the cluster's health, or nil if it has none yet.
 	Verdict *health.Verdict
 
 	State string // a member state such as cluster.StateRunning
@@ -67,7 +67,7 @@ type Report struct {
 	PendingRestart  map[string]postgres.Change
 	// ScheduledRestart is the pending scheduled restart, or nil.
 	ScheduledRestart *RestartRequest
-	// PlannedUntil is when the time for Planned ends.
+	// PlannedUntil is when the planned operation in Planned becomes overdue and is no longer reported.
 	PlannedUntil time.Time
 	// LoopAt is the start of the latest HA cycle.
 	LoopAt time.Time

@@ -18,7 +18,7 @@ type RollingRestartRequest struct {
 	AllowDegraded bool          // the only synchronous standby may be restarted
 	Timeout       time.Duration // for each step; zero means DefaultRollingRestartTimeout
 	DryRun        bool          // check and plan only
-	Author        string        // who requests it, for people
+	Author        string        // who made the request; for display only
 }
 
 // RollingPlanned is the state in the result of a dry run. RollingScheduled is that of a rolling restart that has not

@@ -23,7 +23,7 @@ type Status struct {
 	State, Role        string
 	InRecovery         bool
 	ServerVersion      int
-	Location           wal.LSN // of a primary
+	Location           wal.LSN // the WAL position of a primary
 	Received, Replayed wal.LSN
 	HasPosition        bool // the response had an `xlog` or `wal` object, so PostgreSQL responded
 	Timeline           wal.Timeline
@@ -48,8 +48,8 @@ type PgregentStatus struct {
 	Task              string             `json:"task,omitempty"` // the running task
 	Progress          *postgres.Progress `json:"task_progress,omitempty"`
 	Ineligible        string             `json:"ineligible,omitempty"`   // why this node must not become the leader; empty if it is eligible
-	LastResort        bool               `json:"last_resort,omitempty"`  // despite Ineligible, it becomes the leader if no other member can
-	DiskStalled       bool               `json:"disk_stalled,omitempty"` // a write to its state directory is overdue
+	LastResort        bool               `json:"last_resort,omitempty"`  // overrides Ineligible if no other member can be the leader
+	DiskStalled       bool               `json:"disk_stalled,omitempty"` // a write to the state directory is overdue
 	Problems          []string           `json:"problems,omitempty"`     // conditions that need attention, one sentence each
 	Epoch             uint64             `json:"epoch,omitempty"`
 	DCSAge            float64            `json:"dcs_age"`                       // seconds since the last successful DCS read; negative if none
@@ -59,13 +59,14 @@ type PgregentStatus struct {
 	EndAge            float64            `json:"end_age"`                       // seconds since End was observed
 	ReplayingLocalWAL bool               `json:"replaying_local_wal,omitempty"` // a replica is still reading local WAL, so End may advance
 	WasPrimary        bool               `json:"was_primary,omitempty"`         // pg_control was last written by a primary
-	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
-	// elections: a member that deferred to one that does not could wait forever.
+	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member breaks ties
+	// in elections by replay position. Deferring on that ground to a member that does not do so could leave both
+	// waiting forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
 	// ReceiveRate is how many bytes of WAL per second a streaming standby has recently received. Only forecasts use it.
 	ReceiveRate int64 `json:"receive_rate,omitempty"`
-	// ReadySlots is the number of a standby's logical slots that are ready for a failover. It is separate from Slots for
-	// the same reason.
+	// ReadySlots is the number of a standby's logical slots that are ready for a failover. It is separate from Slots to
+	// show that this member breaks ties in elections by that number.
 	ReadySlots int `json:"ready_slots,omitempty"`
 	// ProblemDetails holds the code, cause and remedy of each entry of Problems.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
@@ -73,14 +74,16 @@ type PgregentStatus struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.IsRolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
-	// Planned is zero unless a planned operation is within its time.
+	// Planned is the switchover, restart or upgrade that is interrupting PostgreSQL. It is zero if there is none or it
+	// is overdue.
 	Planned PlannedOperation `json:"planned,omitzero"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.
 	Superseded bool `json:"superseded,omitempty"`
 	// LeaseRevision identifies the newest lease record that the member has read.
 	LeaseRevision lease.Revision `json:"lease_revision,omitzero"`
-	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
-	// an early failover. LeaderUnreachable reports that the holder's host is unreachable from this node.
+	// DisconnectedFrom is the epoch and counter of the lease record whose holder this replica no longer streams from.
+	// The replica read End after disconnecting, so a candidate can rely on that position. LeaderUnreachable reports
+	// that the holder's host is unreachable from this node.
 	DisconnectedFrom  lease.Stamp         `json:"disconnected_from,omitzero"`
 	LeaderUnreachable bool                `json:"leader_unreachable,omitempty"`
 	HistoryTip        wal.Timeline        `json:"history_tip,omitempty"`
@@ -92,7 +95,8 @@ type PgregentStatus struct {
 	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
-	// Warmth is nil unless this member is a standby that has recently loaded the primary's hot pages.
+	// Warmth is how many of the primary's hot pages are in this standby's shared buffers. It is nil unless the standby
+	// has recently loaded them.
 	Warmth *health.Warmth `json:"warmth,omitempty"`
 	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
@@ -121,7 +125,9 @@ func (p *PgregentStatus) WALHistory() wal.History {
 	return h
 }
 
-// FailsafeStatus is a node's view of failsafe mode.
+// FailsafeStatus is a node's view of failsafe mode. In that mode, the leader keeps serving during a DCS outage while
+// enough members give it a grant: a commitment not to let another member acquire the lease. A candidate needs votes
+// from members that have no active grant.
 type FailsafeStatus struct {
 	List      []string `json:"list"`                 // the members that give grants and votes
 	All       bool     `json:"all,omitempty"`        // List includes a Patroni member, so all must give a grant
@@ -130,14 +136,15 @@ type FailsafeStatus struct {
 	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
 	NoVote    bool     `json:"no_vote,omitempty"`    // this node lost its record of grants
 
-	// VotesWithoutState reports whether the member votes despite NoVote, once its agent has run for a ttl (rule R14).
+	// VotesWithoutState reports whether the member votes although it has lost its record of grants. It does so once its
+	// agent has run for a ttl, when any forgotten grant has expired (rule R14).
 	VotesWithoutState bool `json:"votes_without_state,omitempty"`
 	// Required lists the members that may run Patroni. The leader needs the consent of each, whatever the quorum of
 	// List. Only the leader reports them, and includes them in Grants.
 	Required []string `json:"required,omitempty"`
 	// GrantLeft is the number of seconds until the grant to GrantedTo expires. The member does not vote until then.
 	GrantLeft float64 `json:"grant_left,omitempty"`
-	// GrantedToPatroni reports whether that grant was requested with POST /failsafe.
+	// GrantedToPatroni reports whether the grant to GrantedTo was requested with Patroni's POST /failsafe.
 	GrantedToPatroni bool `json:"granted_to_patroni,omitempty"`
 	// RefusesHolder reports whether an outstanding grant or vote keeps the member from giving the lease holder a grant.
 	RefusesHolder bool `json:"refuses_holder,omitempty"`
@@ -180,7 +187,8 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	}
 	s := a.Status
 	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
-		p.Detail = "it has just started and has not inspected its data directory yet" // which does not mean that it has no data
+		// An empty status would wrongly suggest that the member has no data.
+		p.Detail = "it has just started and has not inspected its data directory yet"
 		return p
 	}
 	p.Reachable, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition

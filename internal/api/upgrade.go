@@ -7,20 +7,20 @@ const UpgradeStreamPath = "/upgrade_stream"
 
 // UpgradeStreamRequest is the body of a request to UpgradeStreamPath.
 type UpgradeStreamRequest struct {
-	ID string `json:"id"` // of the upgrade; empty: only check that the request is authorized
+	ID string `json:"id"` // ID of the upgrade; empty: only check that the request is authorized
 }
 
 // UpgradeRequest is an operator's request about a major upgrade. Exactly one of To, Cancel, Cleanup and RevertTo is set.
 type UpgradeRequest struct {
 	To     int    `json:"to,omitempty"`      // begin an upgrade to this major version
-	BinDir string `json:"bin_dir,omitempty"` // the programs of that version; empty: each member looks for them
+	BinDir string `json:"bin_dir,omitempty"` // the directory of that version's programs; empty: each member looks for it
 	DryRun bool   `json:"dry_run,omitempty"` // stop after the preflight checks
 	Keep   string `json:"keep,omitempty"`    // leave this standby on the old version
 
 	Cancel   bool   `json:"cancel,omitempty"`    // abandon an upgrade that has not been committed
 	Cleanup  bool   `json:"cleanup,omitempty"`   // remove the files of the old version
 	RevertTo string `json:"revert_to,omitempty"` // make this member of the old version the leader
-	AllowLag bool   `json:"allow_lag,omitempty"` // even if it lacks commits from before the upgrade
+	AllowLag bool   `json:"allow_lag,omitempty"` // revert even if that member lacks commits from before the upgrade
 }
 
 // Validate returns a *Refusal that wraps ErrInvalid if the request is malformed.

@@ -16,6 +16,7 @@ type WALTransfer struct {
 	From     wal.LSN      `json:"from"`
 	To       wal.LSN      `json:"to"`
 	Data     []byte       `json:"data"` // the result of postgres.WALTransferer.ReadWAL
-	// DisconnectedFrom is set if the sender is a standby. It is the lease record whose holder the sender has left.
+	// DisconnectedFrom is set if the sender is a standby. It identifies the lease record whose holder the sender has
+	// stopped streaming from.
 	DisconnectedFrom lease.Stamp `json:"disconnected_from,omitzero"`
 }

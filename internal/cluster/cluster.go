@@ -153,20 +153,23 @@ type Member struct {
 	// AsyncCommit reports that synchronous_commit on this primary lets commits return without waiting for a standby.
 	// Patroni does not set it.
 	AsyncCommit bool
-	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
-	// standby nor the source of a rewind or clone.
+	// Incomplete reports whether a part of the member's data directory is unavailable. Such a member is neither a
+	// synchronous standby nor the source of a rewind or clone.
 	Incomplete bool
-	// Degraded is the cause of a problem with which it would serve clients worse than other members, or "". Patroni does
-	// not set it.
+	// Degraded is the cause of a problem with which the member would serve clients worse than other members, or "".
+	// Patroni does not set it.
 	Degraded string
-	// DiskFull reports that the file system of its data directory or WAL is full, out of inodes or read-only. The
-	// leader prefers other members as synchronous standbys. Patroni does not set it.
+	// DiskFull reports that the file system of the member's data directory or WAL is full, out of inodes or read-only.
+	// The leader prefers other members as synchronous standbys. Patroni does not set it.
 	DiskFull bool
-	// DiskUnwritable reports that no file can be created on one of these file systems, so that a promotion fails.
+	// DiskUnwritable reports that no file can be created on the file system of the data directory or the WAL, so that a
+	// promotion fails.
 	DiskUnwritable bool
-	// DiskFailed reports that its state or data directory completes no writes. A failover should not depend on it.
+	// DiskFailed reports that the disk of the member's state directory, data directory or WAL completes no writes. A
+	// failover should not depend on such a member.
 	DiskFailed bool
-	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
+	// AheadOfEpoch is set if this standby has WAL that its primary has lost, as after a rollback of the primary's disk.
+	// It holds that primary's lease epoch. Patroni does not set it.
 	AheadOfEpoch uint64
 	Problems     []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
@@ -253,7 +256,7 @@ func (f Failover) Target() string {
 type Sync struct {
 	Key
 	Leader   string
-	Standbys []string // voters, sorted
+	Standbys []string // the synchronous standbys, sorted
 	Quorum   int
 }
 
@@ -315,8 +318,8 @@ type Failsafe struct {
 //
 // It is a part of the lease record and has no format version of its own.
 type LeaseMetadata struct {
-	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
-	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
+	// Promotion is the cluster's latest known promotion. The lease holder publishes it before promoting, with the
+	// lowest timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
 	Promotion Promotion `json:"promotion,omitzero"`
 	// Promotions holds at most ancestry.MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
@@ -329,16 +332,17 @@ type LeaseMetadata struct {
 	// StandbyLeader reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
 	// and may since have lost the promotions listed here.
 	StandbyLeader bool `json:"standby_leader,omitempty"`
-	// RemotePromotions holds the latest promotions that remote clusters made and that this cluster replayed while following
-	// them. They are sorted oldest first. Data from before them no longer belongs to this cluster.
-	// It also holds the timelines that a member replayed between the announcement of its promotion and the promotion.
+	// RemotePromotions holds the latest promotions that remote clusters made and that this cluster replayed while
+	// following them. They are sorted oldest first. Data from before them no longer belongs to this cluster. It also
+	// holds the timelines that a member replayed after it had published its promotion and before it was promoted.
 	RemotePromotions []Promotion `json:"remote_promotions,omitempty"`
-	// Discarded holds the IDs of the latest promotions that were dropped from the lineage. In a standby cluster, it tells
-	// them from promotions of the remote cluster that the leader has not published yet.
+	// Discarded holds the IDs of this cluster's latest promotions that are no longer part of the leader's WAL history.
+	// A standby cluster needs them to tell its own abandoned promotions from promotions of the remote cluster that the
+	// leader has not published yet.
 	Discarded []string `json:"discarded,omitempty"`
-	// Before is the metadata that was replaced when Promotion was announced, without End and Target. It still describes
-	// the cluster's lineage if Promotion turns out never to have happened. It is nil if Promotion continues that
-	// lineage or is known to have happened.
+	// Before is the metadata that was replaced when Promotion was published, without End and Target. It describes the
+	// cluster's promotions if Promotion turns out never to have happened. It is nil if Promotion dropped no earlier
+	// promotion or is known to have happened.
 	Before *LeaseMetadata `json:"before,omitempty"`
 	// RolledBack reports whether the holder released the lease because it had lost WAL.
 	RolledBack bool `json:"rolled_back,omitempty"`

@@ -14,12 +14,12 @@ import (
 type FlushedWAL struct {
 	// SystemID is the database system that the positions belong to.
 	SystemID string `json:"system_id,omitempty"`
-	// Major is its major version, or 0 if that is unknown.
+	// Major is the major version of that database system, or 0 if it is unknown.
 	Major int `json:"major,omitempty"`
 	// Primary is the member that recorded the positions.
 	Primary string `json:"primary,omitempty"`
-	// CommitsWait reports whether the primary's commits have waited for standbys, by default, ever since a WAL position
-	// that all synchronous standbys have reached, or missed by at most maximum_lag_on_failover.
+	// CommitsWait reports whether synchronous_commit has made the primary's commits wait for standbys long enough: ever
+	// since a WAL position that all synchronous standbys have reached, or missed by at most maximum_lag_on_failover.
 	CommitsWait bool `json:"commits_wait,omitempty"`
 	// Members holds a position for the primary and for each of its standbys.
 	Members map[string]wal.Position `json:"members,omitempty"`

@@ -14,8 +14,8 @@ type MemberRemoval struct {
 	Member string `json:"member"`
 }
 
-// DCSMove marks the keys that a cluster has left behind in its previous DCS. It stays there, and only an abort of the
-// move deletes it.
+// DCSMove marks the keys that a cluster has left behind in its previous DCS, so that no member becomes the leader
+// there. Only an abort of the move deletes it.
 type DCSMove struct {
 	Operation
 	To string `json:"to"` // the kind of the new DCS, such as "etcd3"
@@ -25,8 +25,8 @@ type DCSMove struct {
 // be read counts too, because a leader here would be a second one.
 func (c Cluster) Moved() bool { return c.DCSMove.Present }
 
-// DCSRecovery exists while the recovery of an embedded DCS that has lost its majority has turned failsafe_mode off. A
-// repeated recovery thereby turns the setting on again, even if the first one was killed.
+// DCSRecovery records that the recovery of an embedded DCS without a majority has turned failsafe_mode off temporarily.
+// If that recovery is killed, a repeated one finds the record and turns the setting on again.
 type DCSRecovery struct {
 	Operation
 	Member string `json:"member"` // the only voter, which is to become the leader

@@ -43,7 +43,7 @@ type Operation struct {
 
 	ID          string         `json:"id"` // unique among the cluster's operations of this kind
 	Kind        OperationKind  `json:"kind"`
-	Author      string         `json:"author,omitempty"` // who requested it, for people
+	Author      string         `json:"author,omitempty"` // who made the request; for display only
 	RequestedAt time.Time      `json:"requested_at"`
 	State       OperationState `json:"state"`
 	Errors      []string       `json:"errors,omitempty"` // why State is OperationFailed

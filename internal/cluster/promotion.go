@@ -32,7 +32,7 @@ func (p Promotion) Epoch() uint64 {
 	return n
 }
 
-// AnnouncedBy reports whether member announced the promotion in the given epoch.
+// AnnouncedBy reports whether the promotion's ID is one that member published in the given lease epoch.
 func (p Promotion) AnnouncedBy(epoch uint64, member string) bool {
 	return strings.HasPrefix(p.ID, PromotionID(epoch, member, ""))
 }

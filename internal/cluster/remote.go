@@ -14,8 +14,8 @@ const RemotePrimary = "remote/primary"
 
 // RemoteStatus is the standby leader's last observation of the remote server that it follows.
 type RemoteStatus struct {
-	End     wal.LSN `json:"end,omitempty"`     // its end of WAL; 0 until it first responds
-	Replica bool    `json:"replica,omitempty"` // it does not accept writes
+	End     wal.LSN `json:"end,omitempty"`     // the remote server's end of WAL; 0 until it first responds
+	Replica bool    `json:"replica,omitempty"` // the remote server does not accept writes
 	// UnreachableSince is the time since which the server has been unreachable, or zero if it responds.
 	UnreachableSince time.Time `json:"unreachable_since,omitzero"`
 }

@@ -14,15 +14,14 @@ const KeyRollingRestart = string(KindRollingRestart)
 type RollingRestart struct {
 	Operation
 
-	// The request.
+	// The next fields hold the operator's request.
 	ScheduledAt   time.Time `json:"scheduled_at,omitzero"`
 	IfPending     bool      `json:"restart_pending,omitempty"` // restart only the members that need it
 	AllowDegraded bool      `json:"allow_degraded,omitempty"`  // the only synchronous standby may be restarted
 	TimeoutSec    int       `json:"timeout"`                   // limits each step, and each wait between two steps
 
-	// The progress.
-	// Members lists the members that must be up before each step, even if their keys have expired. It is empty until
-	// the rolling restart has begun.
+	// The remaining fields hold the progress. Members lists the members that must be up before each step, even if their
+	// keys have expired. It is empty until the rolling restart has begun.
 	Members   []string    `json:"members,omitempty"`
 	Step      RestartStep `json:"step,omitzero"` // the step in progress
 	Restarted []string    `json:"restarted,omitempty"`
@@ -51,7 +50,7 @@ type RestartStep struct {
 	// Leader is the member that began the step. Under any other leader, Member does not act on it.
 	Leader string `json:"leader,omitempty"`
 	// PostmasterStart identifies the server to be restarted; see Member.PostmasterStart. The step is complete when the
-	// member runs another one, so no failure makes it happen twice.
+	// member runs a server with another start time, so a member is never restarted twice.
 	PostmasterStart int64 `json:"postmaster_start,omitempty"`
 }
 

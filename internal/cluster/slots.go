@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// DeclaresSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new leader has no
-// others.
+// DeclaresSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new leader has
+// only such slots.
 func (c *Cluster) DeclaresSlot(name string) bool {
 	_, permanent := c.Config.Slots[name]
 	ofMember := slices.ContainsFunc(c.Members, func(m Member) bool { return slotname.ForMember(m.Name) == name })

@@ -26,26 +26,27 @@ const (
 type Upgrade struct {
 	Operation
 
-	// The request.
+	// The next fields hold the operator's request.
 	To     int    `json:"to"`                // major version
-	BinDir string `json:"bin_dir,omitempty"` // of that version; empty: each member looks for it
+	BinDir string `json:"bin_dir,omitempty"` // the directory of that version's programs; empty: each member looks for it
 	DryRun bool   `json:"dry_run,omitempty"`
 	Keep   string `json:"keep,omitempty"` // the standby that stays on the old version
 
-	// The cluster at the time of the request. Only Leader can commit the upgrade, and only in Epoch.
+	// The next fields describe the cluster at the time of the request. Only Leader can commit the upgrade, and only in
+	// Epoch.
 	Leader      string   `json:"leader"`
 	Epoch       uint64   `json:"epoch"`
 	Members     []string `json:"members"`
 	OldSystemID string   `json:"old_system_id"`
 
-	// From UpgradeCommitted on.
+	// NewSystemID and Checkpoint are set when the upgrade is committed.
 	NewSystemID string       `json:"new_system_id,omitempty"`
 	Checkpoint  wal.Position `json:"checkpoint,omitzero"` // the old primary's shutdown checkpoint
 
 	PredictedOutage time.Duration `json:"predicted_outage_ns,omitempty"`
 	Warnings        []string      `json:"warnings,omitempty"`
 
-	// Later requests.
+	// Cleanup and RevertTo are requests that an operator makes after the upgrade.
 	Cleanup  bool   `json:"cleanup,omitempty"`   // the members are to remove the files of the old version
 	RevertTo string `json:"revert_to,omitempty"` // the member of the old version that is to become the leader
 }
@@ -95,8 +96,8 @@ const (
 	MemberReady    MemberUpgradeState = "ready"
 	MemberBlocked  MemberUpgradeState = "blocked"
 	MemberOld      MemberUpgradeState = "old"      // the upgrade is committed, and the member has yet to follow
-	MemberKept     MemberUpgradeState = "kept"     // it stays on the old version
-	MemberUpgraded MemberUpgradeState = "upgraded" // it uses the new version, and still has the old files
+	MemberKept     MemberUpgradeState = "kept"     // the member stays on the old version
+	MemberUpgraded MemberUpgradeState = "upgraded" // the member uses the new version, and still has the old files
 )
 
 // MemberUpgrade is a member's part in the upgrade with the given ID. It is zero if the member has none.

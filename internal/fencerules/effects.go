@@ -25,7 +25,7 @@ type (
 	FreezeSessions struct{}
 	// StopFreezing cancels FreezeSessions, because the process IDs may soon be reused.
 	StopFreezing struct{}
-	// SetKernelTimer sets the kernel timer that kills the guard itself. An At of 0 clears it.
+	// SetKernelTimer sets the kernel timer that kills a frozen guard, and PostgreSQL with it. An At of 0 clears it.
 	SetKernelTimer struct{ At time.Duration }
 	// AdmitClients lets TCP clients connect until the given time, if admission control is active.
 	AdmitClients struct{ Until time.Duration }
@@ -35,18 +35,19 @@ type (
 
 // Effects on files, observers and the agent.
 type (
-	// WriteStandbySignal writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
-	// call StandbySignalDone.
+	// WriteStandbySignal writes standby.signal once the server is up as a primary, or as soon as it has exited. The
+	// caller must then call StandbySignalDone.
 	WriteStandbySignal struct{}
-	// WatchControlFile polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
-	// call ShutdownProved.
+	// WatchControlFile polls pg_control until its state is "shut down" or the server has exited. In the first case the
+	// caller must call ShutdownProved.
 	WatchControlFile struct{}
 	// ServerGone reports that all server processes have exited, so their resources can be released.
 	ServerGone struct{}
 	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the
 	// watchdog can be disarmed.
 	EpochClosed struct{ Proof Proof }
-	// Respond responds to the requester of StopServer, RetireEpoch or CloseEpoch, with the proof of completion.
+	// Respond responds to the requester of StopServer, RetireEpoch or CloseEpoch, with the evidence that the server can
+	// acknowledge no more writes.
 	Respond struct {
 		To    any
 		Proof Proof

@@ -7,7 +7,7 @@ import (
 )
 
 // escalation is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started it runs
-// to completion, because a server that is shutting down no longer serves clients (hazard A5). If the deadline is
+// to completion, because PostgreSQL cannot cancel a shutdown and may ignore the request (hazard A5). If the deadline is
 // extended meanwhile, a fast shutdown gets fastShutdownGrace in total, because an immediate shutdown would lose the WAL
 // that walsenders have not shipped yet.
 type escalation struct {
@@ -28,7 +28,8 @@ const (
 	stageKill
 )
 
-// setEscalation replaces the escalation state.
+// setEscalation replaces the progress of the shutdown sequence. Leaving stageFrozen other than for SIGKILL stops the
+// freezing of sessions.
 func (m *Machine) setEscalation(l escalation) {
 	if m.escalation.stage == stageFrozen && l.stage != stageKill {
 		m.emit(StopFreezing{})
@@ -55,7 +56,8 @@ func (m *Machine) ArmKernelTimer(now time.Duration) []Effect {
 
 func (m *Machine) armKernelTimer(now time.Duration) {
 	switch {
-	// An adopted postmaster would survive the guard's death.
+	// No kernel timer is needed without a primary or a deadline. It is useless for an adopted postmaster, which would
+	// survive the guard's death.
 	case !m.hasPrimary() || m.HasNoDeadline(now) || m.state.Postmaster.Adopted:
 		m.setKernelTimer(0)
 	case m.state.Open && m.escalation.stage != stageKill:
@@ -70,8 +72,8 @@ func (m *Machine) setKernelTimer(at time.Duration) {
 	}
 }
 
-// setDeadline moves the deadline. If it is in the past, the escalation still gets its full time before the kernel timer
-// fires.
+// setDeadline moves the lease deadline. If the new deadline is in the past, the guard still gets kernelTimerDelay to
+// stop the server before the kernel kills the guard.
 func (m *Machine) setDeadline(now, at time.Duration) {
 	m.state.Deadline = at
 	m.kernelDeadline = max(at, now) + kernelTimerDelay
@@ -109,7 +111,7 @@ func (m *Machine) NeedsChildCount(now time.Duration) bool {
 	return m.isStepDue(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
 }
 
-// Step performs the step that is due, if any.
+// Step performs the step of the shutdown sequence that is due, if any.
 func (m *Machine) Step(now time.Duration, children int) []Effect {
 	m.step(now, children)
 	return m.takeEffects()
@@ -121,8 +123,8 @@ func (m *Machine) step(now time.Duration, children int) {
 	}
 	switch m.escalation.stage {
 	case stageFrozen:
-		// Dying processes compete for the CPU and stopped ones do not, so stop all of them first if the deadline
-		// allows.
+		// Dying processes compete for the CPU and stopped ones do not, so wait until all sessions have had SIGSTOP, if
+		// the deadline allows.
 		if !m.escalation.sessionsFrozen && now < min(m.escalation.deadlineAtFreeze, m.state.Deadline) {
 			m.escalation.nextStepAt = now + killInterval
 			return

@@ -21,7 +21,7 @@ type Machine struct {
 	writingStandbySignal bool         // standby.signal is not written yet
 	watchingControlFile  bool         // pg_control is being watched
 	stopWaiters          []stopWaiter // requests waiting for the server to stop
-	closeProof           Proof        // proof with which the last epoch was closed
+	closeProof           Proof        // how the last epoch's primary was shown to have stopped
 	agentLoss            agentLoss
 	effects              []Effect // accumulated for the current input
 }
@@ -33,7 +33,7 @@ type stopWaiter struct {
 	epochToClose        uint64 // the epoch to close on completion; 0 for none
 	acceptShutdownProof bool
 
-	noRequester bool // created by retireWithoutAgent
+	noRequester bool // the guard itself is stopping the primary of a killed agent
 }
 
 // clockJump is a forward jump of the wall clock.
@@ -226,8 +226,9 @@ func (m *Machine) admitClients() {
 	}
 }
 
-// requestStandbySignal requests standby.signal. It must not be written before the server is up as a primary, or the
-// server would read it (hazard A17).
+// requestStandbySignal asks the caller to write standby.signal, so that a later start without the agent is read-only
+// (hazard A17). The file must not be written before the server is up as a primary, or the server would start as a
+// standby.
 func (m *Machine) requestStandbySignal() {
 	if m.writingStandbySignal {
 		return

@@ -17,16 +17,20 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/guardapi"
 )
 
-// Timing of the escalation. Fencing completes within lease.FenceBound of the deadline; lease.Validity relies on that.
+// Timing of the shutdown sequence. Fencing completes within lease.FenceBound of the deadline; lease.Validity relies on
+// that.
 const (
 	killDelay        = 200 * time.Millisecond // from SIGQUIT to SIGKILL
 	kernelTimerDelay = 300 * time.Millisecond // from the deadline until the kernel kills a stalled guard
-	// added to kernelTimerDelay once the guard is killing many processes, so that it can finish
-	massKillExtension       = 200 * time.Millisecond
-	killInterval            = 10 * time.Millisecond  // between rounds of SIGKILL
-	fastShutdownGrace       = 3 * time.Second        // for a fast shutdown whose lease is renewed after it started
-	postShutdownExitTimeout = 30 * time.Second       // for the archiver and walsenders to exit after a shutdown proof
-	minClockJump            = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
+	// massKillExtension is added to kernelTimerDelay once the guard is killing many processes, so that it can finish.
+	massKillExtension = 200 * time.Millisecond
+	killInterval      = 10 * time.Millisecond // between rounds of SIGKILL
+	fastShutdownGrace = 3 * time.Second       // for a fast shutdown whose lease is renewed after it started
+
+	// postShutdownExitTimeout is how long the archiver and walsenders may take to exit after the shutdown checkpoint.
+	postShutdownExitTimeout = 30 * time.Second
+
+	minClockJump = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
 )
 
 // maxProcessesForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal
@@ -64,5 +68,5 @@ type State struct {
 	Postmaster Postmaster
 	Orphans    int // processes that outlived the postmaster
 	LastExit   Exit
-	Memo       string // of the last Term
+	Memo       string // Term.Memo as last sent by an agent
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // StopServer signals the server and emits Respond to requester once all its processes have exited. children is the
-// number of the postmaster's children; it is needed only if Counts returns true.
+// number of the postmaster's children; it is needed only if NeedsChildCount returns true.
 func (m *Machine) StopServer(now time.Duration, children int, mode Mode, requester any) []Effect {
 	m.stopServer(now, children, mode, stopWaiter{requester: requester})
 	return m.takeEffects()
@@ -18,8 +18,8 @@ func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopW
 		m.respond(w, guardapi.ProofEmpty)
 		return
 	}
-	// Run any due step first: the agent requests a fast shutdown at the very moment when a large number of sessions
-	// should be frozen instead.
+	// Run any due step first. The agent requests a fast shutdown at the same moment at which the guard should send
+	// SIGSTOP to a large number of sessions instead.
 	m.step(now, children)
 	switch {
 	case mode == guardapi.ModeKill:
@@ -73,10 +73,10 @@ func (m *Machine) closeEpoch(by Proof) {
 // watchForCleanShutdown starts watching pg_control of a primary that is shutting down. The server must have been seen
 // "in production", so that "shut down" cannot be left over from an earlier run.
 //
-// Safety (hazard A19): the postmaster rejects new connections once it is signaled, and starts the shutdown checkpoint
-// only after the last client backend has exited. The checkpointer writes "shut down" at the end of that checkpoint.
-// From then on this server cannot acknowledge a write. The archiver and walsenders may still run, but they only ship
-// existing WAL.
+// Safety: the lease is released on this evidence, so no write may be acknowledged afterwards (hazard A19). The
+// postmaster rejects new connections once it is signaled, and starts the shutdown checkpoint only after the last client
+// backend has exited. The checkpointer writes "shut down" at the end of that checkpoint. From then on this server
+// cannot acknowledge a write. The archiver and walsenders may still run, but they only ship existing WAL.
 func (m *Machine) watchForCleanShutdown() {
 	if m.watchingControlFile || !m.state.Postmaster.StandbySignalWritten || m.state.Postmaster.Adopted {
 		return
@@ -107,7 +107,8 @@ func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 	if !m.state.Open {
 		m.state.Postmaster.Primary = false
 		m.state.Postmaster.Epoch = 0
-		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: now + postShutdownExitTimeout}) // applies even if the agent is gone
+		// The remaining processes are stopped after a timeout, even if the agent is gone.
+		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: now + postShutdownExitTimeout})
 		m.emit(AdmitAllClients{})
 	}
 	return m.takeEffects()

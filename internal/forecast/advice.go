@@ -49,7 +49,7 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 		return fmt.Sprintf("%s is still the leader, and writes resume when its PostgreSQL has started. "+
 			"primary_start_timeout (%v) limits the wait if another member can take over.", s.Leader.Name, s.Config.PrimaryStartTimeout)
 	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Err == nil:
-		// The forecast assumes that the leader's machine has failed.
+		// The forecast does not apply here, because it assumes that the leader's machine has failed.
 		return fmt.Sprintf("%s holds the lease and its agent is running, so no other member takes over until it "+
 			"releases the lease or fails to renew it.", s.Leader.Name)
 	case o.Kind == events.KindVacancy && s.leaderLossForecast.Leader != "":

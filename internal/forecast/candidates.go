@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// candidate is a remaining member's eligibility as leader, seen by a neutral observer. requiredFixes lists the changes
-// that would make it eligible.
+// candidate is a surviving member's eligibility as leader, as a member that does not compete would judge it.
+// requiredFixes lists the changes that would make it eligible.
 type candidate struct {
 	policy.Candidate
 	requiredFixes []string
@@ -63,7 +63,8 @@ func (s *simMember) isRejoining() bool {
 		policy.TaskKind(own.Task))
 }
 
-// observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
+// observerView returns the policy's view from member s, changed so that s appears among the peers and the viewer is no
+// candidate.
 func (w *simulation) observerView(s *simMember) policy.View {
 	v := w.memberView(s, w.endedAt)
 	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{SystemID: v.Server.SystemID}, append(slices.Clone(v.Peers), s.peer)

@@ -55,7 +55,8 @@ func (w *simulation) recordDCSFailures() {
 		s.dcsFailureReason = cmp.Or(describeDCSFailure(s.PollResult, w.statuses, w.beforeFailure.Leader.Name), s.dcsFailureReason)
 		usable = usable || s.dcsFailureReason == ""
 		if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" {
-			s.peer.StoreAge = time.Hour // it keeps growing, and the others do not wait for such a member
+			// The age of its last DCS read keeps growing, and the others do not wait for such a member.
+			s.peer.StoreAge = time.Hour
 		}
 	}
 	if len(w.survivors) > 0 && !usable {
@@ -73,7 +74,7 @@ func newSimulationWithDCS(snap dcs.Snapshot, statuses []api.PollResult, lost []s
 		return w
 	}
 	leader := w.survivors[i]
-	if w.hasEnoughGrants(leader) { // this advances the leader's lease, so w cannot be reused
+	if w.hasEnoughGrants(leader) { // hasEnoughGrants advances the leader's lease, so w cannot be reused.
 		return newSimulation(snap, statuses, lost)
 	}
 	w = newSimulation(snap, statuses, append(slices.Clone(lost), leader.Member))

@@ -16,7 +16,8 @@ func (w *simulation) nextDeadline(at, end time.Duration) time.Duration {
 	return end
 }
 
-// mayActBeforeDeadline reports whether the member has anything to wait for other than nextDeadline.
+// mayActBeforeDeadline reports whether the member might acquire the lease before the next lease, key or grant expires.
+// If no member might, the simulation skips ahead to that time.
 func (s *simMember) mayActBeforeDeadline() bool {
 	l := s.lastLease
 	heldByOther := l.Present && !l.Open

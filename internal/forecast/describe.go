@@ -118,7 +118,8 @@ func describeArchive(c cluster.Cluster) string {
 	return "nothing is pending before " + a.Until.String() + ", and no gap is known; its contents were not checked"
 }
 
-// describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
+// describeFailsafe describes how many members must agree in failsafe mode, according to the leader or, failing that,
+// any member that responded.
 func describeFailsafe(leader string, statuses []api.PollResult) string {
 	var f *api.FailsafeStatus
 	for _, a := range statuses {

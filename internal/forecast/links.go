@@ -96,7 +96,8 @@ func (w *simulation) describeBrokenLinks() string {
 
 const repairLinksPrefix = "repair the network "
 
-// LinkRemedy returns the remedy that concerns broken links, or "". Unlike the others, it applies before the failure.
+// LinkRemedy returns the remedy that concerns broken links, or "". Unlike the other remedies, it should be applied
+// before any member fails.
 func LinkRemedy(f health.Forecast) string {
 	if len(f.Remedies) > 0 && strings.HasPrefix(f.Remedies[0], repairLinksPrefix) {
 		return f.Remedies[0]

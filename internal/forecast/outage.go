@@ -19,7 +19,8 @@ const remedyRestoreDCS = "restore the DCS"
 // revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
 const revocationTime = time.Second
 
-// revokeLeaseEarly simulates the early revocation of a failed leader's lease (rule R15).
+// revokeLeaseEarly simulates an early failover: enough synchronous standbys disconnect from the failed leader that its
+// lease can be acquired before it expires (rule R15).
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
 	if s.lease.SetRevoked(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
@@ -40,7 +41,8 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	}
 }
 
-// leaveExpiredEpoch simulates that the members disconnect from a holder whose lease has expired (rule R15).
+// leaveExpiredEpoch simulates that the synchronous standbys disconnect from a holder whose lease has expired. They must
+// do so before its lease is acquired, so that it can acknowledge no more commits (rule R15).
 func (w *simulation) leaveExpiredEpoch(v *policy.View) {
 	if v.Now < v.Lease.TTL || !policy.QuorumMustDisconnect(*v, w.policyConfig) {
 		return
@@ -51,8 +53,9 @@ func (w *simulation) leaveExpiredEpoch(v *policy.View) {
 	}
 }
 
-// isIsolated evaluates policy.IsIsolated for the member keys that exist as long as the leader key does, because an early
-// failover cannot begin later. The key of a member that has failed before the leader expires first, within a ttl.
+// isIsolated evaluates policy.IsIsolated with the member keys that outlive the failed leader's key, because an early
+// failover cannot begin after that key has expired. The key of a member that failed before the leader expires first,
+// within a ttl.
 func (w *simulation) isIsolated(v policy.View) bool {
 	responds := func(name string) bool {
 		return slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err == nil })
@@ -95,8 +98,8 @@ func (w *simulation) leaderWithoutDCS() *simMember {
 	return nil
 }
 
-// hasEnoughGrants reports whether the remaining members give a leader enough grants to continue without the DCS (rule
-// R12).
+// hasEnoughGrants reports whether the remaining members give a leader enough failsafe grants to keep serving during a
+// DCS outage (rule R12).
 func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	// Replay the leader's last successful renewal, which the simulated lease has not seen.
 	step, err := s.lease.Renew(0, s.session, w.policyConfig.Dynamic.TTL, nil)

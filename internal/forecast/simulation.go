@@ -27,7 +27,7 @@ type simulation struct {
 	failedMembers   []string
 	failoverRequest cluster.Failover
 	survivors       []*simMember
-	voteOnlyMembers []string      // additional members that only vote
+	voteOnlyMembers []string      // members whose agents give failsafe votes but that are no candidates
 	dcsDown         bool          // the DCS has failed too
 	endedAt         time.Duration // when a leader was found, or when the simulation ended
 
@@ -36,25 +36,25 @@ type simulation struct {
 
 	// The next fields describe an embedded DCS. See recordLostVotes.
 	lostVoters         []string
-	missingVotes       int    // to a majority
+	missingVotes       int    // how many more votes a majority needs
 	lostMajorityReason string // empty while there is a majority
 	votesSplit         bool   // enough voters remain, but broken links separate them
 
-	brokenLinks  []link // between survivors
-	linksAtFault bool   // repairing them would restore a leader or writes
+	brokenLinks  []link // pairs of survivors that cannot reach each other
+	linksAtFault bool   // repairing brokenLinks would restore a leader or writes
 }
 
 // simMember is a remaining member, with its own view of the lease.
 type simMember struct {
 	api.PollResult
-	peer               policy.Peer // as the other members see it
+	peer               policy.Peer // the member as the other members see it
 	lease              *lease.Lease
 	session            string
 	lastDecision       policy.Decision // its latest decision
 	lastLease          policy.Lease    // the lease as seen in that decision
-	canSkipLeaseExpiry bool            // it need not wait for the failed leader's lease to expire
+	canSkipLeaseExpiry bool            // the member need not wait for the failed leader's lease to expire
 
-	dcsFailureReason string // why it can neither renew nor acquire the lease; empty: it can
+	dcsFailureReason string // why the member can neither renew nor acquire the lease; empty if it can
 }
 
 func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
@@ -93,8 +93,8 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	s.peer.End.LSN = w.expectedWALEnd(s, metadata.Flushed)
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	id := lease.Identity{Name: a.Member}
-	// A holder that has lost the leader key counts as an ordinary candidate. If it could release the lease, it would have
-	// done so already; usually it has rebooted and has another nonce.
+	// A lease holder that has lost the leader key counts as an ordinary candidate. If it could release the lease, it
+	// would have done so already. Usually it has rebooted, and its new guard does not count as the holder.
 	if err == nil && r.Holder == a.Member && w.beforeFailure.Leader.Name == a.Member {
 		id.Nonce, s.session = r.Nonce, r.Session
 	}
@@ -138,7 +138,7 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	if w.dcsDown {
 		return w.leaderWithoutDCS(), 0
 	}
-	// This exceeds the longest time that a member defers to another.
+	// The simulation runs for longer than any member waits for a better candidate.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
 	var longestGrant time.Duration
 	for _, s := range w.survivors {
@@ -272,7 +272,8 @@ func (s *simMember) serverView(leader string) policy.Server {
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
 	v.Replayed, v.ReadySlots = p.Replayed, p.ReadySlots
-	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
+	// Use the member's own check for lost WAL. Repeating it here could fail wrongly, because p.End may be older than
+	// the positions in the DCS snapshot.
 	v.Rollback.Verified = !p.RolledBack
 	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary
 	hasProcess := s.isRunning() || s.Status.State == cluster.StateStarting || s.Status.State == cluster.StateUnknown

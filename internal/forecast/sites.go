@@ -64,8 +64,8 @@ func ForecastEachSite(snap dcs.Snapshot, statuses []api.PollResult) (all []healt
 	return all
 }
 
-// commitsSurvive reports whether the leader remains, or enough voters to include one that has every commit. A member
-// without a key may be in a lost site.
+// commitsSurvive reports whether the leader remains, or enough synchronous standbys to include one that has every
+// commit. A member without a key may be in a lost site.
 func (w *simulation) commitsSurvive() bool {
 	c := w.beforeFailure
 	remains := func(name string) bool {
@@ -135,7 +135,7 @@ func (w *simulation) adviseOnWrites(f health.SiteForecast) string {
 // describeSiteLoss returns a sentence that follows a label such as "If site east is lost:". leader is the current leader.
 func describeSiteLoss(f health.SiteForecast, leader string) string {
 	bare := f.Forecast
-	bare.Remedies = nil // They apply after the loss.
+	bare.Remedies = nil // Remedies apply only after the site is lost.
 	text := describeForecast(bare, leader)
 	switch statesLoss := f.Writes && f.Leader != leader; {
 	case statesLoss:

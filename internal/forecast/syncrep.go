@@ -66,7 +66,8 @@ type commitStall struct {
 	heldStandbys  []string // see health.Forecast.HeldStandbys
 }
 
-// isWorseThan orders the stalls under different candidates, because a forecast must hold for whichever of them wins.
+// isWorseThan reports whether s blocks commits more seriously than other. A forecast shows the worst stall, because it
+// must hold for whichever candidate wins.
 func (s commitStall) isWorseThan(other commitStall) bool {
 	return cmp.Or(
 		compareFalseFirst(s.blockedReason != "", other.blockedReason != ""),
@@ -122,16 +123,17 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		return commitStall{blockedReason: "commits block because a synchronous standby is down and cannot be replaced while " +
 			"the DCS is unreachable",
 			remedies: []string{remedyRestoreDCS}}
-	case isNewLeader && len(wanted.Active) == 0: // It gives standbys one loop_wait to connect.
+	case isNewLeader && len(wanted.Active) == 0: // A new leader gives standbys one loop_wait to connect.
 		stall := commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
-		if w.losesStandby(wanted.Excluded) { // That one seems to be on the way until its key expires.
+		if w.losesStandby(wanted.Excluded) {
+			// The new leader waits for the failed standby until its member key expires.
 			stall.minOutage = d.TTL + standbyReplacementTime
 		}
-		if w.refusesStandby(leader) { // So does that one, for as long as a new leader waits for any standby.
+		if w.refusesStandby(leader) { // The new leader waits the full timeout for a standby that cannot connect to it.
 			stall.duration = syncrep.FirstStandbyTimeout + standbyReplacementTime
 		}
 		return stall
-	case now && isNewLeader: // It selects only standbys that stream from it.
+	case now && isNewLeader: // A new leader selects only standbys that stream from it.
 		return commitStall{duration: standbyReplacementTime, heldStandbys: held}
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
@@ -170,7 +172,8 @@ func (w *simulation) cannotFollow(s *simMember, leader string) bool {
 	return !staysConnected && (isRefused || w.holdsBackReplay(s.Member))
 }
 
-// missedStandbys returns the standbys that only their replay keeps from being synchronous, if there are too few others.
+// missedStandbys returns the standbys that could be synchronous if their replay were not delayed or paused. It returns
+// nil if there are enough others.
 func (w *simulation) missedStandbys(wanted syncrep.Target) (names []string) {
 	if len(wanted.Active) >= wanted.Count {
 		return nil

@@ -65,7 +65,8 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	wait := w.predictCommitStall(next.Member)
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
-		if slices.ContainsFunc(w.survivors, restoreHangs) { // Any of them may win, or be the standby that commits wait for.
+		if slices.ContainsFunc(w.survivors, restoreHangs) {
+			// Any survivor may win, or be the standby that commits wait for.
 			f.Outage += hungRestoreDelay
 		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
@@ -145,7 +146,7 @@ func (w *simulation) dependsOnFailingPromotion(next *simMember, snap dcs.Snapsho
 		return false
 	}
 	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
-	retry.voteOnlyMembers = []string{next.Member} // Its agent keeps running.
+	retry.voteOnlyMembers = []string{next.Member} // The agent of the failed candidate keeps running, and still votes.
 	other, _ := retry.run()
 	return other == nil || !other.isRunning() || retry.dependsOnFailingPromotion(other, snap, statuses)
 }

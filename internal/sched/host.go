@@ -96,7 +96,7 @@ func (g *goroutineHost) Await(ctx context.Context, timeout time.Duration, done f
 	defer func() { g.waiterCount-- }()
 	for ended := false; !ended; {
 		next := g.wakeCh
-		g.runMu.Unlock() // Checking the condition changed nothing, so there is no broadcast.
+		g.runMu.Unlock() // Evaluating the condition changed no state, so other waiters need not be woken.
 		select {
 		case <-next:
 		case <-expired:

@@ -5,7 +5,8 @@ package guardapi
 
 import "time"
 
-// noDeadlineThreshold is the distance beyond which a deadline means that the cluster is paused (hazard A20).
+// noDeadlineThreshold is how far in the future a deadline must be to count as none. The agent sets such a deadline
+// while the cluster is paused, because the primary must then keep running without renewals (hazard A20).
 const noDeadlineThreshold = 24 * time.Hour
 
 // Mode is how a postmaster is stopped (PostgreSQL documentation, "Shutting Down the Server").
@@ -18,7 +19,8 @@ const (
 	ModeKill      Mode = "kill"      // SIGKILL to the postmaster and every descendant until none is left
 )
 
-// Term is an epoch with its deadline. Deadline and Sent are readings of dcs.Boottime.
+// Term is a lease epoch with the deadline by which its primary must stop. Deadline and Sent are readings of
+// dcs.Boottime.
 type Term struct {
 	Epoch     uint64        `json:"epoch"`
 	Deadline  time.Duration `json:"deadline"`
@@ -30,9 +32,9 @@ type Term struct {
 	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
 	// deadline.
 	NoCandidates bool `json:"no_candidates,omitempty"`
-	// Memo is kept for the next agent, which finds it in the guard's state. The guard does not interpret it.
+	// Memo is opaque data that the guard keeps for the next agent, which finds it in the guard's state.
 	Memo string `json:"memo,omitempty"`
-	// MemoOnly means that an extension replaces the memo and nothing else.
+	// MemoOnly means that a call to extend the deadline replaces only Memo, and leaves the deadline unchanged.
 	MemoOnly bool `json:"memo_only,omitempty"`
 }
 

@@ -46,7 +46,7 @@ func (in *Inbox) Post(f func()) {
 	}
 }
 
-// PostExternal is like post for callers that do not run under the host.
+// PostExternal is like Post for callers that do not run under the host.
 func (in *Inbox) PostExternal(f func()) { in.host.Do(func() { in.Post(f) }) }
 
 // Drain runs the queued callbacks and returns their number.

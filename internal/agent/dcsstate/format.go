@@ -9,10 +9,11 @@ import (
 
 // checkFormat returns an error if the lease record in snap has a format that this release does not support.
 //
-// Safety: the member discards such a snapshot as if the read had failed. To the protocol it is then a member that is cut off
-// from the DCS, for which every rule already holds. It acquires no lease, and it does not take the record for a lost one
-// and write its own copy over it. If it is the leader, its renewals fail because the record has changed, and it is fenced at
-// its deadline. Only failsafe grants can extend that, and members that have voted for a successor give none.
+// Safety: the member discards such a snapshot as if the read had failed. It then behaves like a member that is cut off
+// from the DCS, which the lease protocol tolerates. It acquires no lease, and it does not mistake the record for a lost
+// one and overwrite it with its saved copy. If it is the leader, its renewals fail because the record has changed, and
+// it is fenced at its deadline. Only failsafe grants can extend that, and members that have voted for a successor give
+// none.
 func checkFormat(snap dcs.Snapshot) error {
 	if _, err := storedRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
 		return err

@@ -30,10 +30,11 @@ var trackedKeys = []string{
 	cluster.KeyUpgrade,
 }
 
-// Tracker maintains the knownstate.State and saves it in the background.
+// Tracker keeps a copy of the newest lease record and permanent keys that this member has read, and saves it in the
+// background. The copy is used to detect and repair a DCS that was restored from a backup.
 //
-// It does not save every renewal. It saves a change of content, and again at the next stamp, so that the saved stamp
-// is greater than that of any backup that lacks the change.
+// Tracker does not save every renewal. It saves when the content changes, and once more at the next write of the lease
+// record. The saved record then has a higher epoch or counter than any backup that lacks the change.
 type Tracker struct {
 	self component.Identity
 	host sched.Host
@@ -42,12 +43,16 @@ type Tracker struct {
 
 	knownstate.State
 
-	memberLastSeenAt map[string]time.Duration // by member: when its key was last present
-	lastChangeStamp  lease.Stamp              // the stamp of the last change, until a greater one has been saved
-	logLimiter       component.LogLimiter
-	hasClusterData   bool // see SetHasClusterData
-	dirty            bool
-	saving           bool
+	memberLastSeenAt map[string]time.Duration // when each member's key was last present
+
+	// lastChangeStamp is the epoch and counter of the lease record at the last change of content. It is reset once a
+	// later record is due to be saved.
+	lastChangeStamp lease.Stamp
+
+	logLimiter     component.LogLimiter
+	hasClusterData bool // the data directory belongs to the saved cluster; see SetHasClusterData
+	dirty          bool
+	saving         bool
 }
 
 // newTracker returns a tracker that knows nothing until Load or Observe is called.
@@ -88,7 +93,7 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 		return
 	}
 	if !c.Initialize.Valid() && record.Epoch == 0 {
-		return // The DCS is empty or the cluster is being created. The last state remains the newest.
+		return // The DCS is empty or the cluster is being created. The saved state remains the newest.
 	}
 	if c.Initialize.Valid() && c.Initialize.SystemID != t.SystemID {
 		t.State = knownstate.State{SystemID: c.Initialize.SystemID}
@@ -118,30 +123,34 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	}
 }
 
-// Forget discards the copy because the cluster is being created again. Only the epoch and the incarnations remain, so
-// that the new cluster supersedes the copies of the other members.
+// Forget discards the saved copy of the DCS keys, because the cluster is being created again. It keeps the last epoch
+// and the IDs of the cluster's earlier incarnations. The new cluster's lease record then counts as newer than the other
+// members' copies, so they do not write theirs back.
 func (t *Tracker) Forget() {
 	t.dirty = t.dirty || t.SystemID != ""
 	t.State = knownstate.State{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
 }
 
-// SetHasClusterData sets whether the local data directory is still that of the cluster in the copy. Only then does this
-// member write the copy into an empty DCS. Tools that restore or upgrade a cluster replace the data and delete the keys.
+// SetHasClusterData sets whether the local data directory still belongs to the cluster whose DCS keys were saved. Only
+// then does this member write those keys back into an empty DCS. Tools that restore or upgrade a cluster replace the
+// data and delete the keys on purpose.
 func (t *Tracker) SetHasClusterData(has bool) { t.hasClusterData = has }
 
-// LeaseMetadata returns the metadata of the lease record in the copy.
+// LeaseMetadata returns the metadata of the saved lease record.
 func (t *Tracker) LeaseMetadata() cluster.LeaseMetadata {
 	metadata, _ := cluster.ParseLeaseMetadata(t.Lease.Metadata)
 	return metadata
 }
 
-// lineageChanged reports whether record has another epoch or another lineage than the known one.
+// lineageChanged reports whether record differs from the saved lease record in its epoch or in its metadata, which
+// lists the cluster's promotions.
 func (t *Tracker) lineageChanged(record lease.Record) bool {
 	return record.Epoch != 0 && (record.Epoch != t.Lease.Epoch || !bytes.Equal(record.Metadata, t.Lease.Metadata))
 }
 
-// WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
-// record and this one. That takes a rewind, so either a remote cluster to follow or another leader in between.
+// WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline ID between the saved
+// lease record and record. That requires a rewind, which happens only if the cluster has followed a remote cluster or
+// has had another leader in between.
 func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 	if t.SystemID == "" || !t.lineageChanged(record) {
 		return false
@@ -150,8 +159,8 @@ func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	skippedEpoch := record.Epoch > t.Lease.Epoch+1
 	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)
-	// A second rewind to the same remote timeline leaves RemoteData as it was, but removes the promotion from the
-	// lineage.
+	// A second rewind to the same remote timeline leaves RemotePromotions unchanged. It shows only in that this
+	// cluster's last promotion is no longer listed.
 	abandoned := before.Promotion.ID != "" &&
 		!slices.ContainsFunc(ancestry.Lineage(after), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
 	return followed || abandoned || skippedEpoch
@@ -215,7 +224,7 @@ func (t *Tracker) observeMembers(members []cluster.Member, removed string, hasLe
 	count := len(t.Members)
 	t.Members = slices.DeleteFunc(t.Members, func(name string) bool {
 		if _, ok := t.memberLastSeenAt[name]; !ok {
-			t.memberLastSeenAt[name] = now // It was loaded from the file.
+			t.memberLastSeenAt[name] = now // The name was loaded from the saved state, so its absence counts from now.
 		}
 		absentFor := now - t.memberLastSeenAt[name]
 		return hasLeader && (absentFor > memberRetention || name == removed && absentFor > 0)
@@ -232,7 +241,7 @@ func (t *Tracker) StoppedAsLastLeader() bool {
 	return wasLastHolder && stoppedCleanly && release.Target == ""
 }
 
-// MatchesSystemID reports whether the state is that of the cluster with the given system identifier.
+// MatchesSystemID reports whether the saved state is that of the cluster with the given system identifier.
 func (t *Tracker) MatchesSystemID(systemID string) bool {
 	return systemID != "" && systemID == t.SystemID
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// A DCS that is restored from a backup or loses its keys forgets the lease, the synchronous standbys and the configuration.
-// A member whose copy is newer writes that copy back before it uses anything that it has read (rule R16), so all other rules
-// can assume that the DCS never goes backwards.
+// A DCS that is restored from a backup or loses its keys forgets the lease, the synchronous standbys and the
+// configuration. Each member saves a copy of these keys. If its copy is newer than the DCS, it writes the copy back
+// before it uses anything that it has read (rule R16), so all other rules can assume that the DCS never goes backwards.
 
 func storedRecord(snap dcs.Snapshot) (lease.Record, error) {
 	item, _ := snap.Item(lease.KeyLease)
@@ -39,7 +39,8 @@ func keyValue(snap dcs.Snapshot, key string) string {
 	return string(item.Value)
 }
 
-// needsRepair reports whether this member has to write its copy into a DCS that holds snap.
+// needsRepair reports whether snap is older than this member's saved copy of the DCS keys, so that the copy must be
+// written back.
 func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 	if hasRecord := t.Lease.Epoch != 0 && !t.Lease.Void; !hasRecord || t.isFromAnotherScope() {
 		return false
@@ -48,7 +49,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 		return t.Lease.Revision().Supersedes(record.Revision())
 	}
 	switch c := cluster.FromSnapshot(snap); {
-	case c.HasPatroniLeader(), t.PatroniLed: // Patroni needs no record, and may have created the cluster again.
+	case c.HasPatroniLeader(), t.PatroniLed: // Patroni needs no lease record, and may have created the cluster again.
 		return false
 	case c.Initialize.Valid():
 		return t.MatchesSystemID(c.Initialize.SystemID)
@@ -56,7 +57,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 	return t.hasClusterData
 }
 
-// repairTxn returns the transaction that writes the copy back, provided that the DCS still holds snap.
+// repairTxn returns the transaction that writes the saved keys back, provided that the DCS still holds snap.
 func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 	record := t.Lease
 	record.RestoredAt = record.Stamp()
@@ -72,9 +73,9 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 	return txn, err
 }
 
-// missingKeyOps returns the writes of the keys that snap lacks. A request is never written back, because it may have been
-// carried out or withdrawn since. The initialize key is left to the next leader, because tools delete it to announce
-// an upgrade.
+// missingKeyOps returns the writes of the keys that snap lacks. An operator's request, such as a switchover, is never
+// written back, because it may have been carried out or withdrawn since. The initialize key is left to the next leader,
+// because tools delete it to announce an upgrade.
 func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 	for _, key := range trackedKeys {
 		isMissing := t.Keys[key] != "" && keyValue(snap, key) == ""
@@ -85,12 +86,14 @@ func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 	return ops
 }
 
-// isRequest reports whether the copy of a key is something that an operator can withdraw.
+// isRequest reports whether the saved value of key is a request that an operator can withdraw: a failover, or an
+// upgrade that is not committed yet.
 func (t *Tracker) isRequest(key string) bool {
 	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.Snapshot()).Upgrade.Cancelable()
 }
 
-// outdatedKeyOps returns the changes to the keys in snap, which are as old as its lease record, stored.
+// outdatedKeyOps returns the writes that bring the keys of a restored DCS up to date with the saved copy. stored is the
+// outdated lease record in snap.
 func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []dcs.Op) {
 	const cause = "the DCS was restored from a backup"
 	c := cluster.FromSnapshot(snap)
@@ -106,8 +109,8 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 	if wasUpgraded := t.SystemID != "" && t.SystemID != c.Initialize.SystemID; wasUpgraded && c.Initialize.Valid() {
 		ops = append(ops, dcs.Put(cluster.KeyInitialize, []byte(t.SystemID)))
 	}
-	// A restore brings back the leader key of a former holder, which would make the current one step down. A Patroni member
-	// would acquire a free key at once.
+	// A restore brings back the leader key of a former holder, which would make the current leader step down. The key
+	// is deleted, unless there is a Patroni member, which would acquire it at once.
 	isFormerLeaderKey := c.Leader.Session == stored.Session && stored.Session != t.Lease.Session
 	if c.Leader.Present && isFormerLeaderKey && !c.HasPatroniMember() {
 		ops = append(ops, dcs.Delete(cluster.KeyLeader))
@@ -130,7 +133,8 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 	return ops
 }
 
-// readAndRepair reads the DCS, and repairs it first if it is behind the copy. If the repair fails, so does the read.
+// readAndRepair reads the DCS, and repairs it first if it is older than this member's saved copy of its keys. If the
+// repair fails, so does the read.
 func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	for {
 		snap, err := s.Client.Read(ctx)
@@ -142,7 +146,7 @@ func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 		}
 		repaired, err := s.repair(ctx, snap)
 		if errors.Is(err, dcs.ErrConflict) && ctx.Err() == nil {
-			continue // Another member was faster.
+			continue // Another member has changed the DCS first, so read it again.
 		}
 		if err != nil {
 			return dcs.Snapshot{}, fmt.Errorf("write back the keys that the DCS has lost: %w", err)
@@ -151,7 +155,7 @@ func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	}
 }
 
-// repair writes the copy back and returns what the DCS holds afterwards.
+// repair writes the saved keys back and returns what the DCS holds afterwards.
 func (s *Store) repair(ctx context.Context, snap dcs.Snapshot) (dcs.Snapshot, error) {
 	txn, err := s.Tracker.repairTxn(snap)
 	if err != nil {

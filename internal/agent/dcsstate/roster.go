@@ -15,7 +15,8 @@ import (
 // RosterFunc returns the names in the roster. It must yield while it blocks.
 type RosterFunc func(context.Context) ([]string, error)
 
-// needsRoster reports whether snap could make this member take the cluster for a new one, and a roster can say otherwise.
+// needsRoster reports whether the list of the cluster's data members must be read: the DCS is uninitialized and this
+// member remembers no members, so it could mistake an existing cluster for a new one.
 func (s *Store) needsRoster(snap dcs.Snapshot) bool {
 	return s.readRoster != nil && !s.Tracker.MembersComplete && !cluster.FromSnapshot(snap).Initialize.Valid()
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/internal/knownstate"
 )
 
-// A member can be restarted under another scope. Its saved state then describes other keys than the ones that it reads.
+// A member can be restarted under another scope. Its saved state then describes the DCS keys of its former cluster.
 // docs/safety.md explains what happens to each saved file, and why.
 
 // isFromAnotherScope reports whether the known state was read under a scope other than this member's.
@@ -20,13 +20,13 @@ func (t *Tracker) FormerScope() string {
 	return ""
 }
 
-// DiscardFormerScope forgets state from another scope as soon as that cannot make this member a second primary. c is the
-// content of the DCS, and local is the configuration that applies while the DCS has none. Call it before the state is
-// used for that content.
+// DiscardFormerScope forgets state from another scope as soon as that cannot make this member a second primary. c is
+// the content of the DCS, and local is the configuration that applies while the DCS has none. Call it before the saved
+// state is compared with c.
 //
 // The state is kept while this member could initialize the new scope from its own data and accept writes. The scope may
 // be mistyped, or the members may be moving one at a time, so the old cluster may have another leader or newer commits.
-// The state then causes the same checks as after the DCS has lost its keys.
+// With the saved state, the member is as cautious as after the DCS has lost its keys.
 func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local dynconfig.Dynamic) {
 	if !t.isFromAnotherScope() {
 		return

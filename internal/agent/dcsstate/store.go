@@ -25,11 +25,11 @@ type Store struct {
 
 	Client
 	cluster.Cluster
-	Snapshot              dcs.Snapshot // from which Cluster was decoded
+	Snapshot              dcs.Snapshot // the raw keys from which Cluster was decoded
 	ReadSentAt            time.Duration
 	ReadWallTime          time.Time
 	HasRead               bool          // a read has succeeded at least once
-	ReadErr               error         // of the last read
+	ReadErr               error         // error of the last read
 	ReadRefused           bool          // ReadErr was immediate, not a timeout
 	Closed                bool          // the caller has closed the store
 	ReachableSince        time.Duration // start of the current series of successful reads
@@ -40,8 +40,8 @@ type Store struct {
 	MemberPresentSince map[string]time.Duration
 	// LastSites holds the site that each member last published, even if its key has expired since.
 	LastSites map[string]string
-	// PreviousLeaderStatusVersion is the version of the status key when the current leader was first observed, which a
-	// previous leader wrote.
+	// PreviousLeaderStatusVersion is the version that the status key had when the current leader was first observed.
+	// While the key has this version, its content comes from a previous leader.
 	PreviousLeaderStatusVersion uint64
 	decode                      func(dcs.Snapshot) cluster.Cluster
 	Tracker                     *Tracker // the newest content that this member has read
@@ -52,14 +52,15 @@ type Store struct {
 	readRoster RosterFunc
 
 	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
-	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
+	// the lease and leader keys atomically. The next cycle skips its read.
 	JustAcquired bool
 	// renewedSinceWatchEvent reports whether this node has renewed the lease since the last watch event.
 	// onlyOwnRenewalSeen reports whether the watch event for that renewal is the only event since the last cycle, so the
 	// DCS content is already known.
 	renewedSinceWatchEvent, onlyOwnRenewalSeen bool
 	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
-	// and no other key has changed since. FromCache reports whether the current cycle did, or has reused the last read.
+	// and no other key has changed since. FromCache reports whether the current cycle has used that cache or reused the
+	// last read.
 	cacheAllowed, FromCache bool
 	// ReadReused reports whether the current cycle has reused the last read; see ReuseLastRead.
 	ReadReused bool
@@ -94,7 +95,8 @@ const fastRefusalThreshold = 100 * time.Millisecond
 const maxReuseAge = 500 * time.Millisecond
 
 // ReuseLastRead reports whether the last read may take the place of Refresh in this cycle: it succeeded, it is recent,
-// and no change is known. If so, it sets FromCache, so that only a passive decision is based on it.
+// and no change is known. If so, it sets FromCache, so that the cycle reads the DCS before any action other than a
+// renewal.
 func (s *Store) ReuseLastRead() bool {
 	recent := s.HasRead && s.ReadErr == nil && s.host.Now()-s.ReadSentAt < maxReuseAge
 	if !recent || s.outdated || s.JustAcquired {
@@ -131,8 +133,8 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		return snap, 0, false
 	}
 	if s.cacheAllowed && s.HasRead && s.ReadErr == nil {
-		// Only passive decisions are based on the cache; see agent.Node.runCycle. If the lease is not renewed in time, the
-		// DCS is read.
+		// A cycle that uses the cache does nothing but renew the lease; see agent.Node.runCycle. A cache that has not
+		// been updated recently is ignored, and the DCS is read.
 		shown, age, up := s.Client.Cached()
 		if isCurrent := up && age < fresh; isCurrent && s.isUsableAsIs(shown) {
 			s.FromCache = true
@@ -168,7 +170,8 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	return snap, sent, true
 }
 
-// isUsableAsIs reports whether a snapshot from the watch cache needs none of the steps that follow a read.
+// isUsableAsIs reports whether a snapshot from the watch cache can be used without further DCS requests: its format is
+// supported, and it needs neither a repair nor the list of data members.
 func (s *Store) isUsableAsIs(snap dcs.Snapshot) bool {
 	return checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
@@ -238,7 +241,8 @@ func (s *Store) OnlyOwnRenewalSeen() bool { return s.onlyOwnRenewalSeen }
 // MarkAcquired records that this node has acquired the lease and knows the resulting DCS content.
 func (s *Store) MarkAcquired() { s.JustAcquired = true }
 
-// ForceRead records that there are events other than the echo of this node's own renewal.
+// ForceRead makes the next cycle refresh the DCS content, because there are events other than the watch event for this
+// node's own renewal.
 func (s *Store) ForceRead() { s.onlyOwnRenewalSeen = false }
 
 // ReadCluster reads and decodes the current content of the DCS. It does not change the result of the last read.
@@ -282,7 +286,7 @@ type Client interface {
 	Problems() []problem.Problem
 }
 
-// UnknownSuccessor is the result of successor while the DCS is unreachable.
+// UnknownSuccessor is the result of NextLeaseHolder while the DCS is unreachable.
 const UnknownSuccessor = "?"
 
 // NextLeaseHolder returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or

@@ -62,9 +62,9 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) 
 	return nil
 }
 
-// TriggerOrphanCleanup connects to a guard briefly, which makes it terminate what its predecessor left, before the
-// agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is not nil, it uses
-// that client instead and leaves it connected.
+// TriggerOrphanCleanup connects to a guard briefly, which makes it kill the PostgreSQL processes that a dead guard has
+// left, before the agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is
+// not nil, it uses that client instead and leaves it connected.
 func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client fence.Client) (busy bool) {
 	call, cancel := g.host.Within(ctx, CallTimeout)
 	defer cancel()
@@ -94,7 +94,7 @@ func (g *Guard) attach(runCtx context.Context, client fence.Client, onEvent func
 				g.writeTracker.RecordWritesStopped(g.host.Now())
 			}
 			if e.Kind == fence.EventGuardLost {
-				g.killUnguardedProcesses() // Do not wait for the loop, which may be blocked on the DCS.
+				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
 			}
 			g.inbox.Post(func() {
 				if g.generation == nth {

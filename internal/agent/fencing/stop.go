@@ -8,7 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// Timeouts of a shutdown. No step may wait indefinitely (hazard A5).
+// Timeouts of a shutdown. Every step has one, because a suspended postmaster or a hung disk ignores the request (hazard
+// A5).
 const (
 	immediateShutdownTimeout = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as in the guard's own escalation
 	FastShutdownTimeout      = 30 * time.Second       // when no other member waits for the shutdown

@@ -17,7 +17,7 @@ import (
 // rebuilt only if there are any.
 type Cache struct {
 	byMember           map[string]memberEvents // the values are immutable
-	ChangedSinceReport bool                    // since the last report
+	ChangedSinceReport bool                    // events have been added since LastReport was built
 	LastReport         forecast.History
 }
 

@@ -32,9 +32,9 @@ type fileRing struct {
 	dirtySince   time.Duration // time of the oldest unwritten event; 0 if there is none
 }
 
-// fileHeader is the first line of a file.
+// fileHeader is the first line of a file of the event log.
 type fileHeader struct {
-	Sequence        uint64    `json:"sequence"`                   // sequence number, starting at 1
+	Sequence        uint64    `json:"sequence"`                   // the file's sequence number, starting at 1
 	LastHeartbeatAt time.Time `json:"last_heartbeat_at,omitzero"` // last heartbeat; only in the current file
 	CleanExit       bool      `json:"clean_exit,omitempty"`       // the agent exited gracefully
 	recorderState
@@ -134,7 +134,7 @@ func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderStat
 	return j.disk.Save(ctx, eventsFile, now)
 }
 
-// logEntry is one line of the journal. A corrupt line has an empty What.
+// logEntry is one line of the journal. A corrupt line has an empty Kind.
 type logEntry struct {
 	events.Header
 	text []byte

@@ -13,11 +13,11 @@ import (
 type observedLeader struct {
 	name               string
 	epoch              uint64
-	timeline           wal.Timeline // of a Patroni member, which has no epochs
-	keyVersion         uint64       // of the key that the leader keeps updating
+	timeline           wal.Timeline // set only for a Patroni member, which has no epochs
+	keyVersion         uint64       // version of the key that the leader keeps updating
 	lastSeenAt         time.Time
 	livenessEvidence   string
-	lastGrantRequestAt time.Time // its last grant request, which does not imply that it accepted writes
+	lastGrantRequestAt time.Time // its last failsafe grant request, which does not imply that it accepted writes
 	lastDCSReadAt      time.Time // the last successful DCS read
 	// dcsOutageStart and dcsOutageEnd are the last read before and the first read after the latest DCS outage.
 	dcsOutageStart, dcsOutageEnd time.Time
@@ -32,7 +32,9 @@ func (r *recorder) trackLeader(m Cycle) {
 	member, ok := m.Cluster.Member(name)
 	isReleased := m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.StateReleased
 	if isReleased && r.lastLeader.epoch == m.LeaseRecord.Epoch && member.Pgregent != "" {
-		return // The leader key has outlived the lease. Without an epoch, it would be taken for that of a new Patroni leader.
+		// The leader key has outlived the released lease. Without an epoch, it would be mistaken for the key of a new
+		// Patroni leader.
+		return
 	}
 	now := observedLeader{name: name, keyVersion: member.Key.Version, livenessEvidence: "its member key",
 		lastDCSReadAt: m.wallTimeOf(m.Now - m.Store.SinceRead)}
@@ -50,10 +52,11 @@ func (r *recorder) trackLeader(m Cycle) {
 	}
 	if l := r.lastLeader; l.name != name || l.epoch != now.epoch || l.timeline != now.timeline {
 		now.dcsOutageStart, now.dcsOutageEnd = l.dcsOutageStart, l.dcsOutageEnd
-		r.lastLeader = now // The time of the write is unknown.
+		r.lastLeader = now // This leader is observed for the first time, so it is unknown when it last wrote its key.
 		return
 	}
-	if now.lastDCSReadAt.Sub(r.lastLeader.dcsOutageEnd) < long { // The write may be much older than the read.
+	if now.lastDCSReadAt.Sub(r.lastLeader.dcsOutageEnd) < long {
+		// Right after a DCS outage, the leader's write may be much older than this read.
 		at = r.lastLeader.dcsOutageStart
 	}
 	r.lastLeader.lastDCSReadAt = now.lastDCSReadAt

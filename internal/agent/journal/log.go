@@ -20,11 +20,11 @@ type Log struct {
 
 	recorder
 	fileRing
-	previousHeader  fileHeader    // as the previous run left it
+	previousHeader  fileHeader    // the file header as the previous run left it
 	gapEvent        events.Event  // describes a gap in the log; zero if there is none
 	lastHeartbeatAt time.Duration // when the heartbeat was last written
 	startRecorded   bool
-	lastWriteFailed bool // the last write failed
+	lastWriteFailed bool
 }
 
 // NewLog returns a Log. Call Open before recording events.
@@ -147,7 +147,7 @@ func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergenc
 // flush writes the log synchronously, waiting at most timeout.
 func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) {
 	if !d.host.Await(ctx, timeout, func() bool { return !d.saving }) {
-		return // The disk is stalled.
+		return // An earlier write has not returned, so the disk is stalled.
 	}
 	d.saving = true
 	defer func() { d.saving = false }()

@@ -26,10 +26,10 @@ type recorder struct {
 	takeover           takeover          // how the current lease was acquired
 	stopCause          *events.Event     // why the local server is about to be stopped
 	lastFollowsEvent   events.Event      // the last Follows event
-	pendingTransitions []writeTransition // not yet recorded
-	commitsWaitedAt    time.Time         // see recordCommitsResumed
+	pendingTransitions []writeTransition // changes of writability that are not recorded yet
+	commitsWaitedAt    time.Time         // when a new primary's commits were last seen waiting for a standby
 	noLeaderRecorded   bool              // the absence of a leader has been recorded
-	lastReason         policy.Reason     // of the last decision
+	lastReason         policy.Reason     // reason of the last decision
 	startupEpoch       uint64            // the epoch found in the DCS at startup
 	historyKeyVersion  uint64            // the version of the history key last processed
 	decisionCount      int               // decisions recorded since the last steady state
@@ -38,8 +38,9 @@ type recorder struct {
 // recorderState is the part of the recorder's state that survives a restart.
 type recorderState struct {
 	WritableEpoch uint64 `json:"writable_epoch,omitempty"` // the epoch in which this node accepts writes, or 0
-	WasLeader     bool   `json:"was_leader,omitempty"`     // it was the leader and has not followed another since
-	// Divergence describes what has happened since to WAL that the new leader lacks, or is nil.
+	WasLeader     bool   `json:"was_leader,omitempty"`     // this node was the leader and has not followed another since
+	// Divergence describes what became of this former leader's WAL that the new leader lacks. It is nil if nothing is
+	// known.
 	Divergence *events.Divergence `json:"divergence,omitempty"`
 	// WritableWALEnd is the end of the WAL when this node was last seen accepting writes.
 	WritableWALEnd wal.Position `json:"writable_wal_end,omitzero"`
@@ -55,7 +56,7 @@ type Cycle struct {
 	policy.Config
 	Decision             policy.Decision
 	EndedOperation       *api.Operation
-	LeaseRecord          lease.Record  // as last read; zero if there is none
+	LeaseRecord          lease.Record  // the lease record as last read; zero if there is none
 	LastReplayedCommitAt time.Time     // commit time of the last transaction replayed here
 	ExitReason           string        // why PostgreSQL exited, according to its log
 	PostmasterStart      time.Time     // start time of the postmaster
@@ -67,7 +68,7 @@ type Cycle struct {
 	UnreadySlots []string
 
 	// Log.RecordCycle fills in the remaining fields.
-	wallTime            time.Time // at View.Now
+	wallTime            time.Time // the wall-clock time of View.Now
 	writeTransitions    []writeTransition
 	hasObservationGap   bool      // the server was unobserved for a while since its last transition
 	previousHeartbeatAt time.Time // last heartbeat of the previous run
@@ -116,7 +117,8 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	}
 	r.trackLeader(m)
 	if isSteadyState(m.Decision.Reason) {
-		r.decisionCount, r.stopCause = 0, nil // The planned stop did not happen.
+		// Any planned stop has not happened, because the member is in a steady state.
+		r.decisionCount, r.stopCause = 0, nil
 	}
 	for _, a := range m.Decision.Actions {
 		r.trackAction(m, a)
@@ -141,8 +143,8 @@ func (r *recorder) emit(e events.Event) {
 }
 
 const (
-	maxDetailBytes       = 400 // of an event's Detail
-	maxRecordedDecisions = 8   // recorded between two steady states
+	maxDetailBytes       = 400 // limit of an event's Detail
+	maxRecordedDecisions = 8   // limit between two steady states
 )
 
 func roundSeconds(s events.Seconds) events.Seconds {
@@ -180,7 +182,8 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 		e.Since = m.previousHeartbeatAt
 		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
 			if e.Since = m.PostmasterStart; e.Timeline <= 1 {
-				e.At, e.Since = m.PostmasterStart, time.Time{} // It was never promoted.
+				// A server on timeline 1 was never promoted, so it has accepted writes since its start.
+				e.At, e.Since = m.PostmasterStart, time.Time{}
 			}
 		}
 		if at := promotedAt(m, events.Event{Other: r.memberName, Timeline: e.Timeline}); at.After(e.Since) {
@@ -227,7 +230,8 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 		e.Detail += ": " + m.ExitReason
 	}
 	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
-	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 { // Only the previous run saw it accept writes.
+	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
+		// Only the previous run of the agent saw the server accept writes.
 		e.Since, e.Reason, e.Detail = m.previousHeartbeatAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
 	r.WritableEpoch, r.stopCause = 0, nil
@@ -258,7 +262,8 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 		if r.acquisitionEvent != nil {
 			last := r.acquisitionEvent.Last
 			last.From = m.Server.Branch.End
-			if last.Member != r.memberName { // Otherwise the slots are not copies.
+			if last.Member != r.memberName {
+				// A leader that is promoted again has its own slots, not copies that could be unready.
 				last.UnreadySlots = m.UnreadySlots
 			}
 		}
@@ -277,7 +282,8 @@ func (r *recorder) trackAction(m Cycle, a policy.Action) {
 	}
 }
 
-// leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not announced its promotion yet.
+// leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not yet published the ID of its
+// promotion in the lease metadata.
 func leaderAwaitsPromotion(m Cycle) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
 	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, leader.Name)
@@ -303,7 +309,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 			return // The leader's new timeline has not arrived here yet.
 		}
 		if leaderAwaitsPromotion(m) {
-			return // Streaming from it does not show that it accepts writes.
+			return // Streaming from the leader does not show that it accepts writes.
 		}
 		if f := r.lastFollowsEvent; !r.noLeaderRecorded && !r.WasLeader && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
 			return
@@ -345,7 +351,7 @@ func (r *recorder) recordPromotions(m Cycle) {
 	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
 	for i, l := range lines {
 		at, err := time.Parse(time.RFC3339Nano, l.At)
-		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
+		filled := i+1 < len(lines) && lines[i+1].At == l.At // the next leader added this entry later, with its own time
 		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
 			r.LastHistoryEntryAt = at
 			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: events.Promoted,

@@ -15,7 +15,7 @@ import (
 // Tracer splits the time between two steady states into phases, from the reasons of decisions and the steps of tasks.
 // It affects no decision.
 type Tracer struct {
-	monotonicNow func() time.Duration // monotonic
+	monotonicNow func() time.Duration
 	wallNow      func() time.Time
 
 	previousSteadyReason policy.Reason // the previous steady state; empty after the agent's start
@@ -25,10 +25,10 @@ type Tracer struct {
 	currentPhase         string
 	phaseStartedAt       time.Duration
 	phases               []api.Phase
-	seenPhases           map[string]bool // reasons and steps
+	seenPhases           map[string]bool // the reasons and steps seen in this operation
 
 	// The next fields are shared with Report, so they are replaced and never modified.
-	Operations []api.Operation // the most recent, oldest first
+	Operations []api.Operation // the most recent operations, oldest first
 	// Histograms holds the durations of operations and phases, by metric name with labels.
 	Histograms map[string]api.Histogram
 }
@@ -38,7 +38,7 @@ func NewTracer(host sched.Host) *Tracer { return &Tracer{monotonicNow: host.Now,
 
 const (
 	maxOperations = 50
-	maxPhases     = 200 // per operation; the rest is merged into a phase "more"
+	maxPhases     = 200 // limit per operation; the rest is merged into a phase "more"
 )
 
 // isSteadyState reports whether a decision with reason r ends an operation.

@@ -15,7 +15,7 @@ type WriteTracker struct {
 	confirmedAt        time.Duration // when acceptsWrites was last confirmed
 	hasObservationGap  bool
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
-	watchedUntil       time.Duration     // see BeginWatch; 0 if there is no watch
+	watchedUntil       time.Duration     // until when a watch on the processes replaces polling; 0 if there is none
 	pendingTransitions []writeTransition // not yet drained, oldest first
 }
 
@@ -50,7 +50,7 @@ func (s *WriteTracker) RecordObservation(begun time.Duration, seen postgres.Stat
 	down := errors.Is(seen.Err, postgres.ErrNotRunning) || errors.Is(seen.Err, postgres.ErrStarting)
 	writes := seen.Responding && seen.Role == postgres.RolePrimary
 	switch {
-	// It may be older than the known state.
+	// Ignore an observation that is older than the known state, or that shows neither a response nor a stopped server.
 	case begun < s.confirmedAt || begun == s.confirmedAt && s.stateKnown || !seen.Responding && !down:
 	case !writes:
 		s.RecordWritesStopped(begun)
@@ -61,12 +61,12 @@ func (s *WriteTracker) RecordObservation(begun time.Duration, seen postgres.Stat
 	}
 }
 
-// BeginWatch records that the server is not polled, because the exit of its processes is reported immediately. The
-// last observation stays valid until EndWatch. If that is called after the given time, the agent was stalled and the
-// watch proves nothing.
+// BeginWatch records that the server is not polled, because the exit of its processes is reported immediately. The last
+// observation stays valid until EndWatch. If EndWatch is called later than until, the agent was stalled, and the watch
+// does not prove that the server kept running.
 func (s *WriteTracker) BeginWatch(until time.Duration) { s.watchedUntil = until + watchLatency }
 
-// EndWatch ends what BeginWatch began. It does nothing if there is no watch.
+// EndWatch records that polling resumes. It does nothing without a preceding BeginWatch.
 func (s *WriteTracker) EndWatch(now time.Duration) {
 	if now <= s.watchedUntil && s.stopRequestedAt == 0 {
 		s.confirmedAt = max(s.confirmedAt, now-watchLatency)

@@ -9,21 +9,25 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// confirmation tracks whether this process knows that the DCS has the newest lease record (rule R17).
+// confirmation tracks whether this process knows that the lease record in the DCS is the newest. After a restore of the
+// DCS, the record may be older than that of a leader that is still running, so an unconfirmed record is not acquired at
+// once (rule R17).
 type confirmation struct {
 	hasRead       bool
-	observed      bool          // this process has seen a member write the record
-	agreed        bool          // every member has confirmed this version of the record
-	holderStopped bool          // their responses also show that its holder is not running on failsafe grants
-	doubtSince    time.Duration // the DCS may have been set back until this time
+	observed      bool          // this process has seen a member write the lease record
+	agreed        bool          // every member has confirmed this version of the lease record
+	holderStopped bool          // the members' responses also show that the holder is not running on failsafe grants
+	doubtSince    time.Duration // the DCS may have been restored at any time up to this one
 	lastReadAt    time.Duration // when the last read arrived
-	recordVersion dcs.Version   // of the record in the last read
+	recordVersion dcs.Version   // version of the lease record in the last read
 }
 
-// ConfirmRecordCurrent takes in the record that was just observed, and reports whether a member was seen to write it.
+// ConfirmRecordCurrent processes the lease record that was just read. It reports whether this process has seen a member
+// write the record, which proves that it is not left over from a restore of the DCS.
 //
-// A process that has not read the DCS for a ttl may have missed a change of leader and a restore, so it starts over.
-// It does not if no other member has written the record and failsafe mode is off: an ordinary DCS outage ends so.
+// A process that has not read the DCS for a ttl may have missed a change of leader and a restore, so the record counts
+// as unconfirmed again. The exception is the end of an ordinary DCS outage: no other member has written the record, and
+// failsafe mode is off.
 func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	c := &l.confirmation
 	now := l.host.Now()
@@ -35,7 +39,7 @@ func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	wasLost := !valid || record.IsRestored()
 	isEmpty := !valid && !l.store.Initialize.Valid()
 	switch {
-	case l.HoldsLease() && !wasLost, l.store.HasPatroniLeader(): // A Patroni leader never writes the record.
+	case l.HoldsLease() && !wasLost, l.store.HasPatroniLeader(): // A Patroni leader never writes the lease record.
 		*c = confirmation{observed: true}
 	case !c.hasRead, interrupted, changed && wasLost, c.observed && isEmpty:
 		*c = confirmation{doubtSince: now}
@@ -48,8 +52,9 @@ func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	return c.observed
 }
 
-// Confirm evaluates rule R17 with the members' responses in v, and passes the result to the lease. v.Lease and v.Failsafe
-// are outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data, and has
+// Confirm determines from the members' responses in v whether the lease record in the DCS is the newest, and passes the
+// result to the lease (rule R17). It returns the zero Doubt if the record is confirmed. v.Lease and v.Failsafe are
+// outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data, and has
 // thereby chosen it over that of the other members.
 func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
 	c, known := &l.confirmation, l.store.Tracker
@@ -57,7 +62,9 @@ func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
 	isEmpty := !v.Lease.Present && !v.Cluster.Initialize.Valid()
 	isNewSystem := dataReplaced && !known.MatchesSystemID(v.Server.SystemID)
 	doubt := policy.Doubt{Why: "this node has no saved state", StateLost: isEmpty && !dataReplaced}
-	if record.IsRestored() { // Members of the old version write their copy back when an upgrade deletes the keys.
+	if record.IsRestored() {
+		// When an upgrade tool deletes the DCS keys, members of the old version write them back. That must not block
+		// the upgraded member.
 		doubt.StateLost = !isNewSystem
 	}
 	objections, members := policy.Objections(v, slices.Concat(known.Members, record.Members), v.Now-c.doubtSince)
@@ -77,7 +84,9 @@ func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
 	}
 
 	hasExpired := v.Lease.Held && !v.Lease.Unreleased && v.Lease.VersionAge >= v.Lease.TTL
-	if !hasExpired { // Otherwise rule R4b has waited already.
+	if !hasExpired {
+		// An unconfirmed record is acquired only after a ttl. For an expired lease, that wait is already over (rule
+		// R4b).
 		doubt.Remaining = max(c.doubtSince+max(l.config.TTL, v.Lease.TTL)-v.Now, 0)
 	}
 	isNewCluster := isEmpty && (!known.MembersComplete || isNewSystem)

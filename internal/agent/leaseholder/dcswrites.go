@@ -81,8 +81,8 @@ func (w *dcsWrites) oldestFailure() (oldest writeFailure) {
 	return oldest
 }
 
-// ReportDCSWriteFailures sets or clears the problem. The problem is part of the member key, so that the key is written
-// in every HA cycle while it lasts, and the first write that succeeds clears it.
+// ReportDCSWriteFailures raises or clears the problem that the DCS rejects this member's writes. The problem is part of
+// the member key, so the key is written in every HA cycle while it lasts, and the first write that succeeds clears it.
 func (l *Holder) ReportDCSWriteFailures() {
 	_, isLeader := l.LatestEpoch()
 	switch {

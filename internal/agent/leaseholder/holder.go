@@ -44,7 +44,7 @@ type Holder struct {
 	metadataErr        error
 	acquireBackoff     backoff
 	dcsWrites          dcsWrites
-	resumedAPIURLs     map[string]string // see APIURLs
+	resumedAPIURLs     map[string]string // the members' API addresses as the previous agent knew them; see APIURLs
 
 	confirmation           confirmation
 	resumedWithoutDeadline bool // see ResumedPausedEpoch
@@ -66,7 +66,8 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, guar
 // Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
 const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 
-// Reset creates the lease state under the guard's nonce. A new guard is a new identity (rule R11).
+// Reset rebuilds the lease state from the guard's epoch, deadline and nonce, a random ID of the guard process. The
+// lease belongs to that nonce, so a new guard is a new holder even under the same member name (rule R11).
 func (l *Holder) Reset() {
 	st := l.guard.State
 	l.Lease = lease.NewLease(lease.Identity{
@@ -80,8 +81,9 @@ func (l *Holder) Reset() {
 }
 
 // ResumedPausedEpoch reports whether the guard had an open epoch without a deadline when this agent connected. This
-// member's last record was then paused and could not expire. A saved file would not prove that, because it can miss the
-// end of a pause; the guard receives a deadline before the record does (R10).
+// member's last lease record was then marked as paused, so it cannot have expired. A saved file would not prove that,
+// because it can miss the end of a pause. The guard cannot: it receives a deadline before the mark is removed (rule
+// R10).
 func (l *Holder) ResumedPausedEpoch() bool { return l.resumedWithoutDeadline }
 
 func (l *Holder) guardHasNoDeadline() bool {
@@ -122,13 +124,14 @@ func (l *Holder) Metadata() (cluster.LeaseMetadata, bool) {
 	if !bytes.Equal(l.rawMetadata, r.Metadata) || l.rawMetadata == nil {
 		l.rawMetadata = r.Metadata
 		l.parsedMetadata, l.metadataErr = cluster.ParseLeaseMetadata(r.Metadata)
-		l.parsedMetadata.Promotions = slices.Clip(l.parsedMetadata.Promotions) // Callers append to it.
+		// Callers append to the slice, which must not change the cached copy.
+		l.parsedMetadata.Promotions = slices.Clip(l.parsedMetadata.Promotions)
 	}
 	return l.parsedMetadata, l.metadataErr == nil
 }
 
-// IsNewCluster reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about
-// to initialize it.
+// IsNewCluster reports whether the cluster is uninitialized, or this node is about to initialize it. The first lease of
+// such a cluster can be acquired without waiting for a ttl (rule R4d).
 func (l *Holder) IsNewCluster() bool {
 	i := l.store.Initialize
 	if !i.Present {
@@ -137,9 +140,9 @@ func (l *Holder) IsNewCluster() bool {
 	return l.store.HasRead && i.SystemID == "" && i.Session != "" && i.Session == l.SessionID()
 }
 
-// HasNoDeadline reports whether the guard has no deadline and the record says so (lease.Record.Paused), so that the
-// lease does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS
-// outage at that moment does not stop the primary.
+// HasNoDeadline reports whether the guard has no deadline and the lease record is marked as paused
+// (lease.Record.Paused), so that the lease does not expire for other members. This lasts beyond the end of a pause
+// until a renewal succeeds, so a DCS outage at that moment does not stop the primary.
 func (l *Holder) HasNoDeadline() bool {
 	r, _, ok, _ := l.Record()
 	return ok && r.Paused && l.guardHasNoDeadline()
@@ -147,7 +150,7 @@ func (l *Holder) HasNoDeadline() bool {
 
 // GuardTerm describes the open epoch to the guard, with a deadline that counts from sent.
 func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
-	// This matches the policy while a changed ttl has not yet reached the record.
+	// Use the lower ttl, as the policy does, while a changed ttl has not yet been written to the lease record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
 	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
@@ -163,7 +166,7 @@ func (l *Holder) ExtendGuardDeadline(ctx context.Context, deadline, sent time.Du
 	return l.SetGuardDeadline(ctx, deadline, sent)
 }
 
-// SetGuardDeadline passes a deadline to the guard, whatever the record says.
+// SetGuardDeadline passes a deadline to the guard, even if the lease record is marked as paused.
 func (l *Holder) SetGuardDeadline(ctx context.Context, deadline, sent time.Duration) error {
 	if err := l.guard.SetDeadline(ctx, l.GuardTerm(deadline, sent)); err != nil {
 		return fmt.Errorf("extend the guard's deadline: %w", err)
@@ -186,7 +189,7 @@ func (l *Holder) DCSCallTimeout() time.Duration {
 	if _, open := l.LatestEpoch(); open && !l.config.Pause && !l.HasNoDeadline() {
 		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
-			// Leave time to request failsafe grants if this call times out (R12).
+			// Leave time to request failsafe grants if this call times out, or the primary would be fenced (rule R12).
 			left = max(left-component.PeerTimeout, left/2)
 			if l.store.ReadErr != nil {
 				limit = min(limit, time.Second)
@@ -206,7 +209,7 @@ func (l *Holder) Commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// CommitWithResult is like commit but also returns the result.
+// CommitWithResult is like Commit but also returns the result.
 func (l *Holder) CommitWithResult(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	limit := l.DCSCallTimeout()
 	if limit <= 0 {
@@ -237,8 +240,9 @@ func (l *Holder) CanShortenLease() bool {
 	return !l.HasNoDeadline() && l.lastCommitDuration <= PausedClientsTTL/20
 }
 
-// RenewSession opens or renews the session that owns this member's keys. Its ttl is never shorter than the lease
-// record's (rule R1), so it is raised before the record's and lowered after it.
+// RenewSession opens or renews the session that owns this member's keys. If the session expired before the lease, the
+// leader key would disappear and a Patroni member could be promoted. The session's ttl is therefore raised before the
+// lease record's and lowered after it (rule R1).
 func (l *Holder) RenewSession(ctx context.Context) (err error) {
 	defer func() { l.dcsWrites.sessionFailures.record(err, l.host.Now()) }()
 	call, cancel := l.host.Within(ctx, max(l.DCSCallTimeout(), time.Millisecond))
@@ -262,7 +266,8 @@ func (l *Holder) RenewSession(ctx context.Context) (err error) {
 	s, err := l.store.OpenSession(call, ttl)
 	if err != nil {
 		if old := l.session; old != nil && old.TTL() < ttl && old.Renew(call) == nil {
-			l.sessionRenewedAt = sent // The DCS rejects the higher ttl, so the record keeps the session's ttl.
+			// The DCS rejects the higher ttl, so the lease record keeps that of the old session.
+			l.sessionRenewedAt = sent
 			return nil
 		}
 		return fmt.Errorf("open DCS session: %w", err)
@@ -323,7 +328,8 @@ func (l *Holder) supportedTTL() time.Duration {
 	return ttl
 }
 
-// LeaseRecordTTL returns the ttl for the lease record, which never exceeds the session's (rule R1).
+// LeaseRecordTTL returns the ttl for the lease record. It never exceeds the session's, so that the leader key cannot
+// expire before the lease (rule R1).
 func (l *Holder) LeaseRecordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
 
 // SessionRenewalDue reports whether the session must be opened, renewed, or replaced by one with another ttl.

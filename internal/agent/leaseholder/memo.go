@@ -10,7 +10,8 @@ import (
 	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// guardMemo is the content of fence.Term.Memo, with which a restarted agent resumes failsafe mode without the DCS.
+// guardMemo is the state that an agent leaves with its guard, in fence.Term.Memo. An agent that restarts during a DCS
+// outage uses it to request failsafe grants.
 type guardMemo struct {
 	lease.Memo
 	APIURLs map[string]string `json:"api_urls"`
@@ -36,7 +37,8 @@ func (l *Holder) APIURLs() map[string]string {
 	return urls
 }
 
-// UpdateGuardMemo passes the current memo to the guard, and leaves the deadline unchanged.
+// UpdateGuardMemo gives the guard the failsafe state that a restarted agent would need. It leaves the deadline
+// unchanged.
 func (l *Holder) UpdateGuardMemo(ctx context.Context) error {
 	if err := l.guard.SetDeadline(ctx, fence.Term{Epoch: l.Epoch(), Memo: l.encodeMemo(), MemoOnly: true}); err != nil {
 		return fmt.Errorf("pass the failsafe member list to the guard: %w", err)
@@ -49,11 +51,13 @@ func (l *Holder) encodeMemo() string {
 	if !ok {
 		return ""
 	}
-	b, _ := memoFormat.Marshal(guardMemo{m, l.APIURLs()}) // Without a memo, the next agent only requests no grants.
+	// If encoding fails, a restarted agent merely requests no grants, which is safe.
+	b, _ := memoFormat.Marshal(guardMemo{m, l.APIURLs()})
 	return string(b)
 }
 
-// resumeFromGuardMemo restores the previous agent's memo. An epoch without a deadline needs no grants.
+// resumeFromGuardMemo restores the failsafe state that the previous agent left with the guard. It skips an epoch
+// without a deadline, which needs no grants.
 func (l *Holder) resumeFromGuardMemo() {
 	var m guardMemo
 	if !l.guardHasNoDeadline() && memoFormat.Unmarshal([]byte(l.guard.Memo), &m) == nil {

@@ -9,9 +9,10 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// While the leader's own heartbeats arrive on time, a standby sends none. As soon as one is overdue, it sends requests
-// to the agent and to PostgreSQL as if there were no stream, counting from the last heartbeat. The stream therefore
-// changes what a healthy cluster costs, but not when its leader counts as failed.
+// The leader pushes heartbeats to each standby over a stream. While they arrive on time, the standby sends no requests.
+// As soon as one is overdue, the standby polls the leader's agent and PostgreSQL, and counts the silence from the last
+// heartbeat. The stream therefore lowers the cost of a healthy cluster, but does not change when its leader counts as
+// failed.
 
 // HeartbeatWatcher is an optional part of a Client. *rest.Client implements it.
 type HeartbeatWatcher interface {

@@ -82,7 +82,7 @@ func (p *Poller) checkNameConflict(ctx context.Context, c cluster.Cluster) error
 		return nil // There is no response, or it comes from another member.
 	}
 	if own := s.Pgregent; own != nil && (own.Instance == p.self.Instance || own.Instance == "") {
-		return nil // It is this node, or a stopped one whose process still serves the API.
+		return nil // The response comes from this node, or from a stopped one whose process still serves the API.
 	}
 	return fmt.Errorf("ha: %w: %q responds at %s; rename this node or stop the other one", ErrNameTaken,
 		p.self.Name, m.APIURL)

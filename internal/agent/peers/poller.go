@@ -108,7 +108,7 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 	for _, m := range p.knownMembers() {
 		switch {
 		case m.Name == p.self.Name:
-		case m.Name == suspect: // Its heartbeat has just failed, so do not wait for it.
+		case m.Name == suspect: // The leader's heartbeat has just failed, so do not wait for it.
 			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
 		case urgent && p.responses[m.Name].err != nil, p.isNonVoterInSite(m, leader.Site):
@@ -211,8 +211,8 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 	return nil
 }
 
-// CurrentStamp returns the stamp of the lease record, or zero if there is none. During a DCS outage, that is the newest
-// renewal of the same holder that any member reports.
+// CurrentStamp returns the epoch and counter of the lease record, or zero if there is no record. During a DCS outage,
+// it returns those of the holder's newest renewal that any member reports.
 func (p *Poller) CurrentStamp() lease.Stamp {
 	record, _, _, _ := p.lease.Record()
 	stamp := record.Stamp()
@@ -227,7 +227,8 @@ func (p *Poller) CurrentStamp() lease.Stamp {
 	return stamp
 }
 
-// hasDisconnected reports whether a response says that its member has disconnected from the holder of the current record.
+// hasDisconnected reports whether a response says that its member has disconnected from the holder of the current lease
+// record.
 func (p *Poller) hasDisconnected(a response) bool {
 	if g, current := a.status.Pgregent, p.CurrentStamp(); g != nil && current.Epoch != 0 {
 		return g.DisconnectedFrom == current
@@ -269,7 +270,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == "",
 			Connected: p.server.IsStreamingTo(m.Name)}
 		if m.APIURL == "" {
-			one.Polled = true // It cannot be polled, so the election does not wait for it.
+			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
@@ -286,7 +287,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 // Client is a client for the other members' REST API. *rest.Client implements it. If the value also has the Events
 // method of rest.Client, Node.Overview includes the other members' events.
 type Client interface {
-	// Post sends a failsafe grant or vote request to a member (lease rules R12, R13).
+	// Post sends a failsafe grant or vote request to a member.
 	failsaferpc.Poster
 	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
 	Status(ctx context.Context, apiURL string) (api.Status, error)

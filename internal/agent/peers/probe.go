@@ -22,7 +22,8 @@ type probeResult struct {
 	timelineInfo postgres.TimelineInfo
 	err          error
 	attempted    bool
-	// localAheadOfPrimary is policy.Line.Ahead.
+	// localAheadOfPrimary reports whether the local WAL extends past the end of the probed primary's, on the same
+	// timeline.
 	localAheadOfPrimary bool
 }
 
@@ -43,16 +44,17 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	from, err := p.config.SourceFor(member)
 	switch {
 	case err == nil && member == cluster.RemotePrimary:
-		from.Host = p.config.Remote.Host // all of its hosts
+		from.Host = p.config.Remote.Host // Probe all hosts of the remote cluster, not only the one that is followed.
 	case member == cluster.RemotePrimary && p.server.UpstreamMember() == policy.UnknownUpstream:
-		// It was just removed from the configuration.
+		// standby_cluster was just removed from the configuration, so probe the host that the server still follows.
 		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
 	case err != nil:
 		return
 	}
 	limit := component.ProbeTimeout
 	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
-		// A new leader is flooded with connections, and a retry queues again.
+		// Double the timeout after a probe has timed out. A new leader is flooded with connections, and a retry would
+		// wait just as long.
 		limit = min(2*p.lastProbe.timeout, 8*component.ProbeTimeout)
 	}
 	sent := p.host.Now()

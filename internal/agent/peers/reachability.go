@@ -58,7 +58,7 @@ type pollResult struct {
 }
 
 const (
-	firstPollDelay        = time.Minute      // for a new member, whose API may start late
+	firstPollDelay        = time.Minute      // before the first poll of a new member, whose API may start late
 	reachPollInterval     = 5 * time.Minute  // after a success
 	reachRetryInterval    = 10 * time.Second // after a failure
 	reachFailureThreshold = 2                // one failure may just be a restart
@@ -85,7 +85,7 @@ func (r *Reachability) Reconcile(ctx context.Context) {
 	r.host.Go(func() {
 		got := r.peers.Poll(ctx, due)
 		before := r.UnreachableMembers()
-		r.recordResults(due, got, now) // No cycle relies on this, so it need not run in the loop.
+		r.recordResults(due, got, now) // No cycle relies on these results, so they need not be recorded in the loop.
 		if !maps.Equal(before, r.UnreachableMembers()) {
 			r.inbox.WakeLoop()
 		}

@@ -20,8 +20,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Revocation is a replica's part in replacing a leader before its lease expires (lease rule R15). It monitors the
-// leader's machine and tracks which leader the replica has disconnected from.
+// Revocation is a standby's part in an early failover. Once enough synchronous standbys have disconnected from an
+// unreachable leader, it cannot acknowledge commits, and is replaced before its lease expires (rule R15). Revocation
+// monitors the leader's machine and records which leader this standby has disconnected from.
 type Revocation struct {
 	host              sched.Host
 	log               *slog.Logger
@@ -40,10 +41,10 @@ type Revocation struct {
 	agentHeartbeat    heartbeat
 	postgresHeartbeat heartbeat
 	stream            heartbeatStream
-	nextEarlyCycleAt  time.Duration // see requestEarlyCycle
+	nextEarlyCycleAt  time.Duration // limits how often an overdue heartbeat starts an HA cycle
 
-	DisconnectedFrom lease.Stamp   // the record whose holder it no longer streams from
-	disconnectedAt   time.Duration // streaming had stopped by this time
+	DisconnectedFrom lease.Stamp   // the lease record whose holder this standby no longer streams from
+	disconnectedAt   time.Duration // the WAL receiver had stopped by this time
 }
 
 // NewRevocation returns a Revocation. It sends no heartbeats until MonitorLeader runs.
@@ -66,7 +67,7 @@ func NewRevocation(env component.Env, store *dcsstate.Store, config *settings.Co
 // Heartbeat timing.
 const (
 	heartbeatPollInterval = api.HeartbeatInterval         // between two heartbeats
-	heartbeatOverdueAfter = heartbeatPollInterval * 3 / 2 // since the last one
+	heartbeatOverdueAfter = heartbeatPollInterval * 3 / 2 // time since the last heartbeat at which the next is overdue
 	overdueCheckInterval  = 50 * time.Millisecond         // between two checks while a response is overdue
 	heartbeatTimeout      = time.Second
 	// minUnreachableTime is the least time without a response after which the leader's machine counts as failed. It
@@ -75,7 +76,7 @@ const (
 	minUnreachableTime     = 600 * time.Millisecond
 	responseTimeMultiplier = 3
 	minRefusedTime         = 300 * time.Millisecond
-	slowestResponseDecay   = 0.99 // with each response
+	slowestResponseDecay   = 0.99 // factor applied to slowestResponse with each response
 	// An agent that has not responded for agentDownAfter is down or serves no REST API. Its PostgreSQL is then polled only
 	// every postgresPollInterval, because each poll costs it a process.
 	agentDownAfter       = 3 * time.Second
@@ -144,8 +145,8 @@ func (r *Revocation) MonitorLeader(ctx context.Context) {
 }
 
 // requestEarlyCycle starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost with
-// the leader, and the cycle's read then moves to another one while the leader's tolerance is still running. It does so
-// once per interruption, and at most once per loop_wait.
+// the leader, and the cycle's read then moves to another one before the leader counts as failed. It does so once per
+// interruption, and at most once per loop_wait.
 func (r *Revocation) requestEarlyCycle() {
 	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
 		r.nextEarlyCycleAt = r.host.Now() + r.config.LoopWait
@@ -200,8 +201,8 @@ func (r *Revocation) publishReachability() (changed bool) {
 // LeaderUnreachable reports whether this replica monitors the leader's machine and considers it failed.
 func (r *Revocation) LeaderUnreachable() bool { return r.monitoring && r.leaderUnreachableFor() > 0 }
 
-// leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the
-// tolerance.
+// leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is too short to count
+// as a failure.
 func (r *Revocation) leaderUnreachableFor() time.Duration {
 	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name || r.stream.onTime {
 		return 0
@@ -219,11 +220,12 @@ func (r *Revocation) leaderUnreachableFor() time.Duration {
 // ApplyToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
 func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
-	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
-	// disconnected forever.
+	// The lease of a paused cluster never expires, and its holder may never renew it. A standby that disconnected from
+	// that holder could stay disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
 	isObserved := r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
-	// The stamp alone does not show that a disconnection has ended, because a Patroni leader does not change the record.
+	// An unchanged lease record does not prove that this standby is still disconnected, because a Patroni leader never
+	// changes the record.
 	streamsAgain := isObserved && v.Server.Streaming
 	if streamsAgain || r.DisconnectedFrom != r.peers.CurrentStamp() {
 		r.DisconnectedFrom = lease.Stamp{}

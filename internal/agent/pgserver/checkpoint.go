@@ -52,7 +52,7 @@ func (s *Server) CheckpointUntilShort(ctx context.Context, limit time.Duration, 
 }
 
 // CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
-// (hazard B11). With postpone set, it only notices a checkpoint that PostgreSQL has made by itself.
+// (hazard B11). If postpone is set, it starts none and only notices a checkpoint that PostgreSQL has made by itself.
 func (s *Server) CheckpointAfterPromotion(ctx context.Context, postpone bool) {
 	if s.PromotionCheckpointDone || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
 		return

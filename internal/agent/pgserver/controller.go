@@ -41,7 +41,7 @@ type Controller struct {
 
 	// pendingUpstream is the upstream that was last configured, until an observation shows it; see ExpectedUpstream.
 	pendingUpstream *string
-	lastUpstream    policy.Upstream // see LastUpstream
+	lastUpstream    policy.Upstream // the upstream last configured or observed
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
@@ -137,8 +137,8 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 
 // ExpectedUpstream returns the upstream that a change of settings has to preserve, given the observed one.
 //
-// Safety: the observation may predate the last change of the upstream. Writing it back would reconnect a replica that
-// was just disconnected, without a comparison of its WAL with the upstream's (invariant I10).
+// Safety: the observation may predate the last change of the upstream. Configuring the observed upstream again would
+// reconnect a replica that was just disconnected, without a comparison of its WAL with the upstream's (invariant I10).
 func (p *Controller) ExpectedUpstream(observed policy.Upstream) string {
 	if p.pendingUpstream != nil && !observed.Is(*p.pendingUpstream) {
 		return *p.pendingUpstream

@@ -9,16 +9,17 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// While the cluster is steady, the changes that polling between two HA cycles would find all end a process: the agent's
-// session, the WAL receiver or a WAL sender. The observer then waits for such an exit instead of polling, which costs
-// nothing. The guard reports a manual promotion. A server that hangs is found by the next HA cycle.
+// While the cluster is steady, every change that polling between two HA cycles could find involves the exit of a
+// process: the agent's session, the WAL receiver or a WAL sender. The observer then waits for such an exit instead of
+// polling, which costs nothing. The guard reports a manual promotion, and the next HA cycle finds a server that hangs.
 
-// steadyAfter is how long nothing must change before the watch replaces polling.
+// steadyAfter is how long the server must be unchanged before the observer stops polling and waits for a process to
+// exit.
 const steadyAfter = 10 * time.Second
 
 // exitWatch is the state of the watch on the server's processes.
 type exitWatch struct {
-	loopIsIdle  bool               // see SetLoopIdle
+	loopIsIdle  bool               // the last HA cycle had nothing to do or to wait for
 	steadySince time.Duration      // when polling last resumed, or had a reason to continue
 	cancel      context.CancelFunc // ends the watch; nil while the server is polled
 }
@@ -66,7 +67,8 @@ func (s *Server) updateWatch(ctx context.Context, previous, seen postgres.Status
 	})
 }
 
-// isSteady reports whether nothing is expected to connect. Only polling notices a new connection.
+// isSteady reports whether no replication connection is expected to be opened. Waiting for a process to exit would not
+// notice one, so the observer must poll otherwise.
 func (s *Server) isSteady(seen postgres.Status) bool {
 	switch {
 	case !s.watch.loopIsIdle || !seen.Responding:

@@ -13,7 +13,7 @@ const minRateInterval = time.Second
 // receiveRate measures how fast a standby receives WAL.
 type receiveRate struct {
 	sampledAt      time.Duration
-	received       wal.LSN // at sampledAt; 0 if the server was not streaming
+	received       wal.LSN // the receive position at sampledAt; 0 if the server was not streaming
 	bytesPerSecond int64
 }
 

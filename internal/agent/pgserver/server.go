@@ -41,8 +41,8 @@ type Server struct {
 	// StandbyLostAt is when a streaming standby last disconnected, or 0.
 	StandbyLostAt time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
-	// upstream may have different WAL at the same positions since. ReconnectedUnverified reports whether the receiver has
-	// then reconnected by itself.
+	// upstream may since have been rewound, and have different WAL at the same positions. ReconnectedUnverified reports
+	// whether the receiver has then reconnected by itself.
 	UpstreamLost, ReconnectedUnverified bool
 	loopStall                           loopStall
 	receiveRate                         receiveRate
@@ -54,10 +54,10 @@ type Server struct {
 	exitExpected     bool            // the postmaster is expected to exit
 	stoppingPID      int             // PID of the postmaster that a restart is stopping
 	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
-	LastCrashSignal  int             // that caused the last crash, or 0
-	lastPrimary      policy.Crash    // see trackPrimary
+	LastCrashSignal  int             // the signal that caused the last crash, or 0
+	lastPrimary      policy.Crash    // what was last observed of the primary, in case it crashes
 	recovery         *recovery       // see TrackRecovery; nil if none is tracked
-	noProcessSince   time.Duration   // see TrackProcesses; 0 while a process may be running
+	noProcessSince   time.Duration   // since when no server process is left; 0 while one may be running
 	leaderSince      time.Duration   // when this node last acquired the lease
 	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
 
@@ -222,7 +222,7 @@ func describeDiskProblem(d postgres.Disk, before bool) string {
 
 // Timing of observations.
 const (
-	observeTimeout = 3 * time.Second // one observation of PostgreSQL
+	observeTimeout = 3 * time.Second // limits one observation of PostgreSQL
 	// cycleObservationWait is how long a cycle waits for the observation that it requested. A hung server causes this
 	// delay only once.
 	cycleObservationWait = 100 * time.Millisecond
@@ -237,7 +237,7 @@ type observer struct {
 	refreshRequested bool // a new observation has been requested
 	lastStatus       postgres.Status
 	lastStartedAt    time.Duration // start of the observation that produced lastStatus
-	lastSeq          uint64        // its sequence number
+	lastSeq          uint64        // sequence number of that observation
 	// requestedAt and requestedSeq are the start and number of the last requested observation. A cycle that requested
 	// one does not accept a periodic observation, which may use cached data.
 	requestedAt     time.Duration

@@ -42,8 +42,8 @@ func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.Sh
 
 // Limits of a fast shutdown for which no timeout is configured.
 const (
-	shutdownStallTimeout = 30 * time.Second // without any progress
-	maxShutdownDuration  = time.Hour        // whatever its progress
+	shutdownStallTimeout = 30 * time.Second // limit of the time without any progress
+	maxShutdownDuration  = time.Hour        // limit of the total time, whatever the progress
 )
 
 // SuperviseShutdown removes what delays a fast shutdown, in the background, and returns a context that ends when the

@@ -18,7 +18,7 @@ type loopStall struct {
 	receiverDownAt time.Duration
 
 	awaitingDCSRead bool          // no read of the DCS has been sent since the stall ended
-	endedAt         time.Duration // when it ended
+	endedAt         time.Duration // when the stall ended
 }
 
 // maxReactionTime is how long the loop may take to notice a disconnected WAL receiver. A later cycle may find that it has
@@ -47,8 +47,9 @@ func (s *Server) TrackLoopStall() {
 	st.receiverDownAt = 0
 }
 
-// CheckLineageAfterStall takes in a read of the DCS that was sent at the given time. If the upstream may have
-// replaced its WAL during a stall, the replica has to compare its WAL with its upstream's again (invariant I10).
+// CheckLineageAfterStall processes a DCS read that was sent at the given time. If the upstream may have replaced its
+// WAL while the HA loop was stalled, the replica must compare its WAL with the upstream's again. It could otherwise
+// stream WAL that does not continue its own (invariant I10).
 func (s *Server) CheckLineageAfterStall(sent time.Duration, walReplaced bool) {
 	s.TrackLoopStall()
 	st := &s.loopStall

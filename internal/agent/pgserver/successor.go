@@ -104,8 +104,8 @@ const candidateReceiveTimeout = 5 * time.Second
 // AwaitCandidateFlush waits until the target has flushed the WAL written so far. A connection alone proves nothing,
 // because a stalled WAL receiver looks healthy until wal_sender_timeout.
 //
-// This keeps the outage short and is not needed for durability. The release ensures that, by recording the end of the
-// WAL.
+// This keeps the outage short and is not needed for durability. No commit is lost either way, because the release of
+// the lease records the end of the WAL, which the next leader must have.
 func (s *Server) AwaitCandidateFlush(ctx context.Context, target string) error {
 	if target == "" || target == cluster.RemotePrimary {
 		return nil

@@ -22,7 +22,7 @@ const (
 	loadingShare = 0.85
 	// maxRequestDuration limits a request whose sender has disappeared.
 	maxRequestDuration = time.Hour
-	// warmthLifetime is how long a measurement is reported.
+	// warmthLifetime is how long the count of resident hot pages is reported after it was measured.
 	warmthLifetime = 5 * time.Minute
 )
 
@@ -40,7 +40,8 @@ type Loader struct {
 	last   *measurement       // nil if there is none
 }
 
-// measurement is a warmth with the circumstances under which it is valid.
+// measurement is a count of the leader's hot pages that are resident on this standby. It is valid only for that leader
+// and that run of PostgreSQL.
 type measurement struct {
 	health.Warmth
 	at              time.Duration
@@ -48,7 +49,7 @@ type measurement struct {
 	postmasterStart time.Time
 }
 
-// NewLoader returns a Loader whose warmth is unknown.
+// NewLoader returns a Loader that has not loaded any pages yet.
 func NewLoader(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server) *Loader {
 	return &Loader{
@@ -106,8 +107,8 @@ func (l *Loader) Cancel() {
 	}
 }
 
-// Warmth returns the latest measurement. It returns nil if there is none, if it is too old, or if it was made for
-// another leader or before a restart of PostgreSQL.
+// Warmth returns the latest count of resident hot pages. It returns nil if there is none, if it is too old, or if it
+// was made for another leader or before a restart of PostgreSQL.
 func (l *Loader) Warmth() *health.Warmth {
 	m := l.last
 	if m == nil || l.host.Now()-m.at > warmthLifetime {

@@ -34,11 +34,11 @@ type Sender struct {
 	warmingCandidates int // calls of WarmCandidate in progress, which replace the background work
 
 	// The next fields belong to the background work; see Reconcile.
-	primaryStart time.Time          // of the primary that they refer to; zero on a standby
+	primaryStart time.Time          // start time of that primary; zero on a standby
 	cleanedUp    bool               // CleanUpPrewarm has been called on that primary
 	nextRoundAt  time.Duration      // earliest start of the next round
 	running      bool               // a round or the cleanup is in progress
-	cancel       context.CancelFunc // cancels it; nil before the first one
+	cancel       context.CancelFunc // cancels the round or cleanup; nil before the first one
 	lastErrors   map[string]string  // the logged error of the last round, by member
 }
 

@@ -35,7 +35,7 @@ type Archive struct {
 	backlogDone     bool          // all WAL since backlogStartLSN has been processed
 	missingWALFiles []string      // WAL files that were not found
 	inFlight        bool          // a call to Archive is running
-	cancel          func()        // cancels that call; nil before the first one
+	cancel          func()        // cancels the call to Archive; nil before the first one
 	nextAttemptAt   time.Duration // time of the next attempt
 	backoff         time.Duration
 	leaderPosition  wal.LSN // archive position reported by the leader, while it is polled directly
@@ -63,7 +63,7 @@ func NewArchive(env component.Env, store *dcsstate.Store, config *settings.Confi
 const (
 	archiveTimeout    = 10 * time.Minute
 	archiveMinBackoff = time.Second
-	// errors are reported above this backoff, once the archiver has had time to start
+	// archiveReportAfter is the backoff above which errors are reported. By then the archiver has had time to start.
 	archiveReportAfter = 10 * time.Second
 	archiveMaxBackoff  = 5 * time.Minute
 )
@@ -82,7 +82,8 @@ func (a *Archive) status() cluster.Archive {
 		return last
 	}
 	if a.timeline != seen.Timeline {
-		// WAL that is pending here may have been archived by another leader in the meantime.
+		// WAL that is pending on this server may have been archived by another leader in the meantime, so the published
+		// position also counts.
 		a.timeline = seen.Timeline
 		a.backlogStartLSN = min(last.Until, seen.Archived)
 		a.backlogDone = false
@@ -91,7 +92,7 @@ func (a *Archive) status() cluster.Archive {
 		a.backoff = archiveMinBackoff
 		a.nextAttemptAt = a.host.Now() + a.config.LoopWait // leave the first moments to clients
 		if len(seen.History.Switches) == 0 || last.Until == 0 || last.Timeline == seen.Timeline {
-			a.backlogDone = true // for example by an earlier run of this agent
+			a.backlogDone = true // There is no backlog, or an earlier run of this agent has archived it.
 			if last.Timeline == seen.Timeline {
 				a.missingWALFiles = last.Missing
 			}
@@ -112,7 +113,7 @@ func (a *Archive) Reconcile(ctx context.Context) {
 	a.reportStall(isLeader)
 	if !isLeader {
 		if a.timeline = 0; a.cancel != nil {
-			a.cancel() // A replica restores its own WAL from the archive.
+			a.cancel() // A former leader must stop archiving, because as a replica it restores WAL from the archive.
 		}
 		a.problems.Clear(problem.ArchiveFailing, problem.ArchiveGap)
 		return

@@ -12,12 +12,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Whether commits wait at all is a flag that only the checkpointer sets, when it reloads synchronous_standby_names. It does
-// not reload while a checkpoint or restartpoint writes at full speed (hazard B2). A change between two values that are not
-// empty does not involve it. So that no commit after a promotion is asynchronous, the setting is never empty on a standby,
-// and a new primary does not empty it while its first standby is on the way.
+// Whether commits wait at all is a flag that only the checkpointer sets, when it reloads synchronous_standby_names. The
+// checkpointer does not reload while a checkpoint or restartpoint writes at full speed (hazard B2). A change between
+// two non-empty values leaves the flag unchanged. So that no commit after a promotion is asynchronous, the setting is
+// never empty on a standby, and a new primary does not empty it while its first standby is expected to connect.
 
-// replicaNames identifies the work that reconcileReplica has done.
+// replicaNames is the value of synchronous_standby_names that reconcileReplica has set, and the run of the standby on
+// which it did.
 type replicaNames struct {
 	postmasterStart int64
 	value           string
@@ -36,7 +37,8 @@ func (c *Sync) reconcileReplica(ctx context.Context) {
 	} else if c.store.Sync.Leader != "" {
 		return // The leader has not turned the mode off yet.
 	}
-	// One attempt suffices. A value that remains comes from the configuration.
+	// The value is set only once for each run of the server. If it still differs afterwards, it comes from the
+	// configuration.
 	if (s.SyncNames == "") == (want.value == "") || c.replicaNames == want {
 		return
 	}
@@ -67,15 +69,17 @@ func (c *Sync) isOnTheWay(m cluster.Member) bool {
 		return false
 	}
 	if u := c.store.Upgrade; u.State == cluster.UpgradeCommitted {
-		return m.Name != u.Keep // It is being relinked.
+		// After an upgrade, every standby except the one kept on the old version is being relinked and connects soon.
+		return m.Name != u.Keep
 	}
 	if c.acks.Count == 0 {
-		return false // Commits do not wait, and that must be reported.
+		return false // Commits are not waiting for any standby, so the lack of one must be reported now.
 	}
 	if m.Name == c.switchoverFrom {
 		return true
 	}
-	// A standby that did not stream from the previous leader either says why in its problems.
+	// A standby that could not stream from the previous leader reports a problem, and is unlikely to stream from this
+	// one.
 	healthy := c.acks.Members.Has(m.Name) || len(m.Problems) == 0
 	return healthy && isReplaying(m)
 }

@@ -18,23 +18,27 @@ import (
 // PostgreSQL identifies a synchronous standby only by the application_name that the client chooses. Any server with the
 // replication password, typically a copy of a standby, can therefore acknowledge commits in a member's place.
 //
-// The leader verifies each new replication connection that carries a member's name. It notes its own WAL position,
-// the mark. The connection is the member's when it is the only one of that name that flushes WAL beyond the mark, and
-// the member's own key then reports WAL beyond the mark as streamed. Otherwise the name is suspect, and is removed from
+// The leader verifies each new replication connection that carries a member's name. It notes its own WAL position as a
+// challenge. The connection is the member's when it is the only one of that name that flushes WAL beyond that position,
+// and the member's own key then reports WAL beyond it as streamed. Otherwise the name is suspect, and is removed from
 // the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are not
 // compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
 
 // senderCheck is the verification of the WAL senders that carry one member's name.
 type senderCheck struct {
-	pids              []int
-	challengeLSN      wal.LSN       // the primary's position when this set of senders was first observed
-	confirmDeadline   time.Duration // for the member's confirmation; 0 until a sender has passed the mark
+	pids         []int
+	challengeLSN wal.LSN // the primary's position when this set of senders was first observed
+
+	// confirmDeadline is when the member must have reported WAL beyond challengeLSN. It is 0 until a sender has passed
+	// that position.
+	confirmDeadline time.Duration
+
 	verified          bool
 	suspectedImpostor bool
 }
 
-// observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0.
-// It returns true if WAL should be written, so that an idle cluster reaches a verdict too.
+// observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0. It
+// returns true if WAL should be written, so that an idle cluster completes the check too.
 func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed wal.LSN,
 	now, timeout time.Duration) (needWAL bool) {
 	var pids []int
@@ -45,7 +49,7 @@ func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed w
 		*k = senderCheck{pids: pids, challengeLSN: current, suspectedImpostor: k.suspectedImpostor}
 		return len(pids) > 1 || k.suspectedImpostor
 	}
-	// The sender of a broken connection lingers until wal_sender_timeout, but never passes the mark.
+	// The sender of a broken connection lingers until wal_sender_timeout, but never flushes past challengeLSN.
 	advancing := 0
 	for _, w := range senders {
 		if w.Flushed > k.challengeLSN {

@@ -25,8 +25,9 @@ const (
 	replayStalledAfter = 10 * time.Second
 	// maxOwnPause exceeds the time for which the agent itself pauses replay when it stops the WAL receiver.
 	maxOwnPause = 3 * time.Second
-	// onlyStandbyGrace is how long a standby that was not synchronous spares its queries once it is the only one. After a
-	// switchover, the former leader usually returns as a standby within that time.
+	// onlyStandbyGrace is how long a standby that was not synchronous waits, once it is the only standby, before it
+	// terminates the queries that block its replay. After a switchover, the former leader usually returns as a standby
+	// within that time.
 	onlyStandbyGrace = 2 * time.Second
 )
 
@@ -40,12 +41,12 @@ type Replay struct {
 	postgres *pgserver.Controller
 	server   *pgserver.Server
 
-	replayLSN      wal.LSN       // of replay, while the standby is disconnected; otherwise 0
+	replayLSN      wal.LSN       // the replay position while the standby is disconnected; otherwise 0
 	replayLSNSince time.Duration // when replay reached replayLSN
 	nextUnblockAt  time.Duration // earliest time of the next call of UnblockReplay
 	wasPaused      bool          // replay was paused in the previous HA cycle
 	pausedSince    time.Duration
-	dispensableAt  time.Duration // when this standby last was not blocked, or another could take its place
+	dispensableAt  time.Duration // the last time that replay was not blocked, or another standby could be synchronous
 }
 
 // NewReplay returns a Replay that has not observed the server yet.

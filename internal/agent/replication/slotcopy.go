@@ -26,7 +26,7 @@ type slotCopyBackoff struct{ nextAttemptAt, backoff time.Duration }
 const (
 	// slotCopyRestartSpacing separates the restarts of different replicas, so that each can see the previous one's.
 	slotCopyRestartSpacing = 2 * time.Second
-	slotCopyMaxWait        = 5 * time.Minute // for another replica to finish its restart
+	slotCopyMaxWait        = 5 * time.Minute // longest wait for another replica to finish its restart
 	slotCopyMinBackoff     = time.Minute     // between copies of one slot; doubles each time
 	slotCopyMaxBackoff     = 4 * time.Hour
 	slotsCatchUpTimeout    = 5 * time.Second

@@ -40,15 +40,15 @@ type Slots struct {
 	peers    *peers.Poller
 	archive  *Archive
 
-	memberLastSeenAt map[string]time.Duration // by slot: when its member was last present
+	memberLastSeenAt map[string]time.Duration // by slot name: when the slot's member was last present
 	lastDroppedSlot  string                   // DesiredSlots.Removed of the last successful SyncSlots
 
-	lastDesired    postgres.DesiredSlots // as passed to the last SyncSlots
-	lastObserved   []postgres.Slot       // the server's slots before that call
-	lastSyncAt     time.Duration         // time of that call
-	retryNeeded    bool                  // the call was skipped or canceled, so repeat it
+	lastDesired    postgres.DesiredSlots // the argument of the last SyncSlots
+	lastObserved   []postgres.Slot       // the server's slots before the last SyncSlots
+	lastSyncAt     time.Duration         // time of the last SyncSlots
+	retryNeeded    bool                  // the last SyncSlots was skipped or canceled, so repeat it
 	failures       int                   // consecutive failures
-	timeout        time.Duration         // timeout of the next call; logical slots can be slow
+	timeout        time.Duration         // timeout of the next SyncSlots; logical slots can be slow
 	leaderSlotLSNs map[string]wal.LSN    // positions reported by the leader, while it is polled directly
 	reportedLSNs   map[string]wal.LSN    // positions that members reported during a DCS outage
 	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
@@ -80,7 +80,8 @@ func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config,
 // slotSyncInterval is the time between checks of slots that are up to date.
 const slotSyncInterval = 10 * time.Second
 
-// Timeout of one call. It grows with each attempt, because a statement may wait for transactions or read much WAL.
+// Timeout of one call to SyncSlots. It doubles after each timeout, because a statement may wait for transactions or
+// read much WAL.
 const (
 	slotSyncTimeout    = 5 * time.Second
 	slotSyncMaxTimeout = time.Minute
@@ -101,8 +102,8 @@ func (s *Slots) localOwner() slotOwner {
 	return o
 }
 
-// isKeptOnOldVersion reports whether a member never streams from the new version, so that its slot would only fill the
-// disk.
+// isKeptOnOldVersion reports whether a member stays on the old version after a major upgrade. It never streams again,
+// so its slot would only fill the disk.
 func isKeptOnOldVersion(m cluster.Member) bool { return m.Upgrade.State == cluster.MemberKept }
 
 // MarkSyncDue makes the next Reconcile synchronize the slots, because the server has lost them.
@@ -186,12 +187,13 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	for name, slot := range w.Wanted {
 		switch {
 		case slot.Used:
-			slot.At = 0 // Its consumer advances it.
+			slot.At = 0 // The slot's consumer advances it.
 		case !slot.Logical() && held != 0:
 			slot.At = min(slot.At, held)
 		case slot.Logical() && slot.At != 0 && s.leaderSlotLSNs == nil && s.store.Status.Version == s.store.PreviousLeaderStatusVersion:
-			// A consumer may have been ahead of every standby when the previous leader failed. It must not skip what
-			// the new leader wrote at those positions.
+			// The published position is still the previous leader's, whose consumer may have been ahead of every
+			// standby. Advancing to it would skip what the new leader wrote at those positions, so the slot only has to
+			// exist.
 			slot.At = 1
 		}
 		w.Wanted[name] = slot
@@ -252,7 +254,7 @@ func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
 	}
 	unchanged := func(now, before postgres.Slot) bool {
 		if now.Active {
-			before.RestartLSN = now.RestartLSN // Its consumer advances it.
+			before.RestartLSN = now.RestartLSN // The slot's consumer advances it.
 		}
 		return reflect.DeepEqual(now, before)
 	}
@@ -311,7 +313,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			sched.Sleep(ctx, s.host, every)
 			s.inbox.WakeLoop() // Poll again.
 		} else if len(missing) > 0 {
-			s.inbox.WakeLoop() // The next cycle handles them.
+			s.inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots.
 		} else if mustPublish && err == nil {
 			s.inbox.WakeLoop() // The next cycle publishes the new slot's position.
 		}
@@ -348,7 +350,8 @@ func (s *Slots) RecordReceivedLSN(member string, at wal.LSN) {
 	s.reportedLSNs[member] = at
 }
 
-// recordSyncResult records the result of a call. Repeated failures are reported as a problem instead of being logged.
+// recordSyncResult records the result of SyncSlots. Repeated failures are reported as a problem instead of being
+// logged.
 func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled): // preempted by Controller.Lock

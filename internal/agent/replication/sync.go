@@ -39,9 +39,9 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
-	justUpgraded   bool // see MarkUpgraded
+	justUpgraded   bool // pg_upgrade has just created the primary; see MarkUpgraded
 	replicaNames   replicaNames
-	switchoverFrom string // see OnLeaseAcquired; empty once a standby has connected
+	switchoverFrom string // the leader before a switchover; empty once a standby has connected
 
 	syncState
 }
@@ -66,15 +66,22 @@ func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, 
 
 // syncState describes one run of the primary.
 type syncState struct {
-	postmasterStart      time.Time     // of the server that the other fields describe; zero if not the leader
-	primarySince         time.Duration // when this agent first saw it as the primary
-	acks                 syncrep.Acks  // the synchronous standbys in effect
-	standbyNames         string        // acks as a value of synchronous_standby_names
-	acksKnown            bool          // acks and catchUpLSN are known to be accurate
-	catchUpLSN           wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
+	// postmasterStart is the start time of the server that the other fields describe. It is zero if this node is not
+	// the leader.
+	postmasterStart time.Time
+
+	primarySince time.Duration // when this agent first saw the server as the primary
+	acks         syncrep.Acks  // the synchronous standbys in effect
+	standbyNames string        // acks as a value of synchronous_standby_names
+	acksKnown    bool          // acks and catchUpLSN are known to be accurate
+
+	// catchUpLSN is the primary's position when acks took effect. A standby that has flushed it has every commit that
+	// was acknowledged before.
+	catchUpLSN wal.LSN
+
 	pendingAcks          *syncrep.Acks // the change in progress; until it completes, either value may apply
 	standbyLastSeenAt    time.Duration // when an eligible standby was last connected
-	hadStandby           bool          // one has been connected at all
+	hadStandby           bool          // an eligible standby has connected to this primary
 	refreshPending       bool          // scheduleEarlyObservation has scheduled an observation
 	standbyNamesMismatch bool          // the server reports a value other than standbyNames
 	// syncKeyWriteInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that
@@ -87,9 +94,9 @@ type syncState struct {
 }
 
 // HoldClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
-// again means that this node was also the previous primary. However it stopped, it may have commits that no standby
-// has. They would become visible now and be lost in a failover, so clients are rejected until the standbys have caught
-// up, unless no other member can be promoted (hazard B4). This state survives an agent restart.
+// again means that this node was also the previous primary. A previous primary may have commits that no standby has,
+// however it stopped. They would become visible now and could be lost in a failover, so clients are rejected until the
+// standbys have caught up, unless no other member can be promoted (hazard B4). This state survives an agent restart.
 //
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (c *Sync) HoldClients(again bool) bool {
@@ -104,7 +111,8 @@ func (c *Sync) HoldClients(again bool) bool {
 // clients: every member that can replace it begins with the same data.
 func (c *Sync) MarkUpgraded(yes bool) { c.justUpgraded = yes }
 
-// admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
+// admitClients stops rejecting clients once enough synchronous standbys have caught up. ready lists the standbys that
+// have all WAL from before they became synchronous.
 func (c *Sync) admitClients(ready syncrep.Names) {
 	have := 0
 	for _, name := range ready {
@@ -148,7 +156,8 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	case !on && c.lineage.RejectClients:
 		c.lineage.SetRejectClients(false)
 	case !on && key.Leader != "":
-		// Delete the key first: it must not guarantee more than commits wait for.
+		// Delete the sync key before clearing synchronous_standby_names. Otherwise the key would name standbys that
+		// commits no longer wait for, and a failover to one of them could lose commits.
 		return new(dcs.Delete(cluster.KeySync))
 	case !on && c.acks.Count > 0:
 		c.setStandbyNames(ctx, syncrep.Acks{}) // The configured value applies again.
@@ -158,7 +167,8 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	case c.standbyNamesChangedExternally(s.SyncNames):
 		c.scheduleEarlyObservation(ctx)
 	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.self.Name):
-		return new(SyncKeyPutOp(VotesFromSyncKey(key))) // A new version makes the in-doubt write fail.
+		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
+		return new(SyncKeyPutOp(VotesFromSyncKey(key)))
 	case key.Leader == "":
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	default:
@@ -190,7 +200,8 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	}
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
-		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
+		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the
+		// suspected impostor could keep acknowledging commits.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
 	if len(wanted.Active) == 0 && !wanted.Strict && c.awaitsStandby() {
@@ -325,7 +336,7 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 // synchronous_standby_names is in effect, but it is not yet known which standbys have the earlier commits.
 func (c *Sync) resetForNewPrimary(s postgres.Status) {
 	c.syncState = syncState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames, standbyLastSeenAt: c.host.Now(),
-		syncKeyWriteInDoubt: true} // An earlier agent may have a write in flight.
+		syncKeyWriteInDoubt: true} // An earlier agent may have a write of the sync key in flight.
 	c.primarySince = c.host.Now()
 	c.senderChecks = map[string]*senderCheck{}
 	var err error
@@ -477,7 +488,7 @@ func (c *Sync) eligibleStandbys() []standby {
 	slices.SortFunc(all, func(a, b standby) int {
 		return cmp.Or(compareTrueLast(a.unpromotable, b.unpromotable),
 			compareTrueLast(a.stalled, b.stalled),
-			compareTrueLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
+			compareTrueLast(a.diskFull, b.diskFull), // The promotion of a standby with a full disk would probably fail.
 			compareTrueLast(a.degraded, b.degraded),
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
@@ -530,7 +541,8 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
 		excluded := c.excludedMembers()
 		acks = acks.Without(excluded)
-		// After a clean handover within a site, only the former leader remains. Commits must block until another site streams.
+		// After a switchover within a site, the only remaining voter is the former leader, which synchronous_cross_site
+		// excludes. In strict mode, commits must block until a standby in an allowed site streams.
 		if d.SynchronousModeStrict && acks.Members.SubsetOf(excluded) {
 			acks = syncrep.Acks{}
 		}

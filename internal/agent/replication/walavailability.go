@@ -71,7 +71,8 @@ type walGap struct {
 	MissingWALMessage  string // describes the removed WAL; empty if none is known
 	CloneBlockedReason string // why the replica cannot be cloned again; empty if it can
 
-	// An automatic clone replaces the data that the previous one preserved, so the next one waits until nextRecloneAt.
+	// An automatic clone overwrites the data directory that the previous clone preserved, so the next one waits until
+	// nextRecloneAt.
 	nextRecloneAt, recloneBackoff time.Duration
 
 	// lastReceiverRetryAt is the time of the last reload that only made the WAL receiver retry, and receiverRetryBackoff
@@ -133,8 +134,8 @@ func (s *WALAvailability) checkWALRemoved(ctx context.Context, sources []postgre
 	return true, s.postgres.CheckClone(ctx, sources[0])
 }
 
-// handleCheckResult processes the result of a check. It takes two misses, because the replica may just have restored
-// the WAL from the archive.
+// handleCheckResult processes the result of a check. The WAL counts as removed only after two consecutive checks,
+// because the replica may just have restored the WAL from the archive.
 func (s *WALAvailability) handleCheckResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
 	now := s.host.Now()
 	s.checking = false

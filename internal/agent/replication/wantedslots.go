@@ -57,12 +57,13 @@ func (o slotOwner) desiredSlots() (wanted map[string]postgres.DesiredSlot, fault
 	}
 	own := slotname.ForMember(o.name)
 	if o.cannotBeLeader() {
-		return wanted, faults // It needs slots only for the members that stream from it.
+		// A member that cannot be the leader needs slots only for the members that stream from it.
+		return wanted, faults
 	}
 	for _, slot := range o.leaderStatus.RetainSlots {
 		if _, ok := wanted[slot]; !ok && slot != own {
-			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
-			// WAL.
+			// The leader does not advance the slot of an absent member, which needs that WAL when it returns. A
+			// recreated slot would not retain the older WAL.
 			wanted[slot] = postgres.DesiredSlot{At: o.leaderStatus.Slots[slot], Used: o.selfIsLeader}
 		}
 	}

@@ -70,8 +70,8 @@ type Config struct {
 	// remoteFallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
 	remoteFallbackHost string
 
-	dynamicFileContent []byte // content of the copy in the data directory
-	savingDynamicFile  bool   // the copy is being written
+	dynamicFileContent []byte // content of patroni.dynamic.json as last written
+	savingDynamicFile  bool   // patroni.dynamic.json is being written
 
 	audit configAudit
 
@@ -153,7 +153,8 @@ func (c *Config) PostgresAddress(name string) (host string, port int) {
 	return m.HostPort()
 }
 
-// SetFallbackHost sets the remote host to follow while none of them is a primary. An empty host means that one is.
+// SetFallbackHost sets the host of the remote cluster to follow while none of its hosts is a primary. An empty host
+// means that one of them is.
 func (c *Config) SetFallbackHost(host string) {
 	if c.Remote.Host == "" {
 		host = "" // This is no longer a standby cluster.
@@ -229,7 +230,9 @@ func describeInvalid(faults []dynconfig.InvalidValue) string {
 
 // StartTimeout returns how long PostgreSQL may take to start before the start counts as failed.
 func (c *Config) StartTimeout() time.Duration {
-	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means immediately. The policy uses the same minimum.
+	// A primary_start_timeout of 0 means an immediate failover, but a start still needs time. The policy uses the same
+	// minimum.
+	return max(c.PrimaryStartTimeout, 10*time.Second)
 }
 
 // Reload rereads the local settings and calls onApplied once they are in effect.

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// maxForbiddenShown bounds the number of setting names in the problem that permitted reports.
+// maxForbiddenShown limits the number of setting names in the problem that withoutForbiddenSettings reports.
 const maxForbiddenShown = 10
 
 // withoutForbiddenSettings returns the part of a configuration from the DCS that this node may apply

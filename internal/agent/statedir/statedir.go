@@ -19,7 +19,7 @@ import (
 const ProbeFileName = "disk-probe"
 
 const (
-	// loopPatience is how long the HA loop waits for a disk that makes no progress.
+	// loopPatience is how long the HA loop waits for a write before it continues without the result.
 	loopPatience = 100 * time.Millisecond
 	// maxWait bounds the wait for a single file that hangs while others are written.
 	maxWait = 3 * diskwait.Timeout
@@ -30,7 +30,7 @@ const (
 // disk has recovered. Except for Load, its methods must be called under the host.
 type Dir struct {
 	host sched.Host
-	disk component.Disk // yields the host
+	disk component.Disk // its Save yields the host
 
 	files    []*file
 	progress diskwait.Progress
@@ -41,7 +41,7 @@ type Dir struct {
 // file tracks the writes of one file. Each content has a number, starting at 1.
 type file struct {
 	name      string
-	content   []byte // the newest; nil once it is saved
+	content   []byte // the newest content; nil once it is saved
 	requested uint64 // the number of the newest content
 	completed uint64 // the number of the last content whose write has returned
 	err       error  // the result of that write
@@ -67,8 +67,8 @@ func (d *Dir) Save(ctx context.Context, name string, b []byte) error {
 	return f.err
 }
 
-// ForLoop returns the directory as a Disk for the HA loop. If the disk is not prompt, its Save returns nil before the file
-// is durable. A step that relies on the file must therefore call Flush first.
+// ForLoop returns the directory as a Disk for the HA loop. If a write takes longer than loopPatience, its Save returns
+// nil before the file is durable. A step that relies on the file must therefore call Flush first.
 func (d *Dir) ForLoop() component.Disk { return loopDisk{d} }
 
 type loopDisk struct{ *Dir }

@@ -115,7 +115,8 @@ func Target(u cluster.Upgrade) postgres.UpgradeTarget {
 	return postgres.UpgradeTarget{Major: u.To, BinDir: u.BinDir}
 }
 
-// runPreflight checks this member and, unless u is a dry run, prepares it. A member that is kept needs neither.
+// runPreflight checks this member and, unless u is a dry run, prepares it. The standby that stays on the old version
+// needs neither.
 func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check postgres.UpgradeCheck, err error) {
 	if u.Keep == m.self.Name {
 		return check, nil

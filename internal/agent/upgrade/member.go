@@ -28,12 +28,12 @@ type Member struct {
 	lineage  *lineage.Tracker
 	client   peers.Client
 
-	job       *job                  // the latest one; nil if there was none
+	job       *job                  // the latest job; nil if there was none
 	preflight cluster.MemberUpgrade // the state of the latest preflight checks
 	inUse     bool                  // a job or task is calling the postgres.Upgrader
 	tasks     int                   // tasks of the upgrade that have not returned
 
-	seenID      string // of the upgrade record as last observed
+	seenID      string // ID of the upgrade record as last observed
 	seenState   cluster.OperationState
 	stateSeenAt time.Duration
 }
@@ -73,7 +73,8 @@ func (m *Member) Observe() {
 	}
 }
 
-// IneligibleReason returns why this member must not be the leader, or "". The reason outlasts the keys in the DCS.
+// IneligibleReason returns why this member must not be the leader, or "". The reason is saved locally, so it still
+// applies if the DCS loses its keys.
 func (m *Member) IneligibleReason() string {
 	if !m.lineage.Superseded {
 		return ""
@@ -81,7 +82,8 @@ func (m *Member) IneligibleReason() string {
 	return "its data is from before the cluster's major upgrade"
 }
 
-// OwnsDataDirectory reports whether a postmaster in the data directory can be one of pg_upgrade.
+// OwnsDataDirectory reports whether an upgrade step is using the data directory, so that a postmaster there may be a
+// temporary server of pg_upgrade.
 func (m *Member) OwnsDataDirectory() bool {
 	return m.tasks > 0 || m.server.Upgrade.Phase == postgres.UpgradeLinking
 }
