@@ -15,6 +15,34 @@ linters:
           files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/api/**", "**/internal/callbackrunner/**", "**/internal/cluster/**", "**/internal/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
+        programs:
+          # docgen generates documentation from the library's tables. pgregent-etcd marks the lease record in a restored snapshot.
+          files: ["**/cmd/**", "!**/cmd/internal/docgen/*.go", "!**/cmd/internal/embedded/server/restoredrecord.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/lease, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "a program decides nothing; use ha or ha/admin" }
+        commandline:
+          files: ["**/cmd/internal/ctl/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/check, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/forecast, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/dcs, desc: "the command line reaches a cluster through ha/admin" }
+        operations:
+          files: ["**/internal/ops/*.go", "!$test"]
+          deny:
+            - { pkg: net/http, desc: "an operation knows nothing of its transport" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "an operation knows nothing of its transport" }
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "an operation reaches a member through ops.Member" }
+        transport:
+          files: ["**/internal/rest/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the REST API decides nothing; call internal/ops" }
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "the REST API decides nothing; call internal/ops" }
         deadcode:
           files: ["**/cmd/daemon/*.go", "**/cmd/internal/setup/*.go", "!$test"]
           deny:

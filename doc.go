@@ -1,5 +1,6 @@
 // Package pgregent is the root of a library that keeps a PostgreSQL cluster highly available and is compatible with
-// Patroni. It contains no code. To embed a member in a program, start with package ha.
+// Patroni. It contains no code. To embed a member in a program, start with package ha. To operate
+// clusters from a program, start with package ha/admin.
 //
 // A member combines a distributed configuration store (DCS), a PostgreSQL controller and the HA loop:
 //
@@ -7,7 +8,12 @@
 //	ha/events              event logs and incident reports
 //	ha/fence               the guard process, which stops a primary at its lease deadline
 //	ha/metrics             a Prometheus collector (separate module)
-//	ha/rest                the REST API and its client
+//	ha/rest                the options and the server of the REST API
+//
+//	ha/admin               Client: check, watch and change a cluster from any process
+//	ha/admin/embeddeddcs   operations on the local member's embedded DCS and CA (Linux)
+//	ha/admin/etcddcs       direct access to the external etcd that a configuration file names
+//	ha/health              the results of checks and forecasts
 //
 //	dcs                    the Store interface
 //	dcs/etcd               a Store on etcd; likewise dcs/consul, dcs/zookeeper and dcs/kubernetes
@@ -22,7 +28,7 @@
 //
 // These packages support tests:
 //
-//	ha/hatest              an in-memory cluster, for programs that embed a Node
+//	ha/hatest              an in-memory cluster, for programs that embed a Node or use a Client
 //	dcs/memory             an in-memory Store with fault injection
 //	dcs/dcstest            the conformance suite for Store implementations
 //	postgres/postgrestest  real servers for tests, and the conformance suite for Controllers
