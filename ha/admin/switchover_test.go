@@ -176,6 +176,13 @@ func TestFailoverAfterLeaderIsKilled(t *testing.T) {
 		requireOnlyClass(t, err, admin.ErrInvalid)
 
 		c.Kill("pg1")
+		c.WaitFor("pg3 to lose its upstream", func() bool { return !c.Node("pg3").Status().Streaming })
+		require.Equal(t, "pg1", c.status(t).Leader, "the key of the killed leader has not expired")
+		plan, err := c.client.PlanFailover(t.Context(), admin.FailoverOptions{Candidate: "pg3"})
+		require.NoError(t, err)
+		require.Equal(t, "pg3", plan.NewLeader)
+		require.NotEmpty(t, plan.Warnings, "commits may be lost")
+
 		var warnings []admin.Progress
 		change, err := c.client.Failover(t.Context(), admin.FailoverOptions{Candidate: "pg3",
 			Progress: func(p admin.Progress) { warnings = append(warnings, p) }})

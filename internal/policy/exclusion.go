@@ -31,11 +31,7 @@ type activity struct {
 	refusal    string      // why, with a remedy
 }
 
-const (
-	switchoverRefusal     = "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`"
-	rollingRestartRefusal = "a rolling restart is in progress or scheduled; wait for it, or run `pgregent flush rolling-restart`"
-	upgradeRefusal        = "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
-)
+const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
 
 // exclusions says which operations may run during which. An operation that a row does not name may run during it, and
 // does not affect it.
@@ -89,14 +85,14 @@ var exclusions = []activity{
 		of:         OpRollingRestart,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.InProgress() },
 		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
-		refusal:    rollingRestartRefusal,
+		refusal:    "a rolling restart is in progress; wait for it, or run `pgregent flush rolling-restart`",
 	},
 	// A scheduled rolling restart occupies the only record of its kind, and could fall due during an upgrade or a move.
 	{
 		of:         OpRollingRestart,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.Active() },
 		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
-		refusal:    rollingRestartRefusal,
+		refusal:    "a rolling restart is scheduled; wait for it, or run `pgregent flush rolling-restart`",
 	},
 
 	// While the leader changes, any member may be about to become the leader, and must not lose its vote or its slot.
@@ -113,7 +109,7 @@ var exclusions = []activity{
 		of:         OpSwitchover,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Failover.Requested() },
 		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpDCSMove},
-		refusal:    switchoverRefusal,
+		refusal:    "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`",
 	},
 
 	// There is only one record for the removal of a member.
