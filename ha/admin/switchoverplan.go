@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -111,7 +112,7 @@ func (c *Client) unreadySlots(ctx context.Context, s ops.State, f cluster.Failov
 		return nil, nil
 	}
 	statuses := c.rest.Poll(ctx, s.Members)
-	_, best := evaluateCandidates(s, f, statuses)
+	_, best := evaluateCandidates(s, f, statuses, s.Leader.Name != "")
 	next := health.Forecast{Leader: cmp.Or(f.Candidate, best)}
 	if i := slices.IndexFunc(statuses, func(r api.PollResult) bool { return r.Member == next.Leader }); i >= 0 {
 		next.UnreadySlots = forecast.UnreadySlots(s.Cluster, statuses[i])
@@ -138,7 +139,16 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	if why := whyLeaderCannotHandOver(leader, statuses); why != "" && !isScheduled {
 		return plan, newError(ErrRejected, "%s", why)
 	}
-	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses)
+	// The key of a failed leader outlives it by up to ttl. A failover then takes effect when the lease has expired.
+	isFailed := func(r api.PollResult) bool {
+		return r.Member == leader && r.Err != nil && !errors.Is(r.Err, api.ErrNoStatus)
+	}
+	awaitsLease := leader == "" || request.kind == ops.Failover && slices.ContainsFunc(statuses, isFailed)
+	if awaitsLease && leader != "" {
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the leader %s is unreachable; if it has failed, the commits that %s has "+
+			"not received are lost", leader, request.Candidate))
+	}
+	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses, !awaitsLease)
 	if err := c.checkNewLeader(ctx, s, request, plan.NewLeader); err != nil {
 		return plan, err
 	}
@@ -148,7 +158,7 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	case isScheduled:
 		step = fmt.Sprintf("schedule a switchover for %s; the best candidate is currently %s", cluster.ISOFormat(request.ScheduledAt),
 			plan.NewLeader)
-	case leader == "":
+	case awaitsLease:
 		step = fmt.Sprintf("promote %s as soon as it can acquire the lease", plan.NewLeader)
 	}
 	plan.Steps = []string{step}
@@ -156,12 +166,13 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 }
 
 // evaluateCandidates returns the verdict on each polled member other than the leader, and the name of the selected one.
-func evaluateCandidates(s ops.State, f cluster.Failover, statuses []api.PollResult) (all []Candidate, selected string) {
+// isHandover tells whether a running leader would shut down for the candidate.
+func evaluateCandidates(s ops.State, f cluster.Failover, statuses []api.PollResult, isHandover bool) (all []Candidate, selected string) {
 	f.ScheduledAt = time.Time{} // The rules take only a request that is due into account.
 	for _, p := range ops.EvaluateCandidates(s.Cluster, f, statuses) {
 		candidate := Candidate{Name: p.Name, Reason: p.Why, Priority: p.Tags.FailoverPriority(), Received: p.End.LSN}
 		// A primary that shuts down sends its remaining WAL only to the standbys that are connected.
-		wouldMissWAL := s.Leader.Name != "" && !p.Connected
+		wouldMissWAL := isHandover && !p.Connected
 		switch {
 		case f.Candidate != "" && p.Name != f.Candidate:
 			candidate.Verdict, candidate.Reason = CandidateNotRequested, "not the requested candidate"

@@ -3,12 +3,14 @@ package agent_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/versioned"
 )
@@ -73,4 +75,17 @@ func TestUnsupportedLeaseRecordIsKept(t *testing.T) {
 			require.Equal(t, failsafe, b.leader() != nil, "as in a DCS outage: %s", b.status())
 		})
 	}
+}
+
+// A member must not take the upgrade record of a later release for the absence of an upgrade.
+func TestUnsupportedUpgradeRecordIsRefused(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		_, err := b.leader().store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyUpgrade, []byte(`{"format":2}`))}})
+		require.NoError(t, err)
+		for _, n := range b.nodes {
+			b.until(n.name+" refuses the record", time.Minute, func() bool {
+				return strings.Contains(n.node.Report().StoreError, "format version 2")
+			})
+		}
+	})
 }

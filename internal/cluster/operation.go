@@ -88,7 +88,16 @@ func (c Cluster) operationRecords() []Operation {
 		c.DCSRecovery.Operation}
 }
 
+// operationFormat is the format of all kinds of records.
 var operationFormat = versioned.Format{Name: "the record", Version: 1}
+
+// CheckOperationFormat is like [Cluster.CheckOperationFormats] for the undecoded value of one key.
+func CheckOperationFormat(kind OperationKind, value []byte) error {
+	if err := operationFormat.Check(value); err != nil {
+		return Key{}.withParseError(kind.Key(), err).Err
+	}
+	return nil
+}
 
 // record is a type that embeds Operation.
 type record interface{ Active() bool }

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // EtcdRestartTimeout is how long an embedded etcd may take to start and serve requests.
@@ -267,6 +268,9 @@ func (r DCSRecovery) supersedeLostMembers(ctx context.Context) error {
 
 // suspendFailsafe turns failsafe_mode off, and records that in the same transaction.
 func (r DCSRecovery) suspendFailsafe(ctx context.Context, s State) error {
+	if errors.Is(s.DCSRecovery.Err, versioned.ErrUnsupported) {
+		return s.DCSRecovery.Err
+	}
 	record := cluster.DCSRecovery{
 		Operation: cluster.NewOperation(cluster.KindDCSRecovery, s.DCSRecovery.Key, r.Author, r.Host.Now()),
 		Member:    r.Member,

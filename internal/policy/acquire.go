@@ -50,6 +50,9 @@ type candidacy struct {
 	// isNamed indicates that an operator or the previous leader chose this node, so that its lag and its nofailover tag do
 	// not make it ineligible.
 	isNamed bool
+	// winsTies indicates that this node initializes an empty DCS. A replica cannot do that, so this node would wait forever
+	// if a replica at the same position won the election. A replica that is ahead does compete.
+	winsTies bool
 	// isForced indicates that this node wins the election even if another member has more WAL.
 	isForced bool
 	// ineligibleIntro, if set, replaces textIneligible as the beginning of the explanation of ObstacleIneligible.
@@ -106,6 +109,9 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 	}
 	// Without an election, a member could take over although another one has more WAL.
 	if k.runsElection {
+		if k.winsTies {
+			v = withoutTiedReplicas(v)
+		}
 		if d, ok := awaitElection(v, c, k.isForced); ok {
 			return ObstacleElection, d
 		}

@@ -167,14 +167,6 @@ func adoptExistingData(v View, c Config) Decision {
 				"start that member, or accept the loss with pgregent failover --candidate %s --force",
 			v.Store.LastHolder, v.Self.Name))
 	}
-	// A replica at the same position cannot adopt its data, so this node would wait forever if that replica won the tie. A
-	// replica that is ahead does compete. The positions of both still count toward the synchronous quorum.
-	v.Peers = slices.Clone(v.Peers)
-	for i := range v.Peers {
-		if p := &v.Peers[i]; p.Reachable && p.runsReplica() && p.End == v.Server.Branch.End {
-			p.Tags = cluster.Tags{"nofailover": true}
-		}
-	}
 	data := "the former primary's data directory"
 	if isRestored {
 		data = "a restored backup"
@@ -184,7 +176,20 @@ func adoptExistingData(v View, c Config) Decision {
 		detail:            "the DCS is empty, and this node has " + data + "; initializing the DCS from it",
 		checksEligibility: true,
 		runsElection:      true,
+		winsTies:          true,
 		isForced:          isRestored && isForced,
 		ineligibleIntro:   "the initialize key is missing from the DCS, and this node cannot become the leader: ",
 	})
+}
+
+// withoutTiedReplicas returns v with the replicas at this node's WAL position out of the election. Their positions still count
+// toward the synchronous quorum.
+func withoutTiedReplicas(v View) View {
+	v.Peers = slices.Clone(v.Peers)
+	for i := range v.Peers {
+		if p := &v.Peers[i]; p.Reachable && p.runsReplica() && p.End == v.Server.Branch.End {
+			p.Tags = cluster.Tags{"nofailover": true}
+		}
+	}
+	return v
 }

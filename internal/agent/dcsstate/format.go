@@ -4,10 +4,12 @@ import (
 	"errors"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// checkFormat returns an error if the lease record in snap has a format that this release does not support.
+// checkFormat returns an error if the lease record or the upgrade record in snap has a format that this release does not
+// support. A member that took such an upgrade for none would discard its preparation, and could then not follow it.
 //
 // Safety: the member discards such a snapshot as if the read had failed. It then behaves like a member that is cut off
 // from the DCS, which the lease protocol tolerates. It acquires no lease, and it does not mistake the record for a lost
@@ -17,6 +19,9 @@ import (
 func checkFormat(snap dcs.Snapshot) error {
 	if _, err := storedRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
 		return err
+	}
+	if item, ok := snap.Item(cluster.KeyUpgrade); ok {
+		return cluster.CheckOperationFormat(cluster.KindUpgrade, item.Value)
 	}
 	return nil
 }

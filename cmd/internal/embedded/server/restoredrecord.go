@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/versioned"
 )
 
 // markRecordsRestored marks each lease record in the data directory of a stopped etcd as restored, so that it is acquired only
@@ -30,9 +31,15 @@ func markRecordsRestored(ctx context.Context, dataDir string, log *zap.Logger) (
 	}
 	for i := range all.KVs {
 		key := all.KVs[i].Key
-		record, err := lease.ParseRecord(all.KVs[i].Value)
-		if path.Base(string(key)) != lease.KeyLease || err != nil {
+		if path.Base(string(key)) != lease.KeyLease {
 			continue
+		}
+		record, err := lease.ParseRecord(all.KVs[i].Value)
+		switch {
+		case errors.Is(err, versioned.ErrUnsupported):
+			return err // The release that wrote the record would trust it without the mark.
+		case err != nil:
+			continue // Members treat a damaged record as lost.
 		}
 		record.RestoredAt = record.Stamp()
 		value, err := record.Encode()
