@@ -161,8 +161,8 @@ func (h Harness) isExemptFrom(hook string) bool {
 // firstMissingHook returns the first of the space-separated hooks that is nil, or "".
 func (h Harness) firstMissingHook(hooks string) string {
 	exists := map[string]bool{
-		"Block": h.Block != nil, "Mute": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
-		"Direct": h.Direct != nil, "Disturb": h.InjectFault != nil, "Connections": h.Connections != nil,
+		"Block": h.Block != nil, "DropReplies": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
+		"Direct": h.Direct != nil, "InjectFault": h.InjectFault != nil, "Connections": h.Connections != nil,
 		"LoseLeader": h.LoseLeader != nil,
 	}
 	for _, hook := range strings.Fields(hooks) {

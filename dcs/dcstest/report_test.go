@@ -19,7 +19,7 @@ func TestReportOfASmallHarness(t *testing.T) {
 		return srv.Open(prefix)
 	}, Advance: clock.Advance})
 	missing := slices.Sorted(maps.Keys(r.NotRun))
-	if want := []string{"Block", "Connections", "Disturb", "LoseLeader", "Mute", "Refuse",
+	if want := []string{"Block", "Connections", "DropReplies", "InjectFault", "LoseLeader", "Refuse",
 		"Restart"}; !slices.Equal(missing, want) {
 		t.Errorf("missing are %q, want %q", missing, want)
 	}
@@ -57,7 +57,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 // Proxies provide all network hooks.
 func TestProxiesFillTheHarness(t *testing.T) {
 	h := Harness{Proxies: []*Proxy{NewProxy(t, "127.0.0.1:1")}}.withProxyHooks()
-	if got := h.firstMissingHook("Block Mute Refuse Disturb Connections"); got != "" {
+	if got := h.firstMissingHook("Block DropReplies Refuse InjectFault Connections"); got != "" {
 		t.Errorf("a proxy does not provide %s", got)
 	}
 }

@@ -53,7 +53,7 @@ func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness
 func run(t *testing.T, h dcstest.Harness) {
 	t.Helper()
 	missing := dcstest.Run(t, h).NotRun
-	delete(missing, "Disturb")
+	delete(missing, "InjectFault")
 	delete(missing, "Connections")
 	if len(missing) > 0 {
 		t.Errorf("not run: %v", missing)
