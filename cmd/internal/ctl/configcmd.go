@@ -1,16 +1,12 @@
 package ctl
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"os/user"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -89,21 +85,6 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 		}
 	}
 	return after, nil
-}
-
-// cloneConfig deep-copies a configuration through JSON, its storage format. Numbers keep their exact digits.
-func cloneConfig(m map[string]any) map[string]any {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return map[string]any{}
-	}
-	out := map[string]any{}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.UseNumber()
-	if d.Decode(&out) != nil || out == nil {
-		return map[string]any{}
-	}
-	return out
 }
 
 // readInput returns the contents of a file, or of standard input if path is "-".
@@ -261,19 +242,6 @@ func rewordConflict(err error) error {
 // localSettings returns the settings of the member that the configuration file describes. The others' are unknown.
 func (s *session) localSettings() map[string]postgres.Settings {
 	return map[string]postgres.Settings{s.config.Name: s.config.LocalSettings}
-}
-
-// changeAuthor identifies the operating system user who runs this command, for the record of a configuration change.
-func (a *app) changeAuthor() string {
-	name := "uid " + strconv.Itoa(os.Getuid())
-	if u, err := user.Current(); err == nil {
-		name = u.Username
-	}
-	if invoker := a.getenv("SUDO_USER"); invoker != "" {
-		name = invoker + " as " + name
-	}
-	host, _ := os.Hostname()
-	return fmt.Sprintf("%s on %s (edit-config)", name, host)
 }
 
 // runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result

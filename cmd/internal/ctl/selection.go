@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // roleFlagValues returns the values accepted by --role.
@@ -128,13 +127,6 @@ func (s *session) selectMembers(names []string, r roleFlag, force bool, action s
 		return nil, usageError{fmt.Errorf("specify the members to reinitialize; the replicas are %s", strings.Join(known, ", "))}
 	}
 	return slices.DeleteFunc(candidates, func(m admin.Member) bool { return !slices.Contains(names, m.Name) }), nil
-}
-
-func namesOf(members []cluster.Member) (names []string) {
-	for _, m := range members {
-		names = append(names, m.Name)
-	}
-	return names
 }
 
 func namesOfMembers(members []admin.Member) (names []string) {
