@@ -86,6 +86,9 @@ type Reinitialization struct {
 // reinitializePollInterval is the time between two polls of the members that are being reinitialized.
 const reinitializePollInterval = 2 * time.Second
 
+// reinitializeOutageTimeout is how long the wait for a reinitialization tries to find its members in the DCS.
+const reinitializeOutageTimeout = time.Minute
+
 // WaitForReinitialize waits until the members have completed or abandoned the reinitializations that they have accepted.
 // Every two seconds it passes the progress of the remaining members to report, which may be nil.
 //
@@ -93,6 +96,15 @@ const reinitializePollInterval = 2 * time.Second
 // status for twice the ttl.
 func (c *Client) WaitForReinitialize(ctx context.Context, members []string, report func([]Reinitialization)) error {
 	s, remaining, err := c.readMembers(ctx, members...)
+	// A clone does not need the DCS, so a short outage must not end the wait.
+	for began := time.Now(); errors.Is(err, ErrUnavailable) && time.Since(began) < reinitializeOutageTimeout; {
+		select {
+		case <-ctx.Done():
+			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+		case <-time.After(reinitializePollInterval):
+		}
+		s, remaining, err = c.readMembers(ctx, members...)
+	}
 	if err != nil {
 		return uncertainIf(true, err)
 	}

@@ -8,6 +8,8 @@ import (
 
 // RemoveMemberOptions configures [Client.RemoveMember].
 type RemoveMemberOptions struct {
+	// ConfirmedSteps, if not nil, holds the Steps of a plan. The removal is rejected if it would now take another step.
+	ConfirmedSteps []string
 	// Progress receives the steps that take time, such as the wait for the member's key to expire.
 	Progress ProgressFunc
 }
@@ -58,7 +60,7 @@ func (c *Client) newRemoval(ctx context.Context, name string, o RemoveMemberOpti
 		operator.Host = transportHost{client: c}
 	}
 	_, err := c.readForChange(ctx)
-	return ops.MemberRemoval{Operator: operator, Cluster: access{c}, Member: name}, err
+	return ops.MemberRemoval{Operator: operator, Cluster: access{c}, Member: name, Confirmed: o.ConfirmedSteps}, err
 }
 
 // transportHost is the ops.Host of a client that reaches members only through Config.Transport.

@@ -3,9 +3,9 @@
 //
 // The guard does the following on its own, whatever happens to the agent (see docs/safety.md):
 //
-//   - It stops the primary in stages: a fast shutdown one head start before the deadline, an immediate shutdown at the
+//   - It stops the primary in stages: a fast shutdown up to a second before the deadline, an immediate shutdown at the
 //     deadline, and 200 ms later SIGKILL until no process remains. If there are too many sessions to exit in time, they
-//     are sent SIGSTOP instead and killed half a head start later.
+//     are sent SIGSTOP instead and killed halfway to the deadline.
 //   - It sets a kernel timer that kills a frozen or starved guard 300 ms after the deadline. The guard's death sends
 //     SIGQUIT to the postmaster, which terminates its sessions.
 //   - It starts or promotes a primary only in the open epoch and before its deadline. Epochs only increase, and a

@@ -348,8 +348,16 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	v := n.observe(ctx, n.revocation.LeaderUnreachable() && !n.stopping && !n.detaching)
 	rules := policy.Config{Dynamic: n.config.Dynamic}
 	d = n.deps.Decide(v, rules)
-	for once := false; n.store.ReadErr == nil && (isDestructive(d) && !once || n.store.FromCache && !isPassive(d)); {
-		once = isDestructive(d)
+	// A decision is made again on a new read if it rests on cached data, and once more before data is replaced. The leader
+	// may have changed since the read, and the data that would be discarded may now be the most recent.
+	isConfirmed := false
+	for n.store.ReadErr == nil {
+		needsConfirmation := isDestructive(d) && !isConfirmed
+		actsOnCache := n.store.FromCache && !isPassive(d)
+		if !needsConfirmation && !actsOnCache {
+			break
+		}
+		isConfirmed = isDestructive(d)
 		n.store.ForceRead()
 		n.store.AllowCache(false)
 		v = n.observe(ctx, false)

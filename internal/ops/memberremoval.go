@@ -22,6 +22,8 @@ type MemberRemoval struct {
 	Cluster Cluster
 	Etcd    Membership // nil if the operator has no access to an embedded DCS
 	Member  string
+	// Confirmed, if not nil, holds the only steps that Run may take.
+	Confirmed []string
 }
 
 // RemovalPlan says what a removal has left to do.
@@ -94,6 +96,12 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 	plan, s, err := r.plan(ctx)
 	if err != nil {
 		return RemovalResult{}, err
+	}
+	// A machine that was only joining when the operator confirmed the removal may have become a member since.
+	for _, step := range plan.Steps {
+		if r.Confirmed != nil && !slices.Contains(r.Confirmed, step) {
+			return RemovalResult{}, r.refuse(fmt.Errorf("the cluster has changed, and the removal would now %s; repeat the command", step))
+		}
 	}
 	if !plan.Vote && !plan.Admission {
 		return r.dropSlot(ctx, s)

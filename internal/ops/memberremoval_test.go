@@ -136,3 +136,18 @@ func TestNextLeaderKeepsItsVote(t *testing.T) {
 	f.put("failover", string(cluster.EncodeFailover(cluster.Failover{Leader: "pg1", ScheduledAt: f.now.Add(time.Hour)})))
 	require.NoError(t, check("pg2"))
 }
+
+func TestMemberRemovalTakesOnlyConfirmedSteps(t *testing.T) {
+	f := newRemovalFixture(t)
+	removal := f.removal("pg3")
+	removal.Confirmed = []string{"revoke the access of pg3 to the embedded DCS"}
+	_, err := removal.Run(t.Context())
+	require.ErrorIs(t, err, api.ErrRejected)
+	require.Zero(t, f.commits)
+
+	plan, err := removal.Plan(t.Context())
+	require.NoError(t, err)
+	removal.Confirmed = plan.Steps
+	_, _ = removal.Run(t.Context()) // The fixture has no leader that would complete it.
+	require.Equal(t, 1, f.commits)
+}

@@ -21,7 +21,7 @@ import (
 // are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
 
 // isFieldOmitted reports whether a field is left out. Such fields affect no decision, and are large or may hold a
-// password.
+// secret.
 func isFieldOmitted(of reflect.Type, field string) bool {
 	switch of {
 	case reflect.TypeFor[cluster.Config]():
@@ -30,6 +30,8 @@ func isFieldOmitted(of reflect.Type, field string) bool {
 		return field == "PostgreSQL" || field == "Warnings" || field == "Unusable"
 	case reflect.TypeFor[dynconfig.Remote]():
 		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
+	case reflect.TypeFor[cluster.Operation]():
+		return field == "Author" // It names a user of the REST API.
 	case reflect.TypeFor[cluster.Member]():
 		return slices.Contains([]string{"ConnURL", "ProxyURL", "PendingRestartReason", "Problems", "Preparing"}, field)
 	}

@@ -79,6 +79,7 @@ func TestRecordHasNoSecrets(t *testing.T) {
 	config := `{"ttl":20,"postgresql":{"parameters":{"archive_command":"KEY=hush push %p"},"recovery_conf":{"primary_conninfo":
 		"password=hush"}},"standby_cluster":{"host":"h","restore_command":"KEY=hush get","archive_cleanup_command":"hush"},"hush":"?"}`
 	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyConfig, Value: []byte(config)},
+		{Key: cluster.KeyUpgrade, Value: []byte(`{"format":1,"state":"done","author":"hush"}`)},
 		{Key: "members/a", Value: []byte(`{"conn_url":"postgres://u:hush@h:5432/","proxy_url":"postgres://u:hush@h/","state":"running",
 			"pending_restart_reason":{"archive_command":{"old_value":"hush","new_value":"hush"}}}`)}})
 	b, err := json.Marshal(View{Cluster: c})

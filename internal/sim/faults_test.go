@@ -88,7 +88,7 @@ func codeBugs() []codeBug {
 	}
 	return []codeBug{
 		{"the DCS is not read again before data is replaced", "internal/agent/node.go",
-			"(isDestructive(d) && !once ||", "(false && !once ||", focus("cut", "kill-new")},
+			"isDestructive(d) && !isConfirmed", "false && !isConfirmed", focus("cut", "kill-new")},
 		{"the lease is renewed without its session", "internal/agent/leaseholder/holder.go", "err := l.session.Renew(call)\n",
 			"err := error(nil)\n", patroni()},
 		{"the deadline is computed from the time of the response", "internal/agent/renew.go",

@@ -63,6 +63,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 				return err
 			}
 		}
+		options.ConfirmedSteps = plan.Steps
 	}
 	result, err := remove(ctx, name, options)
 	if err != nil {

@@ -83,7 +83,8 @@ func (m *Member) PlanCAStep(ctx context.Context, step CAStep, file string) (admi
 // ApplyCAStep applies a step to the running member, and waits up to a minute until it is in effect. file is the member's
 // file from [Member.CreateCA]. The error wraps [admin.ErrRejected] if a member has not completed the earlier steps.
 //
-// A step may restart the member's etcd, so apply it on one machine at a time. It can be repeated after any error.
+// A step may restart the member's etcd, so apply it on one machine at a time. It can be repeated after any error. It
+// first completes an interrupted CASwitch in the member's files, even if it then refuses the step.
 func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CAStepOptions) error {
 	change, err := m.readCAChange(step, file)
 	if err != nil {

@@ -61,7 +61,7 @@ func (m *Member) Rejoin(ctx context.Context, server string) (preserved string, e
 	defer func() { _ = client.Close() }()
 	urls, err := m.votersToJoin(ctx, client)
 	if err != nil {
-		return "", err
+		return "", newError(admin.ErrFailed, "%v", err) // The class of err would claim that nothing was changed.
 	}
 	if !slices.Contains(urls, serverURL) {
 		urls = append(urls, serverURL)

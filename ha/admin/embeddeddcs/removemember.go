@@ -58,7 +58,8 @@ func (m *Member) newRemoval(ctx context.Context, name string, o admin.RemoveMemb
 		return ops.MemberRemoval{}, nil, newError(admin.ErrInvalid, "the name of the member to remove is empty")
 	}
 	c, err := m.connect(ctx)
-	return ops.MemberRemoval{Operator: m.operator(o.Progress), Cluster: c, Etcd: localEtcd{m, c}, Member: name}, c, err
+	return ops.MemberRemoval{Operator: m.operator(o.Progress), Cluster: c, Etcd: localEtcd{m, c}, Member: name,
+		Confirmed: o.ConfirmedSteps}, c, err
 }
 
 // CheckCredentials implements ops.Membership.

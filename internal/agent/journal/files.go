@@ -60,8 +60,11 @@ func (j *fileRing) readFile(name string) (h fileHeader, lines []byte, err error)
 		return h, nil, err
 	}
 	first, lines, _ := bytes.Cut(b, []byte("\n"))
-	if err := json.Unmarshal(first, &h); err != nil || h.Sequence == 0 {
+	if err := json.Unmarshal(first, &h); err != nil {
 		return fileHeader{}, nil, fmt.Errorf("%s is corrupt: %w", name, err)
+	}
+	if h.Sequence == 0 {
+		return fileHeader{}, nil, fmt.Errorf("%s is corrupt: its header has no sequence number", name)
 	}
 	return h, lines, nil
 }
