@@ -62,9 +62,10 @@ func (n *Node) Pause(ctx context.Context) error {
 	return wrapError("pause", ops.SetPaused(ctx, n.agent, true, author))
 }
 
-// Resume ends maintenance mode. Like [Node.Pause], it does not wait for the members.
+// Resume ends maintenance mode. Like [Node.Pause], it does not wait for the members. It returns [ErrRejected] if resuming
+// would stop a primary that was upgraded by another tool.
 func (n *Node) Resume(ctx context.Context) error {
-	return wrapError("resume", ops.SetPaused(ctx, n.agent, false, author))
+	return wrapError("resume", ops.Resume(ctx, n.agent, author))
 }
 
 // PatchConfig merges patch into the cluster's dynamic configuration, like PATCH /config. Nested maps are merged, and a

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -62,29 +61,16 @@ func (c *Client) PlanResume(ctx context.Context) (Plan, error) {
 
 func (c *Client) planPause(ctx context.Context, paused bool) (s ops.State, plan Plan, err error) {
 	s, err = c.readForChange(ctx)
-	switch foreign := upgradedPrimary(s.Cluster); {
+	switch {
 	case err != nil, s.Config.Pause == paused:
 	case paused:
 		plan.Steps = []string{"pause the cluster: no member is promoted, started or stopped automatically, and fencing is off"}
-	case foreign != "":
-		err = newError(ErrRejected, "the primary on %s has another system identifier than the cluster, so resuming would stop "+
-			"it; if it is the result of pg_upgrade, delete the initialize key from the DCS first, and otherwise stop it", foreign)
 	default:
-		plan.Steps = []string{"resume the cluster: fencing and automatic failover are enabled, and stopped servers are started"}
-	}
-	return s, plan, err
-}
-
-// upgradedPrimary returns a member that runs a primary which the initialize key does not describe, or "".
-func upgradedPrimary(c cluster.Cluster) string {
-	for _, m := range c.Members {
-		isForeign := c.Initialize.Valid() && m.DataMajor != 0
-		noOtherLeader := c.Leader.Name == "" || c.Leader.Name == m.Name
-		if isForeign && m.Role == cluster.RolePrimary && noOtherLeader {
-			return m.Name
+		if err = ops.CheckResume(s.Cluster); err == nil {
+			plan.Steps = []string{"resume the cluster: fencing and automatic failover are enabled, and stopped servers are started"}
 		}
 	}
-	return ""
+	return s, plan, err
 }
 
 func (c *Client) setPaused(ctx context.Context, paused bool, o PauseOptions) error {

@@ -52,6 +52,32 @@ func SetPaused(ctx context.Context, c Cluster, paused bool, author string) error
 	return err
 }
 
+// Resume ends a pause unless [CheckResume] refuses that.
+func Resume(ctx context.Context, c Cluster, author string) error {
+	s, err := Read(ctx, c)
+	if err == nil {
+		err = CheckResume(s.Cluster)
+	}
+	if err != nil {
+		return err
+	}
+	return SetPaused(ctx, c, false, author)
+}
+
+// CheckResume refuses to end a pause while a member runs a primary that the initialize key does not describe, as after
+// pg_upgrade was run by hand. Its agent would stop that primary. PATCH /config has no such check, as in Patroni.
+func CheckResume(c cluster.Cluster) error {
+	for _, m := range c.Members {
+		isForeignPrimary := c.Initialize.Valid() && m.DataMajor != 0 && m.Role == cluster.RolePrimary
+		noOtherLeader := c.Leader.Name == "" || c.Leader.Name == m.Name
+		if c.Config.Pause && isForeignPrimary && noOtherLeader {
+			return unchanged(api.ErrRejected, "the primary on %s has another system identifier than the cluster, so resuming would "+
+				"stop it; if it is the result of pg_upgrade, delete the initialize key from the DCS first, and otherwise stop it", m.Name)
+		}
+	}
+	return nil
+}
+
 // ErrConfigModified is the refusal of a change that was derived from a configuration which is no longer stored.
 var ErrConfigModified error = &api.Refusal{Text: "the dynamic configuration was modified concurrently; try again",
 	Conflict: true, Err: ClassifyWriteError(dcs.ErrConflict)}
