@@ -7,6 +7,7 @@
 //	ha                     Node: run a member, query its status, switch over, fail over, pause
 //	ha/events              event logs and incident reports
 //	ha/fence               the guard process, which stops a primary at its lease deadline
+//	ha/fence/guardapi      the values that an agent and its guard exchange
 //	ha/metrics             a Prometheus collector (separate module)
 //	ha/rest                the options and the server of the REST API
 //
