@@ -120,6 +120,9 @@ func firstQuoted(text string) string {
 // changeLeaderThroughDCS writes a request to which no member has responded. mayBeDelivered reports whether a member may have
 // received it nevertheless.
 func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, request leaderRequest, mayBeDelivered bool) (LeaderChange, error) {
+	if err := ops.ValidateLeaderChange(request.kind, request.Failover, before.Config.Pause, time.Now()); err != nil {
+		return LeaderChange{}, uncertainIf(mayBeDelivered, err) // No member has checked it.
+	}
 	request.progress.report(Progress{Message: fmt.Sprintf("Could not %s using Patroni api, falling back to DCS", request.kind), Warning: true})
 	err := c.writeFailover(ctx, request.Failover, before.Failover.Version)
 	// The conflicting request may be this one, if the member failed after it had stored it.

@@ -9,6 +9,15 @@ import (
 
 // A node seeks the lease after the loss of the leader, for a switchover or a bootstrap, and in several rarer situations.
 // The rule for the situation describes the attempt as a candidacy. This file decides whether it succeeds.
+//
+// A node makes no attempt while it has something else to do first, and the reason of its decision then says what:
+//
+//   - A task is running, the agent is stopping, or the DCS is unreachable (decideByState).
+//   - Its data is foreign, incomplete, restored or rolled back, or the end of its WAL is not known yet (decideByState,
+//     restore.go, rollback.go and noleader.go).
+//   - The cluster is paused, and neither a request nor a manual start of the primary names this node (pause.go).
+//   - It has granted a leader more time in failsafe mode, and follows that leader (followGrantee). The agent checks a grant to
+//     a Patroni leader once more as it writes the lease, because the request can arrive after the decision.
 
 // Obstacle is what keeps a node from acquiring the lease.
 type Obstacle int

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // Operation is something that an operator can request while another operation is under way.
@@ -20,6 +21,7 @@ const (
 	OpUpgrade
 	OpMemberRemoval
 	OpDCSMove
+	OpReturnToSite // the switchover with which a leader returns to preferred_site by itself
 )
 
 // activity is a phase of an operation, and what it means for other operations.
@@ -35,6 +37,9 @@ const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgr
 
 // exclusions says which operations may run during which. An operation that a row does not name may run during it, and
 // does not affect it.
+//
+// A pause or a change of the configuration is always accepted. A pause makes a rolling restart fail, and an upgrade that is
+// not committed yet; see WhyNotUpgradable below.
 var exclusions = []activity{
 	// The members that have moved have a leader in the new DCS. Nothing may be changed in the one that they have left.
 	{
@@ -51,7 +56,7 @@ var exclusions = []activity{
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
 			return c.Upgrade.State == cluster.UpgradePreflight && c.Upgrade.DryRun
 		},
-		refuses:  []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:  []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		yieldsTo: []Operation{OpSwitchover},
 		refusal:  upgradeRefusal,
 	},
@@ -61,7 +66,7 @@ var exclusions = []activity{
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
 			return c.Upgrade.State == cluster.UpgradePreflight && !c.Upgrade.DryRun
 		},
-		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		yieldsTo: []Operation{OpSwitchover},
 		refusal:  upgradeRefusal,
 	},
@@ -69,14 +74,15 @@ var exclusions = []activity{
 	{
 		of:         OpUpgrade,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCutover },
-		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		refusal:    upgradeRefusal,
 	},
-	// After the commit point, the standbys are still being relinked. One that fails to follow may be reinitialized.
+	// After the commit point, the standbys are still being relinked. Members may be restarted again. One that still
+	// has the old version refuses a reinitialization, because the cleanup of the upgrade clones it.
 	{
 		of:         OpUpgrade,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCommitted },
-		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		refusal:    "a major upgrade is in progress; wait until it has ended",
 	},
 
@@ -84,7 +90,7 @@ var exclusions = []activity{
 	{
 		of:         OpRollingRestart,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.InProgress() },
-		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		refusal:    "a rolling restart is in progress; wait for it, or run `pgregent flush rolling-restart`",
 	},
 	// A scheduled rolling restart occupies the only record of its kind, and could fall due during an upgrade or a move.
@@ -108,7 +114,7 @@ var exclusions = []activity{
 	{
 		of:         OpSwitchover,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Failover.Requested() },
-		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
 		refusal:    "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`",
 	},
 
@@ -126,7 +132,7 @@ var exclusions = []activity{
 func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
 	// A record that this release cannot read may describe any activity, and a new operation could overwrite it. Switchovers
 	// and restarts stay possible, because the operator needs them to install the right release.
-	writesRecord := op != OpSwitchover && op != OpMemberRestart
+	writesRecord := !slices.Contains([]Operation{OpSwitchover, OpReturnToSite, OpMemberRestart}, op)
 	if err := c.CheckOperationFormats(); err != nil && writesRecord {
 		return err.Error()
 	}
@@ -136,6 +142,21 @@ func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
 		}
 	}
 	return ""
+}
+
+// WhyNotUpgradable returns why an upgrade may neither begin nor be committed, or "". It is checked until the commit point,
+// so a pause, a Patroni member that joins, or the demotion of the cluster makes a running upgrade fail.
+func WhyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
+	patroni := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return m.Pgregent == "" })
+	switch {
+	case patroni >= 0:
+		return c.Members[patroni].Name + " runs Patroni, which cannot take part in the upgrade; migrate it to pgregent first"
+	case d.Pause:
+		return "the cluster is paused; run `pgregent resume` first"
+	case d.StandbyCluster:
+		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
+	}
+	return whyMustYield(c, OpUpgrade)
 }
 
 // whyMustYield returns which operation has begun that makes the running operation op fail, or "" if none has.

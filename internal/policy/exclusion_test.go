@@ -18,31 +18,31 @@ func TestExclusions(t *testing.T) {
 	switchover := func(at time.Time) cluster.Cluster {
 		return cluster.Cluster{Failover: cluster.Failover{Key: cluster.Key{Present: true}, Leader: "a", ScheduledAt: at}}
 	}
-	// The columns are switchover, member restart, rolling restart, scheduled rolling restart, upgrade, member removal and
-	// DCS move. An x means that the request is refused.
+	// The columns are switchover, member restart, rolling restart, scheduled rolling restart, upgrade, member removal,
+	// DCS move and the return to the preferred site. An x means that the request is refused.
 	for name, c := range map[string]struct {
 		cluster cluster.Cluster
 		refused string
 	}{
-		"nothing":              {cluster.Cluster{}, "......."},
-		"failed upgrade":       {upgrade(cluster.OperationFailed, false), "......."},
-		"passed dry run":       {upgrade(cluster.UpgradeChecked, true), "......."},
-		"dry run":              {upgrade(cluster.UpgradePreflight, true), "..xxx.x"},
-		"preflight":            {upgrade(cluster.UpgradePreflight, false), ".xxxx.x"},
-		"cutover":              {upgrade(cluster.UpgradeCutover, false), ".xxxx.x"},
-		"committed upgrade":    {upgrade(cluster.UpgradeCommitted, false), "..xxx.x"},
-		"switchover":           {switchover(time.Time{}), "..x.xxx"},
-		"due switchover":       {switchover(now.Add(-time.Second)), "..x.xxx"},
-		"scheduled switchover": {switchover(now.Add(time.Hour)), "..x.x.x"},
-		"member removal":       {cluster.Cluster{MemberRemoval: cluster.MemberRemoval{Operation: running}}, ".....x."},
+		"nothing":              {cluster.Cluster{}, "........"},
+		"failed upgrade":       {upgrade(cluster.OperationFailed, false), "........"},
+		"passed dry run":       {upgrade(cluster.UpgradeChecked, true), "........"},
+		"dry run":              {upgrade(cluster.UpgradePreflight, true), "..xxx.xx"},
+		"preflight":            {upgrade(cluster.UpgradePreflight, false), ".xxxx.xx"},
+		"cutover":              {upgrade(cluster.UpgradeCutover, false), ".xxxx.xx"},
+		"committed upgrade":    {upgrade(cluster.UpgradeCommitted, false), "..xxx.xx"},
+		"switchover":           {switchover(time.Time{}), "..x.xxxx"},
+		"due switchover":       {switchover(now.Add(-time.Second)), "..x.xxxx"},
+		"scheduled switchover": {switchover(now.Add(time.Hour)), "..x.x.xx"},
+		"member removal":       {cluster.Cluster{MemberRemoval: cluster.MemberRemoval{Operation: running}}, ".....x.."},
 		"rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running, Members: []string{"a"}}},
-			".xxxx.x"},
-		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x"},
-		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx"},
-		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx."},
+			".xxxx.xx"},
+		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x."},
+		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx."},
+		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx.."},
 	} {
 		refused := ""
-		for op := OpSwitchover; op <= OpDCSMove; op++ {
+		for op := OpSwitchover; op <= OpReturnToSite; op++ {
 			refused += map[bool]string{false: ".", true: "x"}[WhyExcluded(c.cluster, op, now) != ""]
 		}
 		require.Equal(t, c.refused, refused, name)

@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/syncrep"
@@ -40,7 +41,7 @@ func MaySynchronize(c cluster.Cluster, m cluster.Member) bool {
 func PreferredSiteIsReady(v View, c Config) bool {
 	d, state := c.Dynamic, v.Cluster
 	enabled := d.PreferredSite != "" && !d.Pause && !d.ManualFailover
-	busy := state.Failover.Requested() || state.RollingRestart.InProgress() || state.Upgrade.Active()
+	busy := WhyExcluded(state, OpReturnToSite, time.Time{}) != ""
 	leadsElsewhere := v.Lease.Open && !v.Store.Failed && v.Self.Site != d.PreferredSite
 	if !enabled || busy || !leadsElsewhere {
 		return false

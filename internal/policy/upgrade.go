@@ -2,11 +2,9 @@ package policy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -297,20 +295,6 @@ func holdOldVersion(v View, detail string) Decision {
 			UpgradeOutageRemedy(v.Cluster)
 	}
 	return Decision{Reason: ReasonOldVersion, Detail: detail, Wake: 2 * leaderlessCycleInterval}
-}
-
-// WhyNotUpgradable returns why an upgrade may neither begin nor be committed, or "".
-func WhyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
-	patroni := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return m.Pgregent == "" })
-	switch {
-	case patroni >= 0:
-		return c.Members[patroni].Name + " runs Patroni, which cannot take part in the upgrade; migrate it to pgregent first"
-	case d.Pause:
-		return "the cluster is paused; run `pgregent resume` first"
-	case d.StandbyCluster:
-		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
-	}
-	return whyMustYield(c, OpUpgrade)
 }
 
 // UpgradeOutageRemedy says what to do if a cluster has no leader after the commit point of an upgrade.
