@@ -79,7 +79,7 @@ func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
 		}
 		m.Used([]dns.RR{n.claimRecord(found)})
 		if all {
-			m.Used(n.copyRecords())
+			m.Used(n.copyDesiredRecords())
 		}
 	}
 }
@@ -97,12 +97,12 @@ func (n *updater) addUpdates(claim string) func(*dns.Msg) {
 			m.RemoveRRset([]dns.RR{&dns.ANY{Hdr: dns.RR_Header{Name: n.name, Rrtype: kind}}})
 		}
 		m.Insert([]dns.RR{n.claimRecord(claim)})
-		m.Insert(n.copyRecords())
+		m.Insert(n.copyDesiredRecords())
 	}
 }
 
-// copyRecords returns a copy of the desired records, because dns.Msg modifies the records passed to it.
-func (n *updater) copyRecords() []dns.RR {
+// copyDesiredRecords returns a copy of the desired records, because dns.Msg modifies the records passed to it.
+func (n *updater) copyDesiredRecords() []dns.RR {
 	all := make([]dns.RR, 0, len(n.records))
 	for _, r := range n.records {
 		all = append(all, dns.Copy(r))

@@ -174,7 +174,7 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 	var failed error
 	refused := true
 	for _, server := range n.servers {
-		err := n.pointAtSelf(ctx, server, e)
+		err := n.pointNameAtSelf(ctx, server, e)
 		if err == nil {
 			n.lastErr, n.cachedUntil = nil, time.Now().Add(recheckInterval)
 			return nil
@@ -199,8 +199,8 @@ func (n *updater) Options() callbacks.Options {
 	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff, CheckRoute: n.checkRoute}
 }
 
-// pointAtSelf points the name at this member through one server, and verifies the result.
-func (n *updater) pointAtSelf(ctx context.Context, server string, e callbacks.Event) error {
+// pointNameAtSelf points the name at this member through one server, and verifies the result.
+func (n *updater) pointNameAtSelf(ctx context.Context, server string, e callbacks.Event) error {
 	justWritten := false
 	for range maxConflicts {
 		found, err := n.readClaim(ctx, server)

@@ -20,7 +20,7 @@ func (n *updater) checkRoute(ctx context.Context, _ callbacks.Primary) error {
 	errs := make([]error, len(n.servers))
 	var wg sync.WaitGroup
 	for i, server := range n.servers {
-		wg.Go(func() { found[i], errs[i] = n.lookUp(ctx, server) })
+		wg.Go(func() { found[i], errs[i] = n.lookUpTargets(ctx, server) })
 	}
 	wg.Wait()
 	if !slices.Contains(errs, nil) {
@@ -39,8 +39,8 @@ func (n *updater) checkRoute(ctx context.Context, _ callbacks.Primary) error {
 	return nil
 }
 
-// lookUp returns the targets of the name on one server, in the format of formatTargets.
-func (n *updater) lookUp(ctx context.Context, server string) (string, error) {
+// lookUpTargets returns the targets of the name on one server, in the format of formatTargets.
+func (n *updater) lookUpTargets(ctx context.Context, server string) (string, error) {
 	kinds := []uint16{dns.TypeA, dns.TypeAAAA} // A stray record of the other address family misleads clients too.
 	if kind := n.records[0].Header().Rrtype; !slices.Contains(kinds, kind) {
 		kinds = []uint16{kind}

@@ -117,7 +117,7 @@ const cannotResumeFormat = "this member cannot resume the pooler: %w"
 // apply resumes the pooler for a new primary.
 func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) error {
 	if !e.Primary() {
-		return b.applyAsReplica(ctx, server)
+		return b.checkOrResumeAsReplica(ctx, server)
 	}
 	b.mu.Lock()
 	needsResume := b.needsResume(e)
@@ -145,10 +145,10 @@ func (b *pooler) needsResume(e callbacks.Event) bool {
 	if b.pausedAt.After(e.At) {
 		return time.Since(b.pausedAt) >= maxPauseDuration
 	}
-	return !b.alreadyApplied(e) || time.Since(e.At) < latePauseWindow
+	return !b.alreadyResumedFor(e) || time.Since(e.At) < latePauseWindow
 }
 
-func (b *pooler) alreadyApplied(e callbacks.Event) bool {
+func (b *pooler) alreadyResumedFor(e callbacks.Event) bool {
 	return b.resumedFor.At.Equal(e.At) && b.resumedFor.Epoch == e.Epoch
 }
 
@@ -159,7 +159,7 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 	}
 	defer c.close()
 	wasPaused, err := c.resume()
-	if err != nil || wasPaused || b.alreadyApplied(e) || e.Action != callbacks.OnRoleChange {
+	if err != nil || wasPaused || b.alreadyResumedFor(e) || e.Action != callbacks.OnRoleChange {
 		return err
 	}
 	// The pooler was not paused, so the previous primary failed. Each idle connection to its host would block a client
@@ -170,10 +170,10 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 	return err
 }
 
-// applyAsReplica checks in advance that this member would be able to resume the pooler. It also resumes a pause of its
-// own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a stalled host
-// may have arrived after latePauseWindow.
-func (b *pooler) applyAsReplica(ctx context.Context, server string) error {
+// checkOrResumeAsReplica checks in advance that this member would be able to resume the pooler. It also resumes a pause
+// of its own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a stalled
+// host may have arrived after latePauseWindow.
+func (b *pooler) checkOrResumeAsReplica(ctx context.Context, server string) error {
 	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
 	if err != nil {
 		return fmt.Errorf(cannotResumeFormat, err)

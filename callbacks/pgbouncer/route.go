@@ -47,10 +47,10 @@ func (b *pooler) checkRoute(ctx context.Context, p callbacks.Primary, server str
 	// A pooler may also serve standbys and other clusters, so one database that leads to the primary is enough.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	databases := chooseDatabases(entries, server)
+	databases := chooseDatabasesToCheck(entries, server)
 	results := make(chan error, len(databases))
 	for _, database := range databases {
-		go func() { results <- b.checkDatabase(ctx, database, p) }()
+		go func() { results <- b.checkRouteToDatabase(ctx, database, p) }()
 	}
 	var errs []error
 	for range databases {
@@ -60,7 +60,7 @@ func (b *pooler) checkRoute(ctx context.Context, p callbacks.Primary, server str
 		}
 		errs = append(errs, err)
 	}
-	if i := slices.IndexFunc(errs, b.isAccountError); i >= 0 {
+	if i := slices.IndexFunc(errs, b.isConsoleUserError); i >= 0 {
 		return &callbacks.RouteError{Err: fmt.Errorf("%w: %w", callbacks.ErrRouteUnverified, errs[i]),
 			Remedy: fmt.Sprintf("let the console's user log in to that database: create the role %q with LOGIN and the "+
 				"console's password; it needs no privileges", b.consoleConfig.User)}
@@ -70,8 +70,8 @@ func (b *pooler) checkRoute(ctx context.Context, p callbacks.Primary, server str
 			"server_tls_ca_file accepts the certificate of every member, then reload it"}
 }
 
-// chooseDatabases returns a database that the pooler forwards to server or, if there is none, one for each address.
-func chooseDatabases(entries []map[string]string, server string) (names []string) {
+// chooseDatabasesToCheck returns a database that the pooler forwards to server or, if there is none, one for each address.
+func chooseDatabasesToCheck(entries []map[string]string, server string) (names []string) {
 	seen := map[string]bool{}
 	for _, entry := range entries {
 		address := net.JoinHostPort(entry["host"], entry["port"])
@@ -90,16 +90,16 @@ func chooseDatabases(entries []map[string]string, server string) (names []string
 	return names
 }
 
-// checkDatabase repeats the query until its result is conclusive or ctx is done.
-func (b *pooler) checkDatabase(ctx context.Context, database string, p callbacks.Primary) error {
+// checkRouteToDatabase repeats the query until its result is conclusive or ctx is done.
+func (b *pooler) checkRouteToDatabase(ctx context.Context, database string, p callbacks.Primary) error {
 	first, cancel := context.WithTimeout(ctx, firstLoginTimeout)
 	defer cancel()
-	err := b.queryIdentity(first, database, p)
+	err := b.checkReachesPrimary(first, database, p)
 	for isInconclusive(err) && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-time.After(loginRetryBackoff):
-			if next := b.queryIdentity(ctx, database, p); !isTimeout(next) { // The pooler's error says more.
+			if next := b.checkReachesPrimary(ctx, database, p); !isTimeout(next) { // The pooler's error says more.
 				err = next
 			}
 		}
@@ -108,12 +108,12 @@ func (b *pooler) checkDatabase(ctx context.Context, database string, p callbacks
 		err = errors.New("timed out: the pooler cannot log in to the server, or has no free server connection")
 	}
 	if err != nil {
-		return fmt.Errorf("database %s: %w", database, err)
+		return fmt.Errorf("query database %s through the pooler: %w", database, err)
 	}
 	return nil
 }
 
-func (b *pooler) queryIdentity(ctx context.Context, database string, p callbacks.Primary) error {
+func (b *pooler) checkReachesPrimary(ctx context.Context, database string, p callbacks.Primary) error {
 	config := b.consoleConfig.Copy()
 	config.Database = database
 	conn, err := pgconn.ConnectConfig(ctx, config)
@@ -144,9 +144,9 @@ func isInconclusive(err error) bool {
 	return err != nil && (isTimeout(err) || strings.Contains(err.Error(), "server_login_retry"))
 }
 
-// isAccountError reports whether err concerns only the console's user, and so says nothing about applications. It has
+// isConsoleUserError reports whether err concerns only the console's user, and so says nothing about applications. It has
 // to read the message, because PgBouncer replaces most SQLSTATEs.
-func (b *pooler) isAccountError(err error) bool {
+func (b *pooler) isConsoleUserError(err error) bool {
 	refusal, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return false

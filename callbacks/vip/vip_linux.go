@@ -43,20 +43,20 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 		return fmt.Errorf("adding %v to %s: %w", a.prefix, a.interfaceName, err)
 	}
 	// Announce at each renewal too, because a frame may be lost.
-	err = a.announceIfLeased(link, addr, e)
+	err = a.announceOrRemoveIfExpired(link, addr, e)
 	if added && err == nil {
 		select { // repeat for neighbors that resolved the address while the old primary still had it
 		case <-ctx.Done():
 		case <-time.After(reannounceDelay):
-			err = a.announceIfLeased(link, addr, e)
+			err = a.announceOrRemoveIfExpired(link, addr, e)
 		}
 	}
 	return err
 }
 
-// announceIfLeased announces the address. If the lease has expired, which a stalled agent notices late, another host
+// announceOrRemoveIfExpired announces the address. If the lease has expired, which a stalled agent notices late, another host
 // may have the address, so it is removed instead.
-func (a *address) announceIfLeased(link netlink.Link, addr *netlink.Addr, e callbacks.Event) error {
+func (a *address) announceOrRemoveIfExpired(link netlink.Link, addr *netlink.Addr, e callbacks.Event) error {
 	if !e.Until.IsZero() && !time.Now().Before(e.Until) {
 		return errors.Join(errors.New("the lease has expired: waiting for a renewal before adding the address"),
 			a.remove(link, addr))

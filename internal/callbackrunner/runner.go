@@ -146,12 +146,12 @@ func (r *Runner) applyNewestEvent(w *worker) {
 		cancel()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.finishCall(w, err)
+		r.handleCallResult(w, err)
 	})
 }
 
-// finishCall handles the result of a call: it applies a newer event or schedules a retry. r.mu must be held.
-func (r *Runner) finishCall(w *worker, err error) {
+// handleCallResult handles the result of a call: it applies a newer event or schedules a retry. r.mu must be held.
+func (r *Runner) handleCallResult(w *worker, err error) {
 	w.callRunning = false
 	switch {
 	case r.aborted:

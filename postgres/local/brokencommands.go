@@ -31,7 +31,7 @@ func (s *Server) findBrokenCommands(ctx context.Context, commands map[string]str
 			err := s.programs.CheckFirstProgram(ctx, s.cfg.DataDir, command)
 			suspected := err == nil && setting == "archive_command"
 			if suspected {
-				err = s.programs.CheckArguments(ctx, s.cfg.DataDir, command)
+				err = s.programs.CheckPathsInArguments(ctx, s.cfg.DataDir, command)
 			}
 			if err != nil {
 				broken = append(broken, postgres.BrokenCommand{Setting: setting, Cause: err.Error(), Suspected: suspected})

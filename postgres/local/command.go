@@ -60,7 +60,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := datadir.RestrictPermissions(s.cfg.DataDir); err != nil {
 		return postgres.Command{}, err
 	}
-	if err := s.checkPages(ctx, control, conf.Upstream()); err != nil {
+	if err := s.checkPagesNotAheadOfWAL(ctx, control, conf.Upstream()); err != nil {
 		return postgres.Command{}, err
 	}
 	env, err := s.commandEnv()
@@ -89,18 +89,19 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 // upstreamHistoryTimeout limits how long the start of a crashed primary waits for the history of its new upstream.
 const upstreamHistoryTimeout = 2 * time.Second
 
-// checkPages refuses the start of a crashed primary whose data files are newer than its WAL. That includes a start as a
-// standby without an upstream, because such a server can later follow a leader or be promoted without a restart.
-func (s *Server) checkPages(ctx context.Context, control datadir.Control, up postgres.Upstream) error {
+// checkPagesNotAheadOfWAL refuses the start of a crashed primary whose data files are newer than its WAL. That includes a
+// start as a standby without an upstream, because such a server can later follow a leader or be promoted without a
+// restart.
+func (s *Server) checkPagesNotAheadOfWAL(ctx context.Context, control datadir.Control, up postgres.Upstream) error {
 	var upstream postgres.TimelineInfo
 	if up.Host != "" && pgwal.IsCrashedPrimary(control) {
 		call, cancel := context.WithTimeout(ctx, upstreamHistoryTimeout)
 		defer cancel()
 		// The upstream's history shows how much WAL it received from this server. If the upstream does not respond,
-		// CheckPages relies only on the flush position that this member has recorded.
+		// CheckPagesNotAheadOfWAL relies only on the flush position that this member has recorded.
 		upstream, _ = s.remote.Identify(call, postgres.Source{Name: up.Name, Host: up.Host, Port: up.Port})
 	}
-	err := s.wal.CheckPages(ctx, control, upstream.History)
+	err := s.wal.CheckPagesNotAheadOfWAL(ctx, control, upstream.History)
 	if errors.Is(err, pgwal.ErrPagesAhead) {
 		return &postgres.StartError{Err: err, Damaged: true}
 	}

@@ -56,7 +56,7 @@ func (s *Server) createComponents() {
 		UseUnixSocket:    cfg.UseUnixSocket,
 		ListenHosts:      s.listenHosts,
 		Port:             s.port,
-		ReplicaAddresses: s.replicaAddresses,
+		ReplicaAddresses: s.streamingReplicaAddresses,
 	}, s.dir, s.programs, s.client, s.certificates, s.log)
 	s.remote = remote.New(s.dir, s.programs, s.client, s.log)
 	s.wal = pgwal.New(pgwal.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.programs, s.log)
@@ -110,8 +110,8 @@ func (s *Server) socketDirs() string {
 	return conf.Parameters["unix_socket_directories"]
 }
 
-// replicaAddresses returns the addresses from which replicas streamed at the last observation.
-func (s *Server) replicaAddresses() []string {
+// streamingReplicaAddresses returns the addresses from which replicas streamed at the last observation.
+func (s *Server) streamingReplicaAddresses() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.replicaAddrs

@@ -111,7 +111,7 @@ func (s *Server) PrepareCluster(ctx context.Context) error {
 //
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	if err := s.cloner.KillScripts(); err != nil {
+	if err := s.cloner.KillScriptProcesses(); err != nil {
 		return err
 	}
 	return s.rewinder.Rewind(ctx, from, progress)

@@ -60,7 +60,7 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 	}
 	if st.Data == postgres.DataInvalid {
 		// Do not suggest a restart: with an invalid data directory, the server would not start again.
-		remedy = "restore the missing files, or, unless this member is the leader, run " + s.client.MemberCommand("reinit")
+		remedy = "restore the missing files, or, unless this member is the leader, run " + s.client.FormatMemberCommand("reinit")
 	}
 	l.lock, l.isLocked = lock, isLocked
 	switch {

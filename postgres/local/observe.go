@@ -43,7 +43,7 @@ type sqlObserver struct {
 	timeline        timelineCache
 	history         historyCache
 
-	suspendDetector suspendDetector
+	suspendedPostmasterDetector suspendedPostmasterDetector
 }
 
 // historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
@@ -80,17 +80,17 @@ func (l *sqlObserver) closeConnections() {
 
 // Observe implements postgres.Controller. It reads the files and runs the status query concurrently.
 func (s *Server) Observe(ctx context.Context) postgres.Status {
-	return s.completeStatus(s.observe(ctx, nil))
+	return s.addTrackedState(s.observe(ctx, nil))
 }
 
 // ObserveCached implements postgres.Controller. It reuses the previous file data while the same server responds with the same
 // role and timeline.
 func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
-	return s.completeStatus(s.observe(ctx, s.dataDirCache.Load()))
+	return s.addTrackedState(s.observe(ctx, s.dataDirCache.Load()))
 }
 
-// completeStatus adds the state that is tracked between observations to st.
-func (s *Server) completeStatus(st postgres.Status) postgres.Status {
+// addTrackedState adds the state that is tracked between observations to st.
+func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = slices.Concat(s.problems(), st.Problems, s.archiver.ForeignTimelines(s.observer.lifetimeCtx, st))
@@ -98,7 +98,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 	}
 	s.archiver.WatchRestore(st)
 	if st.Responding && st.Role == postgres.RolePrimary {
-		s.wal.RecordFlushed(st.Position())
+		s.wal.RecordFlushPosition(st.Position())
 	}
 	s.addConnectionProblems(&st)
 	for i, slot := range st.Slots {
@@ -107,7 +107,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 		}
 	}
 	s.certificates.FillStatus(&st, time.Now())
-	st.CancelledWaits = s.serverLog.CancelledWaits()
+	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
 	st.Upgrade = s.upgrader.State()
 	return st
 }
@@ -158,7 +158,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems}
 		st.Recovering = s.crashRecoveryPosition(ctx, st)
 		s.trackLockout(ctx, &st, s.isReady(context.WithoutCancel(ctx)))
-		s.trackStreaming(ctx, st)
+		s.trackStreamingFailure(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
@@ -166,15 +166,15 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	}
 	st.Responding = true
 	s.trackLockout(ctx, &st, true)
-	s.trackStreaming(ctx, st)
+	s.trackStreamingFailure(ctx, st)
 	if st.Role == postgres.RoleReplica {
-		st.InsufficientParameter = pgconf.InsufficientParameter(effective, st.Control.Settings)
+		st.InsufficientParameter = pgconf.DescribeParameterBelowPrimary(effective, st.Control.Settings)
 	}
 	if st.Role == postgres.RoleReplica && st.Timeline == 0 {
 		st.Timeline = max(st.Control.Checkpoint.Timeline, st.Control.MinRecovery.Timeline)
 	}
 	if seen.data != postgres.DataUnknown {
-		st.History = s.observer.historyOf(ctx, s, st.PostmasterStart, st.Timeline)
+		st.History = s.observer.timelineHistory(ctx, s, st.PostmasterStart, st.Timeline)
 	}
 	return st
 }
@@ -223,11 +223,11 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
-	problems := append(row.durabilityProblems(), l.writeBlockers(ctx, s, row)...)
-	if p := l.suspendDetector.check(ctx, s); p.Code != "" {
+	problems := append(row.durabilityProblems(), l.writeBlockingSettings(ctx, s, row)...)
+	if p := l.suspendedPostmasterDetector.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)
 	}
-	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.keepsRemovedExemption(ctx, row) {
+	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.hasStaleSyncExemption(ctx, row) {
 		l.closeConnections()
 	}
 	s.mu.Lock()
@@ -398,8 +398,8 @@ func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]s
 	return nil
 }
 
-// historyOf returns the history of a timeline. It reads the file once per server start.
-func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
+// timelineHistory returns the history of a timeline. It reads the file once per server start.
+func (l *sqlObserver) timelineHistory(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
 	if tip == 0 || l.acquire(ctx) != nil {
 		return wal.History{}
 	}

@@ -82,7 +82,7 @@ func TestLeaderRevealsLostWAL(t *testing.T) {
 	b.must(b.Promote(t.Context(), ""))
 	a.sql(evictingInsert)
 	rollBack()
-	a.wal.AwaitRecorded()
+	a.wal.AwaitFlushPositionSaved()
 	a.must(a.dir.RemoveMarker("wal-flushed.json"))
 
 	a.requireStartRefused(postgres.RoleReplica, postgres.Upstream{Name: "b", Host: "127.0.0.1", Port: b.port})

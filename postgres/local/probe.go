@@ -12,7 +12,7 @@ import (
 // Probe implements postgres.Prober.
 func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []postgres.ProbeResult {
 	if lock, found := s.lockout.blockingLock(); found { // Each further login would only add a process that waits.
-		return []postgres.ProbeResult{blockedLogin(lock)}
+		return []postgres.ProbeResult{blockedLoginResult(lock)}
 	}
 	conf := s.conf.LastApplied()
 	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
@@ -27,12 +27,12 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	hasNoSession := first.Kind == postgres.ProbeLogin && first.Target == "" && first.Outcome == postgres.ProbeFailed
 	if hasNoSession {
 		if lock, found := s.findCatalogLock(ctx, first.SQLState); found {
-			results[0] = blockedLogin(lock)
+			results[0] = blockedLoginResult(lock)
 		}
 	}
 	return results
 }
 
-func blockedLogin(lock catalogLock) postgres.ProbeResult {
+func blockedLoginResult(lock catalogLock) postgres.ProbeResult {
 	return postgres.ProbeResult{Kind: postgres.ProbeLogin, Outcome: postgres.ProbeFailed, Error: lock.cause(), Remedy: lock.remedy()}
 }

@@ -88,15 +88,16 @@ const dependenciesSQL = `WITH used AS (SELECT * FROM pg_collation
 		UNION SELECT 'collations', CASE collprovider WHEN 'i' THEN 'icu' ELSE 'libc' END FROM used
 			WHERE collprovider IN ('c', 'i') AND collversion IS NOT NULL) u`
 
-// profileSession returns the session settings for the queries above. PostgreSQL translates the categories of parameters.
-func profileSession() map[string]string {
+// profileSessionSettings returns the session settings for the queries above. PostgreSQL translates the categories of
+// parameters.
+func profileSessionSettings() map[string]string {
 	return map[string]string{"statement_timeout": "5s", "lc_messages": "C", "jit": "off", "standard_conforming_strings": "on"}
 }
 
 // Profile implements postgres.Profiler. Only a standby looks inside its databases.
 func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	defer op.WrapError(&err, "profile")
-	conn, err := s.client.ConnectLocal(ctx, profileSession())
+	conn, err := s.client.ConnectLocal(ctx, profileSessionSettings())
 	if err != nil {
 		return postgres.Profile{}, err
 	}
@@ -178,7 +179,7 @@ func (s *Server) databaseDependencies(ctx context.Context, databases []string, r
 		if mayScan && scan.replayed != replayed {
 			attempts++
 			scan.attemptedAt = s.cfg.Now()
-			if found, err := s.scanDatabase(ctx, name); err == nil {
+			if found, err := s.queryDatabaseDependencies(ctx, name); err == nil {
 				scan.replayed = replayed
 				scan.uses = found
 			}
@@ -189,8 +190,8 @@ func (s *Server) databaseDependencies(ctx context.Context, databases []string, r
 	return uses
 }
 
-func (s *Server) scanDatabase(ctx context.Context, name string) (uses []postgres.Dependency, _ error) {
-	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, profileSession())
+func (s *Server) queryDatabaseDependencies(ctx context.Context, name string) (uses []postgres.Dependency, _ error) {
+	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, profileSessionSettings())
 	if err != nil {
 		return nil, err
 	}

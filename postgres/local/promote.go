@@ -187,7 +187,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 		if alive && (p.Status == "ready" || p.Status == "standby") {
 			conn, err := s.client.ConnectLocalWithoutFallback(ctx, s.cfg.Database, nil)
 			transient := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
-			if err != nil && !transient && !s.conf.RevertLockout(ctx) {
+			if err != nil && !transient && !s.conf.RevertLockoutSettings(ctx) {
 				if conn, err = s.client.ConnectLocal(ctx, nil); err != nil {
 					return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 				}

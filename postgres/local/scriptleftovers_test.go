@@ -20,7 +20,7 @@ func shellMethod(r *rig, text string) postgres.Method {
 	path := filepath.Join(r.t.TempDir(), "script")
 	text = fmt.Sprintf("#!/bin/sh -e\nexport PATH=%s:$PATH PGDATA=%s\n%s\n", r.cfg.BinDir, r.cfg.DataDir, text)
 	r.must(os.WriteFile(path, []byte(text), 0o700))
-	r.t.Cleanup(func() { r.must(r.cloner.KillScripts()) })
+	r.t.Cleanup(func() { r.must(r.cloner.KillScriptProcesses()) })
 	return postgres.Method{Name: "script", Section: map[string]any{"command": path, "no_params": true}}
 }
 

@@ -63,12 +63,12 @@ type Server struct {
 	verifier     *verify.Verifier
 
 	// The state of observations.
-	observer        sqlObserver     // persistent connections and cached state
-	dataDirObserver dataDirObserver // reads pg_control and markers concurrently with the status query
-	dataDirCache    atomic.Pointer[cachedDataDirState]
-	lockout         lockoutTracker
-	streamTracker   streamTracker
-	streamGrace     time.Duration // how long a replica may be disconnected unreported; shorter in tests
+	observer             sqlObserver     // persistent connections and cached state
+	dataDirObserver      dataDirObserver // reads pg_control and markers concurrently with the status query
+	dataDirCache         atomic.Pointer[cachedDataDirState]
+	lockout              lockoutTracker
+	streamFailureTracker streamFailureTracker
+	streamGrace          time.Duration // how long a replica may be disconnected unreported; shorter in tests
 
 	mu              sync.Mutex
 	replicaAddrs    []string          // addresses from which replicas stream
@@ -117,7 +117,7 @@ func Open(cfg Config) (*Server, error) {
 // Close closes the persistent connections and leaves the server running. It may be called more than once.
 func (s *Server) Close() error {
 	s.observer.close()
-	s.wal.AwaitRecorded()
+	s.wal.AwaitFlushPositionSaved()
 	return nil
 }
 
@@ -165,7 +165,7 @@ func (s *Server) checkDataDir() error {
 	if err != nil {
 		return fmt.Errorf("DataDir: %w", err)
 	}
-	if major != s.programs.Major() && !s.upgrader.ExpectsOldData() {
+	if major != s.programs.Major() && !s.upgrader.MayHaveOldVersionData() {
 		return fmt.Errorf("DataDir %s was initialized by PostgreSQL %d, but BinDir has PostgreSQL %d: "+
 			"set BinDir to the binaries of version %d", s.cfg.DataDir, major, s.programs.Major(), major)
 	}

@@ -85,14 +85,14 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 	return found
 }
 
-// writeBlockers returns the settings in effect that keep every client from writing on a primary. It uses
+// writeBlockingSettings returns the settings in effect that keep every client from writing on a primary. It uses
 // the server's values, because ALTER SYSTEM and pg_reload_conf change them without the agent.
-func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRow) []problem.Problem {
+func (l *sqlObserver) writeBlockingSettings(ctx context.Context, s *Server, row statusRow) []problem.Problem {
 	var found []problem.Problem
 	if row.Recovery {
 		return found
 	}
-	if row.ReadOnly && l.sourceFile(ctx, "default_transaction_read_only") != "" {
+	if row.ReadOnly && l.parameterSourceFile(ctx, "default_transaction_read_only") != "" {
 		found = append(found, problem.Problem{
 			Code:   problem.DefaultReadOnly,
 			Cause:  "default_transaction_read_only is on, so clients cannot write unless they override it",
@@ -102,7 +102,7 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// Report only a value that the operator has set. The HA loop reports on the value that it sets with
 		// SetSyncStandbys.
-		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFile() {
+		if file := l.parameterSourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFile() {
 			found = append(found, problem.Problem{
 				Code: problem.SyncStandbyNamesUnmet,
 				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
@@ -114,17 +114,17 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 	return found
 }
 
-// keepsRemovedExemption reports whether the session's synchronous_commit comes from an ALTER ROLE or ALTER DATABASE that has
+// hasStaleSyncExemption reports whether the session's synchronous_commit comes from an ALTER ROLE or ALTER DATABASE that has
 // been undone. A session keeps such a value until it ends, and the agent would take it for the server's.
-func (l *sqlObserver) keepsRemovedExemption(ctx context.Context, row statusRow) bool {
+func (l *sqlObserver) hasStaleSyncExemption(ctx context.Context, row statusRow) bool {
 	hasNoExemption := !row.Recovery && row.SyncNames != "" && len(row.Exempt) == 0
 	waits := row.SyncCommit != "off" && row.SyncCommit != "local"
-	return hasNoExemption && !waits && l.sourceFile(ctx, "synchronous_commit") == ""
+	return hasNoExemption && !waits && l.parameterSourceFile(ctx, "synchronous_commit") == ""
 }
 
-// sourceFile returns the base name of the configuration file that sets a parameter. It returns "" if the value has
+// parameterSourceFile returns the base name of the configuration file that sets a parameter. It returns "" if the value has
 // another source, such as ALTER ROLE, or if the query fails.
-func (l *sqlObserver) sourceFile(ctx context.Context, name string) string {
+func (l *sqlObserver) parameterSourceFile(ctx context.Context, name string) string {
 	path, err := pgsql.QueryText(ctx, l.conn, "SELECT sourcefile FROM pg_settings WHERE name = $1", name)
 	if err != nil || path == "" {
 		return ""

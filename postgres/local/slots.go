@@ -15,15 +15,15 @@ import (
 // password hashing costs more than everything else, is opened only for other changes.
 func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	defer op.WrapError(&err, "slots")
-	if s.advanceSlots(ctx, w) {
+	if s.tryAdvancePhysicalSlots(ctx, w) {
 		return nil, nil
 	}
 	return s.slots.Sync(ctx, w)
 }
 
-// advanceSlots is the fast path over the status connection. It returns false if it fails, or if more is needed than
-// advancing physical slots.
-func (s *Server) advanceSlots(ctx context.Context, w postgres.DesiredSlots) (done bool) {
+// tryAdvancePhysicalSlots is the fast path over the status connection. It returns false if it fails, or if more is needed
+// than advancing physical slots.
+func (s *Server) tryAdvancePhysicalSlots(ctx context.Context, w postgres.DesiredSlots) (done bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // this blocks the next observation
 	defer cancel()
 	if s.observer.acquire(ctx) != nil {

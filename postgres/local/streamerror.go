@@ -22,8 +22,8 @@ const (
 	streamIdleGrace = 30 * time.Second
 )
 
-// streamTracker finds out why a replica does not stream. PostgreSQL reports that only in its log.
-type streamTracker struct {
+// streamFailureTracker finds out why a replica does not stream. PostgreSQL reports that only in its log.
+type streamFailureTracker struct {
 	mu              sync.Mutex
 	upstream        upstreamAddress
 	wasStreaming    bool             // at the previous observation
@@ -40,9 +40,9 @@ type upstreamAddress struct {
 	port int
 }
 
-// trackStreaming updates the state from an observation.
-func (s *Server) trackStreaming(ctx context.Context, st postgres.Status) {
-	e := &s.streamTracker
+// trackStreamingFailure updates the state from an observation.
+func (s *Server) trackStreamingFailure(ctx context.Context, st postgres.Status) {
+	e := &s.streamFailureTracker
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	upstream := upstreamAddress{st.FollowsHost, st.FollowsPort}
@@ -74,7 +74,7 @@ func (s *Server) trackStreaming(ctx context.Context, st postgres.Status) {
 }
 
 // problem returns the entry for Status.Problems, or the zero value.
-func (e *streamTracker) problem() problem.Problem {
+func (e *streamFailureTracker) problem() problem.Problem {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	remedy := "check the upstream server and the network"

@@ -18,8 +18,8 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	st := postgres.Status{Responding: true, Role: postgres.RoleReplica, FollowsHost: "primary", FollowsPort: 5432}
 	problemAfter := func(d time.Duration) string {
 		st.At += d
-		r.trackStreaming(t.Context(), st)
-		return r.streamTracker.problem().String()
+		r.trackStreamingFailure(t.Context(), st)
+		return r.streamFailureTracker.problem().String()
 	}
 	require.Empty(t, problemAfter(time.Hour))
 	st.Replayed++

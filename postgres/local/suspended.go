@@ -15,15 +15,15 @@ import (
 // suspendCheckInterval is the time between two checks of the postmaster's process state.
 const suspendCheckInterval = 5 * time.Second
 
-// suspendDetector detects a postmaster that was suspended by a signal or a debugger. Existing sessions, including the
-// agent's, keep working then, while every new connection hangs.
-type suspendDetector struct {
+// suspendedPostmasterDetector detects a postmaster that was suspended by a signal or a debugger. Existing sessions,
+// including the agent's, keep working then, while every new connection hangs.
+type suspendedPostmasterDetector struct {
 	nextCheckAt time.Duration
 	problem     problem.Problem
 }
 
 // check returns the problem to report, or the zero value if the postmaster is running.
-func (w *suspendDetector) check(ctx context.Context, s *Server) problem.Problem {
+func (w *suspendedPostmasterDetector) check(ctx context.Context, s *Server) problem.Problem {
 	now := s.cfg.Now()
 	if now < w.nextCheckAt {
 		return w.problem

@@ -226,7 +226,7 @@ func TestHistoryAfterACopy(t *testing.T) {
 	}
 	start := time.Unix(1_800_000_000, 0)
 	begins := func(start time.Time) string {
-		at, _ := s.observer.historyOf(t.Context(), s, start, 2).Begin(2)
+		at, _ := s.observer.timelineHistory(t.Context(), s, start, 2).Begin(2)
 		return at.String()
 	}
 	write("0/3000100")

@@ -26,7 +26,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.Database = cmp.Or(c.Database, "postgres")
 	c.ConfigBaseName = cmp.Or(c.ConfigBaseName, "postgresql")
 	c.VerifyBackup = cmp.Or(c.VerifyBackup, "sizes")
-	checks := []func(*Config) error{checkNames, checkPaths, checkAccounts, checkOptions, checkAddresses}
+	checks := []func(*Config) error{checkConfigNames, checkPaths, checkAccounts, checkOptions, checkAddresses}
 	for _, check := range checks {
 		if err := check(&c); err != nil {
 			return c, fmt.Errorf("local: %w", err)
@@ -35,7 +35,7 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-func checkNames(c *Config) error {
+func checkConfigNames(c *Config) error {
 	if c.Name == "" {
 		return errors.New("Config.Name is empty: set a member name that is unique in the cluster")
 	}

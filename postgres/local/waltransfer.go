@@ -20,7 +20,7 @@ func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ 
 		err  error
 	}
 	read, finished := op.RunCancellable(ctx, func() (r result) {
-		if r.err = s.checkWALIsFinal(ctx, from.Timeline, to); r.err == nil {
+		if r.err = s.checkWALIsServable(ctx, from.Timeline, to); r.err == nil {
 			r.data, r.err = s.wal.ReadRange(from, to)
 		}
 		return r
@@ -31,8 +31,9 @@ func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ 
 	return read.data, read.err
 }
 
-// checkWALIsFinal returns an error unless the server is stopped, or is a standby that has the WAL up to the given position.
-func (s *Server) checkWALIsFinal(ctx context.Context, timeline wal.Timeline, to wal.LSN) error {
+// checkWALIsServable returns an error unless the server is stopped, or is a standby that has the WAL up to the given
+// position.
+func (s *Server) checkWALIsServable(ctx context.Context, timeline wal.Timeline, to wal.LSN) error {
 	err := s.dir.CheckStopped()
 	if err == nil {
 		return nil
@@ -70,7 +71,7 @@ func (s *Server) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, d
 			return err
 		}
 		if err := op.Sleep(ctx, walTransferPollInterval); err != nil {
-			return fmt.Errorf("replay has not reached %v: %w", to, err)
+			return fmt.Errorf("WAL replay has not reached %v: %w", to, err)
 		}
 		st = s.Observe(ctx)
 	}

@@ -180,11 +180,11 @@ func testUser() (*syscall.Credential, error) {
 	}
 	uid, err := strconv.ParseUint(u.Uid, 10, 32)
 	if err != nil {
-		return nil, fmt.Errorf("uid of %s: %w", name, err)
+		return nil, fmt.Errorf("parse the uid of user %s: %w", name, err)
 	}
 	gid, err := strconv.ParseUint(u.Gid, 10, 32)
 	if err != nil {
-		return nil, fmt.Errorf("gid of %s: %w", name, err)
+		return nil, fmt.Errorf("parse the gid of user %s: %w", name, err)
 	}
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, nil
 }

@@ -149,7 +149,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	if always || command+library == "" {
 		return nil, nil // standbys archive their own WAL, or archiving is off
 	}
-	err = a.skipForkSegments(history, c.SegmentSize)
+	err = a.markForkSegmentsArchived(history, c.SegmentSize)
 	var refused []string
 	var why error
 	done := func(file string) { // record progress immediately, so that the next call resumes here
@@ -158,7 +158,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		a.archived.files[file] = true
 		a.mu.Unlock()
 	}
-	for _, file := range a.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
+	for _, file := range a.withoutHandledFiles(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
 		here := fsutil.Exists(a.dir.WALFile(file))
 		if here && library != "" {
 			// Only the server can call an archive library, so mark the file as ready for its archiver. The library
@@ -180,7 +180,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case errors.Is(refusal, errCollision):
-			return nil, fmt.Errorf("%s: %w", file, refusal)
+			return nil, fmt.Errorf("archive WAL file %s: %w", file, refusal)
 		case here && !a.inArchive(ctx, file):
 			refused, why = append(refused, file), refusal
 		case here:
@@ -189,7 +189,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 			missing = append(missing, file)
 		}
 	}
-	if len(refused) > 0 && (!a.countRejections(refused) || !a.archiveAcceptsOtherFiles(ctx, refused)) {
+	if len(refused) > 0 && (!a.recordRejectionsAndCheckLimit(refused) || !a.archiveAcceptsOtherFiles(ctx, refused)) {
 		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
 	}
 	for _, file := range refused {
@@ -203,10 +203,10 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	return missing, err
 }
 
-// skipForkSegments marks the segments in which earlier timelines end as archived. A standby's copy is incomplete and
+// markForkSegmentsArchived marks the segments in which earlier timelines end as archived. A standby's copy is incomplete and
 // may have no status file. PostgreSQL would try to archive it, forever if the archive has a different copy. Recovery
 // reads that WAL from the segment of the next timeline.
-func (a *Archiver) skipForkSegments(history wal.History, size uint64) (err error) {
+func (a *Archiver) markForkSegmentsArchived(history wal.History, size uint64) (err error) {
 	for _, ended := range history.Switches {
 		if file := wal.SegmentName(ended.Timeline, ended.LSN, size); fsutil.Exists(a.dir.WALFile(file)) {
 			err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
@@ -227,8 +227,8 @@ type archivedFiles struct {
 // be transient.
 const minRejections = 3
 
-// countRejections counts a rejection for each file and reports whether all have reached the threshold.
-func (a *Archiver) countRejections(files []string) bool {
+// recordRejectionsAndCheckLimit counts a rejection for each file and reports whether all have reached the threshold.
+func (a *Archiver) recordRejectionsAndCheckLimit(files []string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	enough := true
@@ -239,8 +239,8 @@ func (a *Archiver) countRejections(files []string) bool {
 	return enough
 }
 
-// withoutArchived removes the files that ArchiveInheritedWAL has already handled.
-func (a *Archiver) withoutArchived(tip wal.Timeline, files []string) []string {
+// withoutHandledFiles removes the files that ArchiveInheritedWAL has already handled.
+func (a *Archiver) withoutHandledFiles(tip wal.Timeline, files []string) []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.archived.timeline != tip {
@@ -279,7 +279,7 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 // inArchive reports whether restore_command, if configured, can fetch the file.
 func (a *Archiver) inArchive(ctx context.Context, file string) bool {
 	command := a.conf.Archive().RestoreCommand
-	if command == "" || a.collides(ctx, file) {
+	if command == "" || a.isOnForeignTimeline(ctx, file) {
 		return false
 	}
 	// Use PostgreSQL's own file name: restore tools recognize it, and a primary does not use it.
@@ -322,7 +322,7 @@ var errCollision = errors.New("the archive has another server's timeline with th
 
 // runArchiveCommand runs archive_command for a WAL file, as PostgreSQL does.
 func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) error {
-	if a.collides(ctx, file) {
+	if a.isOnForeignTimeline(ctx, file) {
 		return errCollision
 	}
 	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)

@@ -58,7 +58,7 @@ func (a *Archiver) WatchRestore(st postgres.Status) {
 			w.upstream = upstream
 		}
 		if !st.Streaming && !st.RunsAsPrimary() {
-			a.bypassIfHung(restoreIdleTimeout << w.hangs)
+			a.bypassArchiveIfRestoreHangs(restoreIdleTimeout << w.hangs)
 		}
 	}()
 }
@@ -68,7 +68,7 @@ func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
 	return startPolling(ctx, func() {
 		if w := &a.restoreWatch; w.mu.TryLock() {
 			defer w.mu.Unlock()
-			a.bypassIfHung(restoreIdleTimeout)
+			a.bypassArchiveIfRestoreHangs(restoreIdleTimeout)
 		}
 	})
 }
@@ -76,7 +76,7 @@ func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
 // InterruptRestores keeps restore_command from occupying the startup process for more than a moment, until stop is called.
 // The archive is not bypassed, so a later promotion still replays the WAL that it has.
 func (a *Archiver) InterruptRestores(ctx context.Context) (stop func()) {
-	return startPolling(ctx, func() { interrupt(a.findRestore(), timelines.InterruptSignal) })
+	return startPolling(ctx, func() { interruptRestoreCommand(a.findInterruptibleRestore(), timelines.InterruptSignal) })
 }
 
 // startPolling calls poll periodically. No call is running once stop has returned.
@@ -94,10 +94,10 @@ func startPolling(ctx context.Context, poll func()) (stop func()) {
 	}
 }
 
-// bypassIfHung interrupts a command that has been idle for timeout. The caller holds restoreWatch.mu.
-func (a *Archiver) bypassIfHung(timeout time.Duration) {
+// bypassArchiveIfRestoreHangs interrupts a command that has been idle for timeout. The caller holds restoreWatch.mu.
+func (a *Archiver) bypassArchiveIfRestoreHangs(timeout time.Duration) {
 	w := &a.restoreWatch
-	command := a.findRestore()
+	command := a.findInterruptibleRestore()
 	if command.PID != w.command.PID || command.Transferred >= w.command.Transferred+pgproc.MinProgressRate {
 		w.command = command
 		w.progressAt = time.Now()
@@ -105,7 +105,7 @@ func (a *Archiver) bypassIfHung(timeout time.Duration) {
 	if command.PID == 0 || time.Since(w.progressAt) < timeout {
 		return
 	}
-	interrupt(command, timelines.BypassSignal)
+	interruptRestoreCommand(command, timelines.BypassSignal)
 	a.log.Warn("interrupted restore_command because it hangs; bypassing the WAL archive", "idle", timeout)
 	w.command = pgproc.RecoveryCommand{}
 	if command.CommandLine != w.hungRequest { // The server has found the previous file, in pg_wal if not in the archive.
@@ -115,8 +115,8 @@ func (a *Archiver) bypassIfHung(timeout time.Duration) {
 	w.hangs++
 }
 
-// findRestore returns the running restore_command if it may be interrupted, and otherwise the zero value.
-func (a *Archiver) findRestore() pgproc.RecoveryCommand {
+// findInterruptibleRestore returns the running restore_command if it may be interrupted, and otherwise the zero value.
+func (a *Archiver) findInterruptibleRestore() pgproc.RecoveryCommand {
 	if !a.conf.Archive().Filtered() || !fsutil.Exists(a.dir.Join("standby.signal")) {
 		return pgproc.RecoveryCommand{}
 	}
@@ -127,10 +127,10 @@ func (a *Archiver) findRestore() pgproc.RecoveryCommand {
 	return pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
 }
 
-// interrupt aborts a running restore_command. It signals the wrapper script (timelines.FilterScript), which then tells
-// the server that the file is missing, and kills the user's command. The script installs its signal handlers before it
-// starts any process.
-func interrupt(command pgproc.RecoveryCommand, signal syscall.Signal) {
+// interruptRestoreCommand aborts a running restore_command. It signals the wrapper script (timelines.FilterScript), which
+// then tells the server that the file is missing, and kills the user's command. The script installs its signal handlers
+// before it starts any process.
+func interruptRestoreCommand(command pgproc.RecoveryCommand, signal syscall.Signal) {
 	if len(command.Descendants) == 0 || osproc.Kill(command.PID, signal) != nil {
 		return
 	}

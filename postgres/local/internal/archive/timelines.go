@@ -39,7 +39,7 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 	first := timelines.Newest(a.dir, current) + 1
 	for tl := first; tl < first+maxReserved; tl = timelines.Newest(a.dir, tl) + 1 {
 		call, cancel := context.WithTimeout(ctx, reserveTimeout)
-		taken := a.hasTimeline(call, tl)
+		taken := a.archiveHasTimeline(call, tl)
 		cancel()
 		if !taken {
 			if errors.Is(call.Err(), context.DeadlineExceeded) {
@@ -58,8 +58,8 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 	return ctx.Err()
 }
 
-// hasTimeline reports whether restore_command delivers the history file of a timeline.
-func (a *Archiver) hasTimeline(ctx context.Context, tl wal.Timeline) bool {
+// archiveHasTimeline reports whether restore_command delivers the history file of a timeline.
+func (a *Archiver) archiveHasTimeline(ctx context.Context, tl wal.Timeline) bool {
 	fetched := "pg_wal/pgregent." + rand.Text()
 	defer os.Remove(a.dir.Join(fetched))
 	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.Archive().RestoreCommand,
@@ -67,8 +67,8 @@ func (a *Archiver) hasTimeline(ctx context.Context, tl wal.Timeline) bool {
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
-// collides reports whether the timeline number of a WAL file belongs to another server's timeline in the archive.
-func (a *Archiver) collides(ctx context.Context, file string) bool {
+// isOnForeignTimeline reports whether the timeline number of a WAL file belongs to another server's timeline in the archive.
+func (a *Archiver) isOnForeignTimeline(ctx context.Context, file string) bool {
 	if a.conf.Archive().RestoreCommand == "" {
 		return false
 	}
@@ -128,10 +128,10 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	fetching, cancelFetch := context.WithTimeout(ctx, hangTimeout)
 	defer cancelFetch()
 	began := time.Now()
-	hasNext := a.hasTimeline(fetching, next)
+	hasNext := a.archiveHasTimeline(fetching, next)
 	if time.Since(began) > reserveTimeout && fetching.Err() == nil { // One slow response is no reason for an alarm.
 		began = time.Now()
-		hasNext = a.hasTimeline(fetching, next)
+		hasNext = a.archiveHasTimeline(fetching, next)
 	}
 	if time.Since(began) > reserveTimeout || errors.Is(fetching.Err(), context.DeadlineExceeded) {
 		found = append(found, problem.Problem{
@@ -147,7 +147,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	// Some archive tools let another server overwrite a history file. Remove the copy that the wrapper script
 	// (timelines.FilterScript) has cached, so that the check below fetches the file again.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
-	if a.collides(ctx, wal.HistoryName(st.Timeline)) {
+	if a.isOnForeignTimeline(ctx, wal.HistoryName(st.Timeline)) {
 		found = append(found, problem.Problem{
 			Code: problem.TimelineCollision,
 			Cause: fmt.Sprintf("timeline %d in the WAL archive belongs to another server, so the cluster's timeline %[1]d "+

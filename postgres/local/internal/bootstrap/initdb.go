@@ -62,7 +62,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 // Initdb implements local.Server.Initdb, which documents it.
 func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
 	defer op.WrapError(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
-	if err := b.cloner.KillScripts(); err != nil {
+	if err := b.cloner.KillScriptProcesses(); err != nil {
 		return err
 	}
 	if text, found := b.dir.ReadMarker(datadir.InitdbMarker); found && text == markerFromBackup && b.dir.CheckStopped() == nil {
@@ -70,10 +70,10 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 			return err
 		}
 	}
-	if err := b.checkInitdb(); err != nil {
+	if err := b.checkSafeToInitdb(); err != nil {
 		return err
 	}
-	if b.restoresBackup() {
+	if b.bootstrapsFromBackup() {
 		return b.bootstrapFromBackup(ctx, b.cfg.Bootstrap, progress)
 	}
 	if err := b.cloner.RemoveStagingLeftovers(); err != nil {
@@ -99,12 +99,12 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 	return b.dir.RemoveMarker(datadir.InitdbMarker)
 }
 
-func (b *Bootstrapper) restoresBackup() bool {
+func (b *Bootstrapper) bootstrapsFromBackup() bool {
 	return b.cfg.Bootstrap.Name != "" && b.cfg.Bootstrap.Name != "initdb"
 }
 
-// checkInitdb returns an error if initdb could endanger existing data.
-func (b *Bootstrapper) checkInitdb() error {
+// checkSafeToInitdb returns an error if initdb could endanger existing data.
+func (b *Bootstrapper) checkSafeToInitdb() error {
 	if err := b.dir.CheckStopped(); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (b *Bootstrapper) checkInitdb() error {
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
 	}
-	if _, found := b.dir.ReadMarker(datadir.SameFileSystemFile); found && b.restoresBackup() {
+	if _, found := b.dir.ReadMarker(datadir.SameFileSystemFile); found && b.bootstrapsFromBackup() {
 		return nil // The file system is mounted, so the data was removed to make room for the backup.
 	}
 	if id, found := b.dir.ReadMarker(datadir.SystemIDFile); found {

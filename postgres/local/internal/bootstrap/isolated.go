@@ -51,14 +51,14 @@ func (b *Bootstrapper) recoverIsolated(ctx context.Context, c datadir.Control, r
 			return err
 		}
 	}
-	args, remove, err := b.isolatedArgs(parameters)
+	args, remove, err := b.prepareIsolatedServerArgs(parameters)
 	if err != nil {
 		return err
 	}
 	defer remove()
 	ended := make(chan struct{})
 	defer close(ended)
-	go b.stopWhenReady(ended)
+	go b.stopAfterRecovery(ended)
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
 		Dir: b.dir.Path, IsUserProgram: true, IsPostmaster: true, StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
@@ -85,8 +85,8 @@ func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 	return out
 }
 
-// stopWhenReady requests a fast shutdown as soon as recovery has finished.
-func (b *Bootstrapper) stopWhenReady(ended <-chan struct{}) {
+// stopAfterRecovery requests a fast shutdown as soon as recovery has finished.
+func (b *Bootstrapper) stopAfterRecovery(ended <-chan struct{}) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -103,8 +103,8 @@ func (b *Bootstrapper) stopWhenReady(ended <-chan struct{}) {
 	}
 }
 
-// isolatedArgs writes the configuration for an isolated server and returns the arguments that select it.
-func (b *Bootstrapper) isolatedArgs(parameters map[string]string) (args []string, remove func(), err error) {
+// prepareIsolatedServerArgs writes the configuration for an isolated server and returns the arguments that select it.
+func (b *Bootstrapper) prepareIsolatedServerArgs(parameters map[string]string) (args []string, remove func(), err error) {
 	hba, removeHBA, err := b.dir.CreateSecretFile("local all all reject\n")
 	if err != nil {
 		return nil, nil, err
@@ -142,7 +142,7 @@ func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, other bool) e
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
 	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.
-	args, remove, err := b.isolatedArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
+	args, remove, err := b.prepareIsolatedServerArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
 		"log_statement": "none", "allow_system_table_mods": "on", "archive_mode": "on"})
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 // PrepareCluster implements local.Server.PrepareCluster, which documents it.
 func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "prepare cluster")
-	conn, err := b.client.ConnectLocal(ctx, noLoggingSettings())
+	conn, err := b.client.ConnectLocal(ctx, passwordHidingSettings())
 	if err != nil {
 		return err
 	}
@@ -40,9 +40,9 @@ func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 	return b.dir.SaveSystemID()
 }
 
-// noLoggingSettings returns session settings that keep the passwords in CREATE ROLE and ALTER ROLE out of the server
+// passwordHidingSettings returns session settings that keep the passwords in CREATE ROLE and ALTER ROLE out of the server
 // log and pg_stat_activity (hazard E2). They require a superuser and are passed at session start.
-func noLoggingSettings() map[string]string {
+func passwordHidingSettings() map[string]string {
 	return map[string]string{
 		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
 		"log_transaction_sample_rate": "0",

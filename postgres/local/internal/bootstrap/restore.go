@@ -61,7 +61,7 @@ func (b *Bootstrapper) clearFailedRestore(ctx context.Context) error {
 	if empty, err := fsutil.IsEmptyDir(b.dir.Path); empty || err != nil {
 		return err
 	}
-	if b.restoresBackup() && b.cfg.Bootstrap.Command() == "" {
+	if b.bootstrapsFromBackup() && b.cfg.Bootstrap.Command() == "" {
 		return fsutil.RemoveContent(b.dir.Path)
 	}
 	if fsutil.IsUnmovable(b.dir.Path) || fsutil.Exists(b.dir.Path+".failed") {
@@ -84,17 +84,17 @@ func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method,
 		recovery, external, err = b.cloner.RestoreWithBackRest(ctx, m, progress)
 	}
 	if err == nil {
-		err = b.recoverCluster(ctx, m, ownConfig, recovery)
+		err = b.recoverBackupAsNewCluster(ctx, m, ownConfig, recovery)
 	}
 	return external, err
 }
 
-// recoverCluster turns the backup in the data directory into a new cluster.
-func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ownConfig bool,
+// recoverBackupAsNewCluster turns the backup in the data directory into a new cluster.
+func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres.Method, ownConfig bool,
 	recovery map[string]string) error {
 	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
-		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
+		return fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
 	}
 	if c.CatalogMajor != b.programs.Major() {
 		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
@@ -135,7 +135,7 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 		}
 	}
 	if !ownConfig {
-		if err := b.adoptAccessFiles(); err != nil {
+		if err := b.unmarkGeneratedHBAAndIdent(); err != nil {
 			return err
 		}
 	}
@@ -146,10 +146,11 @@ func (b *Bootstrapper) recoverCluster(ctx context.Context, m postgres.Method, ow
 	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
 }
 
-// adoptAccessFiles removes the "generated" header from the backup's pg_hba.conf and pg_ident.conf, so that they count
-// as the new cluster's own files, which apply when the settings define no lines. If they stayed marked as generated,
-// older files that the source cluster had preserved would apply instead, without the lines that the bootstrap appends.
-func (b *Bootstrapper) adoptAccessFiles() error {
+// unmarkGeneratedHBAAndIdent removes the "generated" header from the backup's pg_hba.conf and pg_ident.conf, so that they
+// count as the new cluster's own files, which apply when the settings define no lines. If they stayed marked as
+// generated, older files that the source cluster had preserved would apply instead, without the lines that the bootstrap
+// appends.
+func (b *Bootstrapper) unmarkGeneratedHBAAndIdent() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(b.dir.ConfigDir, name)
 		err := errors.Join(atomicfile.Remove(path+datadir.OriginalSuffix), atomicfile.Remove(b.dir.Join(name+datadir.OriginalSuffix+".backup")))
@@ -186,7 +187,7 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 		return nil, err
 	}
 	wasRunning, err := b.cloner.StopScriptServer(ctx)
-	if err := errors.Join(err, b.cloner.KillScripts()); err != nil {
+	if err := errors.Join(err, b.cloner.KillScriptProcesses()); err != nil {
 		return nil, err
 	}
 	if c, err := datadir.ReadControl(b.dir.Path); wasRunning && err == nil && c.State == postgres.ControlShutDown {

@@ -63,7 +63,7 @@ type Watcher struct {
 	expiresAt        time.Time         // of the server certificate at that time; zero: unknown
 	loadErr          error             // why the files cannot be loaded now
 	changeCount      uint64
-	takenChangeCount uint64 // the value of changes at the last TakeChange
+	takenChangeCount uint64 // the value of changes at the last TakeFilesChanged
 }
 
 // NewWatcher returns a watcher for the server in dataDir. now is a monotonic clock.
@@ -115,8 +115,8 @@ func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (ch
 	return changed
 }
 
-// TakeChange reports whether the files have changed since its last call.
-func (w *Watcher) TakeChange() bool {
+// TakeFilesChanged reports whether the files have changed since its last call.
+func (w *Watcher) TakeFilesChanged() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	changed := w.takenChangeCount != w.changeCount
@@ -193,7 +193,7 @@ func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
 		return tlsState{err: err}
 	}
 	if err := checkKeyPair(cert, key, keyInfo); err != nil {
-		return tlsState{err: fmt.Errorf("%s and %s: %w", files.Cert, files.Key, err)}
+		return tlsState{err: fmt.Errorf("TLS certificate %s and key %s: %w", files.Cert, files.Key, err)}
 	}
 	for _, path := range []string{files.CA, files.CRL, files.DHParams} {
 		if path == "" {

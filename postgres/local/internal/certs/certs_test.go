@@ -43,7 +43,7 @@ func TestCertificateWatcher(t *testing.T) {
 		w.update(files, readTLSFiles(dir, files), now)
 		st := postgres.Status{Responding: true, Data: postgres.DataReady}
 		w.FillStatus(&st, now)
-		require.Equal(t, reload, w.TakeChange(), step)
+		require.Equal(t, reload, w.TakeFilesChanged(), step)
 		require.Equal(t, problem, len(st.Problems) > 0, step)
 		require.Equal(t, expiry, st.CertificateExpiry["ssl_cert_file"], step)
 	}

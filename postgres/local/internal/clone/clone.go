@@ -75,13 +75,13 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 	}
 	// Disable the cleanup after an agent crash. It would take the files of this clone for leftovers.
 	cl.crashCleanup.Do(func() {})
-	if err := cl.KillScripts(); err != nil {
+	if err := cl.KillScriptProcesses(); err != nil {
 		return err
 	}
 	if err := errors.Join(cl.recoverContentSwap(), cl.rollBackScript()); err != nil {
 		return err
 	}
-	relocated := cl.relocatedDirs()
+	relocated := cl.linkedOrMountedDirs()
 	if err := cl.cloneWithFallback(ctx, from, progress); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (cl *Cloner) cloneWithFallback(ctx context.Context, from postgres.Source, p
 			}
 		}
 		report(postgres.Progress{})
-		if err = cl.cloneWith(ctx, m, from, report); err == nil {
+		if err = cl.cloneWithMethod(ctx, m, from, report); err == nil {
 			return nil
 		}
 		err = fmt.Errorf("%s: %w", m.Name, err)
@@ -131,8 +131,8 @@ func (cl *Cloner) cloneWithFallback(ctx context.Context, from postgres.Source, p
 	return err
 }
 
-// cloneWith clones with one method and installs the result.
-func (cl *Cloner) cloneWith(ctx context.Context, m postgres.Method, from postgres.Source,
+// cloneWithMethod clones with one method and installs the result.
+func (cl *Cloner) cloneWithMethod(ctx context.Context, m postgres.Method, from postgres.Source,
 	progress func(postgres.Progress)) error {
 	if err := cl.checkMethod(ctx, m, from); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (cl *Cloner) cloneWith(ctx context.Context, m postgres.Method, from postgre
 	if m.Command() != "" {
 		return cl.cloneWithScript(ctx, m, from)
 	}
-	if err := cl.prepareClone(); err != nil {
+	if err := cl.removeCloneLeftovers(); err != nil {
 		return err
 	}
 	work, err := cl.NewStagingDir()
@@ -171,9 +171,9 @@ func (cl *Cloner) cloneWith(ctx context.Context, m postgres.Method, from postgre
 	return cl.installClone(work, external)
 }
 
-// checkSource verifies the source's system identifier before anything is modified. It also detects a wrong password
+// checkSourceSystemID verifies the source's system identifier before anything is modified. It also detects a wrong password
 // early.
-func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
+func (cl *Cloner) checkSourceSystemID(ctx context.Context, from postgres.Source) error {
 	line, err := cl.remote.Identify(ctx, from)
 	if err != nil {
 		return err
@@ -194,9 +194,9 @@ func (cl *Cloner) checkSource(ctx context.Context, from postgres.Source) error {
 
 func (cl *Cloner) oldDataDir() string { return cl.dir.Path + ".old" }
 
-// prepareClone removes the leftovers of earlier attempts. A clone keeps the data that it replaces as DataDir + ".old".
-// If the data directory is a complete cluster, the ".old" of an earlier clone is deleted now, to free space.
-func (cl *Cloner) prepareClone() error {
+// removeCloneLeftovers removes the leftovers of earlier attempts. A clone keeps the data that it replaces as DataDir +
+// ".old". If the data directory is a complete cluster, the ".old" of an earlier clone is deleted now, to free space.
+func (cl *Cloner) removeCloneLeftovers() error {
 	if err := cl.RemoveStagingLeftovers(); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	}
 	args = append(args, external.basebackupOptions()...)
 	reader := programs.NewProgressParser(progress)
-	env = append(env, pgclient.OptionsEnv(cl.client.SettingsFor(pgclient.Target{Replication: true})))
+	env = append(env, pgclient.OptionsEnv(cl.client.SessionSettingsFor(pgclient.Target{Replication: true})))
 	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
 		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
 		return external, explainNoSpace(err, dir)
@@ -375,7 +375,7 @@ func (cl *Cloner) checkCopyComplete(dir string) error {
 		err = datadir.CheckComplete(dir, c)
 	}
 	if err != nil {
-		return fmt.Errorf("the new copy is unusable; check the file systems of its source: %w", err)
+		return fmt.Errorf("the cloned data directory is unusable; check the file systems of its source: %w", err)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ type ExternalDirs []externalDir
 // externalDirsOf determines the external directories of a base backup of the source.
 func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (ExternalDirs, error) {
 	var dirs []externalDir
-	if waldir := cl.walDir(); waldir != "" {
+	if waldir := cl.externalWALDir(); waldir != "" {
 		dirs = append(dirs, externalDir{path: waldir, basebackupOption: "--waldir="})
 	}
 	locations, err := cl.sourceTablespaces(ctx, from)
@@ -57,9 +57,9 @@ func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (Ext
 	return cl.planExternalDirs(dirs, systemID)
 }
 
-// walDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
+// externalWALDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
 // link. It returns "" if there is none.
-func (cl *Cloner) walDir() string {
+func (cl *Cloner) externalWALDir() string {
 	if dir := programs.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
 		return filepath.Clean(dir)
 	}
@@ -85,7 +85,7 @@ func (cl *Cloner) mappedTablespace(at string) string {
 // directory uses it or it is a leftover of this member's data of the cluster systemID. Those are preserved.
 func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (ExternalDirs, error) {
 	plan := ExternalDirs(dirs)
-	ours := cl.linkTargets()
+	ours := cl.externalDirsInUse()
 	for i := range plan {
 		d := &plan[i]
 		if _, err := fsutil.IsEmptyDir(d.path); err != nil {
@@ -93,7 +93,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 		}
 		// The directory counts as empty if it holds only the staging directories of an interrupted clone.
 		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir, innerMovingDir)
-		if unlinked && !cl.isLeftover(d.path, systemID) {
+		if unlinked && !cl.belongsToEarlierDataDir(d.path, systemID) {
 			return nil, fmt.Errorf(
 				"clone target %s is not empty and does not belong to %s: move its contents elsewhere, or choose another directory with the "+
 					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.path, cl.dir.Path)
@@ -105,7 +105,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 		}
 		d.stagingPath, d.preservedPath = stagingPaths(d.path)
 		if unlinked {
-			d.preservedPath = leftoverName(d.preservedPath)
+			d.preservedPath = preservedLeftoverName(d.preservedPath)
 			d.holdsLeftovers = true
 		}
 		if !fsutil.IsWritable(d.path) && (fsutil.Exists(d.path) || !fsutil.IsWritable(fsutil.NearestExistingDir(filepath.Dir(d.path)))) {
@@ -128,7 +128,7 @@ func (cl *Cloner) checkTablespaceLocation(location string) error {
 		name := e.Name()
 		isVersionDir := strings.HasPrefix(name, fmt.Sprintf("PG_%d_", cl.programs.Major())) ||
 			strings.HasPrefix(name, fmt.Sprintf("PG_%d_", dataMajor))
-		if !isVersionDir && !isReservedName(name) {
+		if !isVersionDir && !isStagingOrLostFound(name) {
 			return fmt.Errorf("a clone replaces the whole tablespace location %s, but %s in it is not part of this member's tablespace: move it elsewhere",
 				location, name)
 		}
@@ -160,8 +160,8 @@ func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (
 	return locations, nil
 }
 
-// linkTargets returns the external directories that the current data directory uses.
-func (cl *Cloner) linkTargets() map[string]bool {
+// externalDirsInUse returns the external directories that the current data directory uses.
+func (cl *Cloner) externalDirsInUse() map[string]bool {
 	targets := map[string]bool{}
 	for _, to := range datadir.ExternalLinks(cl.dir.Path) {
 		targets[to] = true
@@ -223,7 +223,7 @@ func (cl *Cloner) SwapExternalDirs(o ExternalDirs, dir string) error {
 // earlier clone preserved there has been deleted, and before anything moves. From then on, preservedPath exists only if
 // it holds all of the original contents.
 func (cl *Cloner) preserveExternalDir(d externalDir, hasOldData bool) error {
-	if begun := cl.linkTargets()[d.preservedPath]; !begun && fsutil.Exists(d.preservedPath) {
+	if begun := cl.externalDirsInUse()[d.preservedPath]; !begun && fsutil.Exists(d.preservedPath) {
 		if err := errors.Join(os.RemoveAll(d.preservedPath), atomicfile.Sync(filepath.Dir(d.preservedPath))); err != nil {
 			return err
 		}

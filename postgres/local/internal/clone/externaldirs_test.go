@@ -119,7 +119,7 @@ func TestScriptRollbackWithDanglingLink(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cl, at := clonerWithLink(t, name)
 			touch(t, at+".old", "earlier")
-			require.NoError(t, cl.MoveOldData())
+			require.NoError(t, cl.MoveOldDataAside())
 			touch(t, at, "partial")
 			require.NoError(t, cl.rollBackScript())
 
@@ -131,13 +131,13 @@ func TestScriptRollbackWithDanglingLink(t *testing.T) {
 	}
 }
 
-// The rollback restores an external directory wherever MoveOldData was interrupted.
+// The rollback restores an external directory wherever MoveOldDataAside was interrupted.
 func TestScriptRollbackOfExternalDir(t *testing.T) {
 	for name, renamed := range map[string]bool{"before the rename": false, "after the rename": true} {
 		t.Run(name, func(t *testing.T) {
 			cl, at := clonerWithLink(t, "pg_wal")
 			touch(t, at, "original")
-			require.NoError(t, cl.MoveOldData())
+			require.NoError(t, cl.MoveOldDataAside())
 			if renamed {
 				touch(t, at, "partial")
 			} else {

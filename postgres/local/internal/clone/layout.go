@@ -26,17 +26,17 @@ func (cl *Cloner) localExternalDir(name string) string {
 	return ""
 }
 
-// isLeftover reports whether the directory dir, to which the data directory has no link, holds files of an earlier
-// data directory of this member.
-func (cl *Cloner) isLeftover(dir, systemID string) bool {
+// belongsToEarlierDataDir reports whether the directory dir, to which the data directory has no link, holds files of an
+// earlier data directory of this member.
+func (cl *Cloner) belongsToEarlierDataDir(dir, systemID string) bool {
 	recorded := slices.Contains(slices.Collect(maps.Values(cl.dir.RecordedLinks())), dir)
-	ownWAL := dir == cl.walDir() && datadir.HoldsWALOf(dir, systemID)
+	ownWAL := dir == cl.externalWALDir() && datadir.HoldsWALOf(dir, systemID)
 	return (recorded || ownWAL) && !datadir.UsedByRunningServer(dir)
 }
 
-// leftoverName returns the name under which a leftover directory is preserved, given the usual name old. An existing
+// preservedLeftoverName returns the name under which a leftover directory is preserved, given the usual name old. An existing
 // directory of that name belongs to the preserved data directory, and is not replaced.
-func leftoverName(old string) string {
+func preservedLeftoverName(old string) string {
 	if !fsutil.Exists(old) || filepath.Base(old) == InnerOldDir {
 		return old
 	}
@@ -60,8 +60,8 @@ func (cl *Cloner) restoreWALLink(location string) error {
 	return nil
 }
 
-// relocatedDirs returns the names of the directories in the data directory that are links or mount points.
-func (cl *Cloner) relocatedDirs() []string {
+// linkedOrMountedDirs returns the names of the directories in the data directory that are links or mount points.
+func (cl *Cloner) linkedOrMountedDirs() []string {
 	entries, _ := os.ReadDir(cl.dir.Path)
 	var names []string
 	for _, e := range entries {
@@ -75,7 +75,7 @@ func (cl *Cloner) relocatedDirs() []string {
 
 // warnOfLostLinks logs the directories that were relocated before a clone and no longer are.
 func (cl *Cloner) warnOfLostLinks(before []string) {
-	after := cl.relocatedDirs()
+	after := cl.linkedOrMountedDirs()
 	lost := slices.DeleteFunc(before, func(name string) bool { return slices.Contains(after, name) })
 	if len(lost) > 0 {
 		cl.log.Warn("links or mount points in the data directory were not recreated by the clone", "names", lost)

@@ -45,7 +45,7 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 		return nil, err
 	}
 	spaces := cl.tablespacesOf(b, last)
-	if waldir := cl.walDir(); waldir != "" {
+	if waldir := cl.externalWALDir(); waldir != "" {
 		spaces = append(spaces, externalDir{path: waldir})
 	}
 	external, err := cl.planExternalDirs(spaces, last.SystemID)

@@ -38,7 +38,7 @@ func (cl *Cloner) checkClonePreconditions(ctx context.Context, from postgres.Sou
 		return fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
 	if from.Host != "" {
-		if err := cl.checkSource(ctx, from); err != nil {
+		if err := cl.checkSourceSystemID(ctx, from); err != nil {
 			return err
 		}
 		// A source that cannot be asked is not refused here: checkCopyComplete checks the result.

@@ -14,14 +14,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// CheckReplace returns nil if Replace can take the place of pg_rewind, and otherwise the reason why not. It accepts
+// CheckCanReplaceRewind returns nil if Replace can take the place of pg_rewind, and otherwise the reason why not. It accepts
 // only the cases in which the base backup is fast and leaves the same layout as pg_rewind would.
-func (cl *Cloner) CheckReplace(ctx context.Context, from postgres.Source) error {
+func (cl *Cloner) CheckCanReplaceRewind(ctx context.Context, from postgres.Source) error {
 	options := cl.cfg.BasebackupOptions
 	if programs.OptionValue(options, "max-rate") != "" || programs.OptionValue(options, "checkpoint") == "spread" {
 		return errors.New("the basebackup option max-rate or checkpoint slows a base backup down")
 	}
-	if cl.walDir() != "" {
+	if cl.externalWALDir() != "" {
 		return errors.New("the data directory has a separate WAL directory")
 	}
 	if fsutil.IsUnmovable(cl.dir.Path) || fsutil.IsSymlink(cl.dir.Path) {
@@ -47,15 +47,15 @@ func (cl *Cloner) CheckReplace(ctx context.Context, from postgres.Source) error 
 	if disks := cl.dir.Disks(0); len(disks) == 0 || disks[0].Free < 2*size {
 		return fmt.Errorf("the file system of the data directory has less than %d MB free", 2*size>>20)
 	}
-	if err := checkSelfContained(cl.dir.Path); err != nil {
+	if err := checkNoLinksOrMounts(cl.dir.Path); err != nil {
 		return err
 	}
 	return cl.checkRenameExchange()
 }
 
-// checkSelfContained checks that dir has no symbolic link or mount point at any depth. The new data directory would
+// checkNoLinksOrMounts checks that dir has no symbolic link or mount point at any depth. The new data directory would
 // lack them, and deleting the old one would empty a mounted file system.
-func checkSelfContained(dir string) error {
+func checkNoLinksOrMounts(dir string) error {
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -72,16 +72,16 @@ func checkSelfContained(dir string) error {
 // checkRenameExchange checks that the file system can swap two directories atomically. NFS, for example, cannot.
 func (cl *Cloner) checkRenameExchange() error {
 	// Run the cleanup after an agent crash now. If it ran concurrently, it would delete the two test directories.
-	cl.CleanUpOnce()
+	cl.CleanUpAfterCrashOnce()
 	a, b := cl.newStagingPath(), cl.newStagingPath()
 	err := errors.Join(os.Mkdir(a, 0o700), os.Mkdir(b, 0o700), atomicfile.Exchange(a, b), os.Remove(a), os.Remove(b))
 	if err != nil {
-		return fmt.Errorf("the file system cannot exchange directories: %w", err)
+		return fmt.Errorf("the file system cannot swap two directories atomically: %w", err)
 	}
 	return nil
 }
 
-// Replace replaces the data directory with a base backup, in place of pg_rewind. CheckReplace must have succeeded.
+// Replace replaces the data directory with a base backup, in place of pg_rewind. CheckCanReplaceRewind must have succeeded.
 //
 // Like pg_rewind and unlike Clone, it discards the old data, so the caller must have preserved the diverged WAL. It
 // leaves the copy that an earlier Clone preserved alone. At every moment the data directory is either unchanged or
@@ -121,7 +121,7 @@ func (cl *Cloner) stageReplacement(ctx context.Context, from postgres.Source, st
 	}
 	external, err := cl.runBasebackup(ctx, from, staging, progress)
 	if err == nil && len(external) > 0 {
-		err = fmt.Errorf("a tablespace was created on %s meanwhile", from.Name)
+		err = fmt.Errorf("a tablespace was created on %s during the base backup", from.Name)
 	}
 	if err != nil {
 		return errors.Join(err, external.RemoveStaging())

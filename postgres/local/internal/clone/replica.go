@@ -25,7 +25,7 @@ import (
 func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
 	c, err := datadir.ReadFullControl(dir)
 	if err != nil {
-		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
+		return fmt.Errorf("the replica creation method did not produce a valid data directory: %w", err)
 	}
 	switch {
 	case c.CatalogMajor != cl.programs.Major():

@@ -50,7 +50,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	over := m.Has("keep_data") && !empty
 	switch {
 	case over:
-		if err = cl.preserveBeforeOverwrite(ctx, from); err == nil {
+		if err = cl.preserveDivergedWALBeforeScript(ctx, from); err == nil {
 			err = cl.dir.WriteMarker(datadir.CloneMarker, markerScriptOverwrites)
 		}
 	case empty:
@@ -58,7 +58,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 			err = cl.dir.WriteMarker(datadir.CloneMarker, markerScriptIntoEmpty)
 		}
 	default:
-		err = cl.MoveOldData()
+		err = cl.MoveOldDataAside()
 	}
 	if err == nil {
 		err = cl.runMethodScript(ctx, m, from)
@@ -73,7 +73,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 		err = cl.restoreWALLink(walLocation)
 	}
 	if err != nil {
-		err = errors.Join(err, cl.KillScripts())
+		err = errors.Join(err, cl.KillScriptProcesses())
 	}
 	switch {
 	case over: // keep_data: after a failure, the marker file keeps the partial data from being started
@@ -114,7 +114,7 @@ func (cl *Cloner) checkScript(m postgres.Method) error {
 	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil || empty || m.Has("keep_data") {
 		return err
 	}
-	for dir := range cl.linkTargets() {
+	for dir := range cl.externalDirsInUse() {
 		if fsutil.IsUnmovable(dir) {
 			return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs", dir)
 		}
@@ -135,9 +135,9 @@ func (cl *Cloner) checkScript(m postgres.Method) error {
 	return nil
 }
 
-// MoveOldData moves the old data and its external directories out of a script's way.
-func (cl *Cloner) MoveOldData() error {
-	if err := cl.prepareClone(); err != nil {
+// MoveOldDataAside moves the old data and its external directories out of a script's way.
+func (cl *Cloner) MoveOldDataAside() error {
+	if err := cl.removeCloneLeftovers(); err != nil {
 		return err
 	}
 	if err := cl.dir.WriteMarker(datadir.CloneMarker, markerScriptOldMoved); err != nil {
@@ -216,8 +216,8 @@ func (cl *Cloner) rollBackScript() error {
 	return nil
 }
 
-// CleanUpOnce cleans up after a crash of the agent, unless it has done so before or Clone was called.
-func (cl *Cloner) CleanUpOnce() { cl.crashCleanup.Do(cl.cleanUpAfterCrash) }
+// CleanUpAfterCrashOnce cleans up after a crash of the agent, unless it has done so before or Clone was called.
+func (cl *Cloner) CleanUpAfterCrashOnce() { cl.crashCleanup.Do(cl.cleanUpAfterCrash) }
 
 // cleanUpAfterCrash cleans up after an agent that was killed during a clone. The first observation runs it once. It
 // restores data that was moved away for a script, which may be the only copy if the cluster has no leader. It also
@@ -230,7 +230,7 @@ func (cl *Cloner) cleanUpAfterCrash() {
 	if text != markerScriptOldMoved || cl.dir.CheckStopped() != nil {
 		return
 	}
-	if err := errors.Join(cl.KillScripts(), cl.restoreOldData()); err != nil {
+	if err := errors.Join(cl.KillScriptProcesses(), cl.restoreOldData()); err != nil {
 		cl.log.Error("failed to restore the previous data directory after an interrupted replica creation script",
 			"path", cl.dir.Path+beforeScriptSuffix, "error", err)
 	}
@@ -257,8 +257,8 @@ func (cl *Cloner) restoreOldData() error {
 	return errors.Join(atomicfile.Sync(filepath.Dir(cl.dir.Path)), cl.dir.RemoveMarker(datadir.CloneMarker))
 }
 
-// preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.
-func (cl *Cloner) preserveBeforeOverwrite(ctx context.Context, from postgres.Source) error {
+// preserveDivergedWALBeforeScript preserves diverged WAL before a script overwrites the data.
+func (cl *Cloner) preserveDivergedWALBeforeScript(ctx context.Context, from postgres.Source) error {
 	c, err := datadir.ReadFullControl(cl.dir.Path)
 	if err != nil || from.Host == "" {
 		return nil // there is no WAL here that anybody could read

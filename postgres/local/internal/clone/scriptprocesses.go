@@ -20,8 +20,8 @@ import (
 const scriptServerStopTimeout = 30 * time.Minute
 
 // RunUserCommand runs a user's clone or bootstrap command. If it fails, none of its processes survive the call. If it
-// succeeds, its background processes keep running until KillScripts is called: a script may leave pg_receivewal behind to
-// collect WAL until the replica streams.
+// succeeds, its background processes keep running until KillScriptProcesses is called: a script may leave pg_receivewal
+// behind to collect WAL until the replica streams.
 func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
 	words, err := exec.Split(line)
 	if err != nil || len(words) == 0 {
@@ -30,7 +30,7 @@ func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []s
 	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
 		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
 	if err != nil {
-		return errors.Join(err, cl.KillScripts())
+		return errors.Join(err, cl.KillScriptProcesses())
 	}
 	return nil
 }
@@ -58,9 +58,9 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 	return true, nil
 }
 
-// KillScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
-// could write to a data directory that is about to be replaced.
-func (cl *Cloner) KillScripts() error {
+// KillScriptProcesses kills the processes left by scripts: background children, or all descendants if the agent was
+// killed. They could write to a data directory that is about to be replaced.
+func (cl *Cloner) KillScriptProcesses() error {
 	const timeout = 10 * time.Second
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		left := pgproc.FindByEnv(cl.scriptTagEnv())

@@ -83,7 +83,7 @@ func (cl *Cloner) leftoverStagingDirs() []string {
 
 func (cl *Cloner) removeAll(left []string) (err error) {
 	for _, path := range left {
-		cl.log.Info("removing an incomplete directory", "path", path)
+		cl.log.Info("removing a leftover of an interrupted clone or initdb", "path", path)
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err

@@ -36,8 +36,8 @@ func stagingPaths(dir string) (fresh, old string) {
 	return dir + ".new", dir + ".old"
 }
 
-// isReservedName reports whether a directory entry is a staging directory or lost+found, which a swap leaves in place.
-func isReservedName(name string) bool {
+// isStagingOrLostFound reports whether a directory entry is a staging directory or lost+found, which a swap leaves in place.
+func isStagingOrLostFound(name string) bool {
 	return slices.Contains([]string{InnerStagingDir, InnerOldDir, innerMovingDir, "lost+found"}, name)
 }
 
@@ -48,7 +48,7 @@ func moveContents(from, to string) error {
 		return err
 	}
 	for _, e := range entries {
-		if name := e.Name(); !isReservedName(name) {
+		if name := e.Name(); !isStagingOrLostFound(name) {
 			err = errors.Join(err, os.Rename(filepath.Join(from, name), filepath.Join(to, name)))
 		}
 	}
@@ -81,7 +81,7 @@ func overwriteContents(dir string) error {
 		return err
 	}
 	for _, e := range entries {
-		if isReservedName(e.Name()) {
+		if isStagingOrLostFound(e.Name()) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {

@@ -75,7 +75,7 @@ func ReadControl(dataDir string) (Control, error) {
 		}
 		var c Control
 		if c, torn = ParseControl(data); torn == nil {
-			c.SwitchLSN = switchLSN(dataDir, c)
+			c.SwitchLSN = shutdownSwitchLSN(dataDir, c)
 			return c, nil
 		}
 	}
@@ -129,7 +129,7 @@ func controlState(n uint32) (postgres.ControlState, error) {
 		postgres.ControlInCrashRecovery, postgres.ControlInArchiveRecovery, postgres.ControlInProduction,
 	}
 	if int(n) >= len(names) {
-		return "", fmt.Errorf("unknown cluster state %d", n)
+		return "", fmt.Errorf("unknown database cluster state %d", n)
 	}
 	return names[n], nil
 }

@@ -39,7 +39,7 @@ func (d *Dir) State() (postgres.DataState, string, Control) {
 	if fsutil.Exists(filepath.Join(d.StateDir, OutdatedMarker)) {
 		return postgres.DataInterrupted, "the cluster was upgraded without this data directory, which must be reinitialized", Control{}
 	}
-	state, problem, control := d.stateOfFiles()
+	state, problem, control := d.stateIgnoringUpgrade()
 	if state != postgres.DataReady { // an upgrade may have moved the directory away meanwhile
 		if err := d.CheckNotUpgrading(); err != nil {
 			return postgres.DataUnknown, err.Error(), Control{}
@@ -48,8 +48,8 @@ func (d *Dir) State() (postgres.DataState, string, Control) {
 	return state, problem, control
 }
 
-// stateOfFiles is State without regard to a major upgrade.
-func (d *Dir) stateOfFiles() (postgres.DataState, string, Control) {
+// stateIgnoringUpgrade is State without regard to a major upgrade.
+func (d *Dir) stateIgnoringUpgrade() (postgres.DataState, string, Control) {
 	for name, what := range map[string]string{
 		RewindMarker: "pg_rewind was interrupted; the data directory must be reinitialized",
 		CloneMarker:  "a base backup was interrupted; the data directory must be reinitialized",

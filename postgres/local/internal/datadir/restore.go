@@ -51,7 +51,7 @@ func (r PendingRecovery) TargetLine() string {
 	return ""
 }
 
-func (r PendingRecovery) toRestore() postgres.Restore {
+func (r PendingRecovery) toRestoreStatus() postgres.Restore {
 	if r.Replica {
 		return postgres.Restore{}
 	}
@@ -75,7 +75,7 @@ func ReadPendingRecovery(dir string) (r PendingRecovery, content string, ok bool
 func describePendingRestore(dir string, c Control) postgres.Restore {
 	kept, content, ok := ReadPendingRecovery(dir)
 	if ok && !c.SignalRecovery {
-		return kept.toRestore()
+		return kept.toRestoreStatus()
 	}
 	if !c.SignalRecovery && (content == CopiedSignalContent || fsutil.Exists(filepath.Join(dir, "postmaster.pid"))) {
 		return postgres.Restore{}
@@ -85,10 +85,10 @@ func describePendingRestore(dir string, c Control) postgres.Restore {
 		return postgres.Restore{}
 	}
 	seen := PendingRecovery{Recovery: pgconf.ReadAutoConf(dir)}
-	if !c.SignalRecovery && !c.BackupLabel && (seen.TargetLine() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
+	if !c.SignalRecovery && !c.BackupLabel && (seen.TargetLine() == "" || isLeftoverRecoveryTarget(dir, c, seen.Recovery)) {
 		return postgres.Restore{} // an ordinary stopped standby
 	}
-	return seen.toRestore()
+	return seen.toRestoreStatus()
 }
 
 // noCheckpoint is the invalid checkpoint location that pgBackRest writes to pg_control until recovery starts.
@@ -138,10 +138,10 @@ func (d *Dir) SavePendingRecovery(r PendingRecovery) error {
 	return atomicfile.Remove(d.Join("recovery.signal"))
 }
 
-// isLeftoverTarget reports whether the recovery target in postgresql.auto.conf of the stopped standby in dir is a
+// isLeftoverRecoveryTarget reports whether the recovery target in postgresql.auto.conf of the stopped standby in dir is a
 // leftover, for example of pg_createsubscriber or ALTER SYSTEM, and not that of a restore in progress. The caller has
 // found neither recovery.signal nor backup_label. Configure removes a leftover.
-func isLeftoverTarget(dir string, c Control, parameters map[string]string) bool {
+func isLeftoverRecoveryTarget(dir string, c Control, parameters map[string]string) bool {
 	// pgregent and Patroni pass cluster_name on the command line, so the server last ran as an ordinary member.
 	// Backups omit postmaster.opts, and a restore that pgregent runs is recorded in standby.signal.
 	options, _ := fsutil.ReadHead(filepath.Join(dir, "postmaster.opts"), fsutil.SmallFileLimit)

@@ -43,10 +43,10 @@ func (d *Dir) ListWALSegments(size uint64) (segmentSet, error) {
 	return set, nil
 }
 
-// switchLSN computes postgres.Control.SwitchLSN. If a shutdown has switched to a new WAL segment for archiving, the
+// shutdownSwitchLSN computes postgres.Control.SwitchLSN. If a shutdown has switched to a new WAL segment for archiving, the
 // shutdown checkpoint is the first record in its segment, and the previous record is a WAL switch, the only kind that
 // consists of just a header.
-func switchLSN(dataDir string, c Control) wal.LSN {
+func shutdownSwitchLSN(dataDir string, c Control) wal.LSN {
 	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.SegmentSize != SegmentHeaderSize {
 		return 0
 	}

@@ -34,7 +34,7 @@ func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
 	}
 	for _, name := range names {
 		path := d.Join(name)
-		if err := checkWritable(path, true); isDenied(err) { // DescribeMissingParts reports a directory that is unavailable.
+		if err := checkWritable(path, true); isWriteDenied(err) { // DescribeMissingParts reports a directory that is unavailable.
 			found = append(found, problem.Problem{Code: problem.DirectoryUnwritable, Subject: name,
 				Cause: fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err), Remedy: d.RemedyFor(Unwritable{path, err})})
 		}
@@ -42,7 +42,7 @@ func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
 	return found
 }
 
-func isDenied(err error) bool {
+func isWriteDenied(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
 }
 
@@ -59,7 +59,7 @@ var otherDirectories = []string{"base", "pg_tblspc", "pg_logical/mappings", "pg_
 func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwritable) {
 	check := func(path string, isDir, mustExist bool) {
 		err := checkWritable(path, isDir)
-		if isDenied(err) || mustExist && errors.Is(err, fs.ErrNotExist) {
+		if isWriteDenied(err) || mustExist && errors.Is(err, fs.ErrNotExist) {
 			found = append(found, Unwritable{path, err})
 		}
 	}
@@ -93,12 +93,12 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 			check(filepath.Dir(d.resolve(logDir)), true, true)
 		}
 	}
-	return append(found, d.findUnreadable()...)
+	return append(found, d.findUnreadableTopLevelFiles()...)
 }
 
-// findUnreadable examines the configuration files, and the other files at the top of the data directory. A start reads the
-// former, and pg_basebackup and pg_rewind copy nearly all of them.
-func (d *Dir) findUnreadable() (found []Unwritable) {
+// findUnreadableTopLevelFiles examines the configuration files, and the other files at the top of the data directory. A
+// start reads the former, and pg_basebackup and pg_rewind copy nearly all of them.
+func (d *Dir) findUnreadableTopLevelFiles() (found []Unwritable) {
 	paths, _ := filepath.Glob(fsutil.GlobEscape(d.Path) + "/*")
 	if d.ConfigDir != d.Path {
 		for _, name := range d.configFileNames() {
@@ -109,7 +109,7 @@ func (d *Dir) findUnreadable() (found []Unwritable) {
 		if !isRegularFile(path) {
 			continue
 		}
-		if err := checkReadable(path); isDenied(err) {
+		if err := checkReadable(path); isWriteDenied(err) {
 			found = append(found, Unwritable{path, err})
 		}
 	}
@@ -133,7 +133,7 @@ func (d *Dir) resolve(path string) string {
 func (d *Dir) RemedyFor(found ...Unwritable) string {
 	first := found[0]
 	// Whatever has changed one file in the data directory has usually changed its neighbors.
-	recursive := isDenied(first.Err) && d.topDirectory(first.Path) != ""
+	recursive := isWriteDenied(first.Err) && d.topLevelDirOf(first.Path) != ""
 	options := ""
 	if recursive {
 		options = "-R "
@@ -142,7 +142,7 @@ func (d *Dir) RemedyFor(found ...Unwritable) string {
 	for _, u := range found {
 		path := u.Path
 		if recursive {
-			path = d.topDirectory(path)
+			path = d.topLevelDirOf(path)
 		}
 		word := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 		if path != "" && u.Err == first.Err && !slices.Contains(quoted, word) {
@@ -164,8 +164,9 @@ func (d *Dir) RemedyFor(found ...Unwritable) string {
 	return "run `chmod " + options + "u+rwX " + paths + "` on this member"
 }
 
-// topDirectory returns the entry of the data directory that contains path, or "". Its final slash makes commands follow a link.
-func (d *Dir) topDirectory(path string) string {
+// topLevelDirOf returns the entry of the data directory that contains path, or "". Its final slash makes commands follow
+// a link.
+func (d *Dir) topLevelDirOf(path string) string {
 	name, _ := filepath.Rel(d.Path, path)
 	if !filepath.IsLocal(name) || name == "." {
 		return ""

@@ -26,7 +26,7 @@ const (
 func FreeSpace(dir string) (uint64, error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir, err)
+		return 0, fmt.Errorf("determine the free space of %s: %w", dir, err)
 	}
 	if kind := uint32(st.Type); kind == zfsMagic || kind == btrfsMagic {
 		return math.MaxUint64, nil
@@ -50,7 +50,7 @@ func OwnerOf(info os.FileInfo) int {
 func SyncFileSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
-		return fmt.Errorf("sync: %w", err)
+		return fmt.Errorf("open a directory to sync its file system: %w", err)
 	}
 	defer func() { _ = d.Close() }()
 	if err := unix.Syncfs(int(d.Fd())); err != nil {

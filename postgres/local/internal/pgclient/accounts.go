@@ -242,7 +242,7 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	failed := map[Account]error{}
 	for _, t := range cl.loginTargets() {
 		conn, err := cl.Connect(ctx, t)
-		cl.accounts.forgetOtherRejection(t, err == nil, cl.cfg.Now())
+		cl.accounts.expireOtherServersRejection(t, err == nil, cl.cfg.Now())
 		if err != nil {
 			failed[t.Account] = err
 		}
@@ -257,10 +257,10 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	return failed
 }
 
-// forgetOtherRejection forgets that a server other than t rejected the password, once t has accepted a login or the
+// expireOtherServersRejection forgets that a server other than t rejected the password, once t has accepted a login or the
 // rejection is old. It is not forgotten at once, because a member that a new leader rejects still has its former
 // upstream as t, which may be down and then says nothing about the password.
-func (a *accountSet) forgetOtherRejection(t Target, accepted bool, now time.Duration) {
+func (a *accountSet) expireOtherServersRejection(t Target, accepted bool, now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := &a.list[t.Account].rejection
@@ -328,12 +328,12 @@ func (cl *Client) MaybeVerifyLogins(closed context.Context, st postgres.Status) 
 		defer cancel()
 		defer context.AfterFunc(closed, cancel)()
 		cl.verifyLogins(ctx)
-		a.scheduleCheck(cl.cfg.Now())
+		a.scheduleLoginCheck(cl.cfg.Now())
 	}()
 }
 
-// scheduleCheck schedules the next verification.
-func (a *accountSet) scheduleCheck(now time.Duration) {
+// scheduleLoginCheck schedules the next verification.
+func (a *accountSet) scheduleLoginCheck(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.checkInProgress = false

@@ -128,7 +128,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	info := append(cl.ConnInfo(a, t.Host, t.Port, "/dev/null"), connParam{"target_session_attrs", "any"})
 	cfg, err := pgconn.ParseConfig(info.String())
 	if err != nil {
-		return nil, fmt.Errorf("connection settings of %s: %w", a, err)
+		return nil, fmt.Errorf("invalid connection settings of %s: %w", a, err)
 	}
 	cfg.Password, cfg.Database = a.Password, cmp.Or(t.Database, cfg.Database)
 	cfg.ConnectTimeout = connectTimeout
@@ -138,7 +138,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	if t.Replication {
 		cfg.RuntimeParams["replication"] = "true"
 	}
-	maps.Copy(cfg.RuntimeParams, cl.SettingsFor(t))
+	maps.Copy(cfg.RuntimeParams, cl.SessionSettingsFor(t))
 	if more := strings.Count(t.Host, ","); more > 0 {
 		cfg.ValidateConnect = requirePrimary
 		if until, ok := ctx.Deadline(); ok { // an unreachable host must leave time for the others
@@ -147,7 +147,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	}
 	if cfg.TLSConfig != nil && len(cfg.Fallbacks) > 0 {
 		again := reusingDialer{dial: cfg.DialFunc, parkedConns: map[string]net.Conn{}}
-		defer again.closeParked()
+		defer again.closeUnused()
 		cfg.DialFunc = again.connect
 	}
 	conn, err := cl.connectYieldingToReplay(ctx, t.Host, cfg)

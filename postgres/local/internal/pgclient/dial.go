@@ -22,7 +22,7 @@ type reusingDialer struct {
 }
 
 func (s *reusingDialer) connect(ctx context.Context, network, address string) (net.Conn, error) {
-	if c := s.takeParked(address); c != nil {
+	if c := s.takeReusable(address); c != nil {
 		return c, c.SetDeadline(time.Time{})
 	}
 	c, err := s.dial(ctx, network, address)
@@ -32,7 +32,7 @@ func (s *reusingDialer) connect(ctx context.Context, network, address string) (n
 	return &tlsProbeConn{Conn: c, park: func() error { return s.park(address, c) }}, nil
 }
 
-func (s *reusingDialer) takeParked(address string) net.Conn {
+func (s *reusingDialer) takeReusable(address string) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.parkedConns[address]
@@ -50,8 +50,8 @@ func (s *reusingDialer) park(address string, c net.Conn) error {
 	return nil
 }
 
-// closeParked closes the connections that were not reused.
-func (s *reusingDialer) closeParked() {
+// closeUnused closes the connections that were not reused.
+func (s *reusingDialer) closeUnused() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.parkedConns {

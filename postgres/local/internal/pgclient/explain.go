@@ -38,7 +38,7 @@ func DescribeError(err error) string {
 // although the server is responsive, so that other clients may be unaffected.
 func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 	checkTLS := "correct the ssl settings in postgresql.authentication.superuser or PostgreSQL's ssl parameters, which " +
-		"ALTER SYSTEM can override, then run " + cl.MemberCommand("reload")
+		"ALTER SYSTEM can override, then run " + cl.FormatMemberCommand("reload")
 	var login *pgconn.ConnectError
 	var settings *pgconn.ParseConfigError
 	var server *pgconn.PgError
@@ -56,26 +56,26 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 			return "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true
 		case "53300": // too_many_connections: nobody can log in to call pg_terminate_backend
-			return cl.OrRestart("close some sessions from their clients, and keep applications from connecting as superusers"), true
+			return cl.WithRestartAlternative("close some sessions from their clients, and keep applications from connecting as superusers"), true
 		}
-		return cl.OrRestart("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
+		return cl.WithRestartAlternative("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
 	}
 	for _, word := range []string{"refused TLS", "tls: ", "x509: ", "channel binding"} {
 		if strings.Contains(DescribeError(err), word) {
 			return checkTLS, true
 		}
 	}
-	return cl.OrRestart("check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage"), false
+	return cl.WithRestartAlternative("check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage"), false
 }
 
-// OrRestart adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is wrong only
-// with the running server, such as shared memory that has been deleted.
-func (cl *Client) OrRestart(remedy string) string {
-	return remedy + "; otherwise, run " + cl.MemberCommand("restart")
+// WithRestartAlternative adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is
+// wrong only with the running server, such as shared memory that has been deleted.
+func (cl *Client) WithRestartAlternative(remedy string) string {
+	return remedy + "; otherwise, run " + cl.FormatMemberCommand("restart")
 }
 
-// MemberCommand returns a pgregent command for this member, in backticks, as part of a remedy.
-func (cl *Client) MemberCommand(name string) string {
+// FormatMemberCommand returns a pgregent command for this member, in backticks, as part of a remedy.
+func (cl *Client) FormatMemberCommand(name string) string {
 	return "`pgregent " + name + " " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
 }
 

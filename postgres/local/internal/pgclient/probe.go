@@ -24,8 +24,9 @@ func (cl *Client) ProbeTarget(database string) Target {
 	return Target{Host: host, Port: port, Account: Superuser, Database: database, Params: session}
 }
 
-// ConnectUnrecorded is like Connect, but its result does not affect which password the WAL receiver and the tools use.
-func (cl *Client) ConnectUnrecorded(ctx context.Context, t Target) (*pgconn.PgConn, error) {
+// ConnectWithoutRecordingLogin is like Connect, but its result does not affect which password the WAL receiver and the
+// tools use.
+func (cl *Client) ConnectWithoutRecordingLogin(ctx context.Context, t Target) (*pgconn.PgConn, error) {
 	a := cl.accounts.get(t.Account)
 	if filepath.IsAbs(t.Host) { // Channel binding needs TLS, which PostgreSQL does not use on a Unix socket.
 		a.current.ChannelBinding = ""

@@ -25,9 +25,9 @@ func (cl *Client) ReceiverEnv() []string {
 	return []string{"PGSYSCONFDIR=" + cl.dir.StateDir}
 }
 
-// WithoutReceiverIdentity replaces the member's name and password file with a reference to ReceiverService, if
+// ReplaceIdentityWithService replaces the member's name and password file with a reference to ReceiverService, if
 // Config.HideReceiverIdentity is set.
-func (cl *Client) WithoutReceiverIdentity(c ConnInfo) ConnInfo {
+func (cl *Client) ReplaceIdentityWithService(c ConnInfo) ConnInfo {
 	if !cl.cfg.HideReceiverIdentity {
 		return c
 	}

@@ -41,8 +41,8 @@ func SessionSettings(major int) map[string]string {
 	return session
 }
 
-// SettingsFor returns the settings of a session with t.
-func (cl *Client) SettingsFor(t Target) map[string]string {
+// SessionSettingsFor returns the settings of a session with t.
+func (cl *Client) SessionSettingsFor(t Target) map[string]string {
 	major := cl.programs.Major()
 	// A physical WAL sender runs no SQL, and does not load the defaults of roles and databases.
 	session := map[string]string{"idle_session_timeout": "0"}

@@ -17,11 +17,11 @@ var assignment = regexp.MustCompile(`^\s*([\w.]+)\s*=?\s*('(?:[^'\\]|\\.|'')*'|[
 // unreadable files. Unlike postgres -C, it is fast enough for the critical path of a failover.
 func ReadWithIncludes(path string) map[string]string {
 	parameters := map[string]string{}
-	readInto(parameters, path, 0)
+	readParametersInto(parameters, path, 0)
 	return parameters
 }
 
-func readInto(parameters map[string]string, path string, depth int) {
+func readParametersInto(parameters map[string]string, path string, depth int) {
 	content, err := os.ReadFile(path)
 	if err != nil || depth > maxIncludeDepth {
 		return
@@ -38,12 +38,12 @@ func readInto(parameters map[string]string, path string, depth int) {
 		}
 		switch name {
 		case "include", "include_if_exists":
-			readInto(parameters, included, depth+1)
+			readParametersInto(parameters, included, depth+1)
 		case "include_dir":
 			entries, _ := os.ReadDir(included)
 			for _, e := range entries {
 				if strings.HasSuffix(e.Name(), ".conf") && !strings.HasPrefix(e.Name(), ".") {
-					readInto(parameters, filepath.Join(included, e.Name()), depth+1)
+					readParametersInto(parameters, filepath.Join(included, e.Name()), depth+1)
 				}
 			}
 		default:

@@ -49,9 +49,9 @@ func AddRaisedToPendingRestart(pending map[string]postgres.Change, effective map
 	return pending
 }
 
-// InsufficientParameter describes a standby parameter that is lower than the primary's value in pg_control, or returns "". PostgreSQL
-// pauses replay in that case until it is restarted.
-func InsufficientParameter(effective, control map[string]int) string {
+// DescribeParameterBelowPrimary describes a standby parameter that is lower than the primary's value in pg_control, or
+// returns "". PostgreSQL pauses replay in that case until it is restarted.
+func DescribeParameterBelowPrimary(effective, control map[string]int) string {
 	for _, name := range slices.Sorted(maps.Keys(effective)) {
 		if need := control[name]; effective[name] < need {
 			return fmt.Sprintf("%s is %d, and the primary has %d", name, effective[name], need)

@@ -49,7 +49,7 @@ func Children(postmaster int) []Child {
 		for i := 0; i < len(programs) && len(programs) <= len(entries); i++ {
 			programs = append(programs, byParent[programs[i]]...)
 		}
-		children = append(children, Child{PID: pid, InnerPID: innerPID(pid), Title: title, descendantPIDs: programs})
+		children = append(children, Child{PID: pid, InnerPID: pidInOwnNamespace(pid), Title: title, descendantPIDs: programs})
 	}
 	return children
 }
@@ -69,8 +69,8 @@ func (c Child) DeletedFiles() (paths []string) {
 // ProcPath returns the path of a process's file in /proc.
 func ProcPath(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
 
-// innerPID returns the ID that a process has in its own PID namespace.
-func innerPID(pid int) int {
+// pidInOwnNamespace returns the ID that a process has in its own PID namespace.
+func pidInOwnNamespace(pid int) int {
 	status, _ := os.ReadFile(ProcPath(pid, "status"))
 	_, line, _ := strings.Cut(string(status), "\nNSpid:")
 	line, _, _ = strings.Cut(line, "\n")

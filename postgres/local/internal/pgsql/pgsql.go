@@ -43,7 +43,7 @@ func QueryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...str
 
 // Exec runs statements with the simple query protocol. The caller must quote all values.
 func Exec(ctx context.Context, conn *pgconn.PgConn, sql string) error {
-	return retry(ctx, conn, func() error { return conn.Exec(ctx, sql).Close() })
+	return retryOnReplayConflict(ctx, conn, func() error { return conn.Exec(ctx, sql).Close() })
 }
 
 // QuoteIdent quotes a name for SQL.

@@ -46,9 +46,9 @@ func parseTimeout(setting string) time.Duration {
 	return timeout
 }
 
-// retry calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement was canceled in
-// favor of WAL replay outside a transaction block.
-func retry(ctx context.Context, conn *pgconn.PgConn, statement func() error) error {
+// retryOnReplayConflict calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement
+// was canceled in favor of WAL replay outside a transaction block.
+func retryOnReplayConflict(ctx context.Context, conn *pgconn.PgConn, statement func() error) error {
 	patience, yields := conn.CustomData()[patienceKey].(time.Duration)
 	for start := time.Now(); ; {
 		err := statement()
@@ -74,7 +74,7 @@ func isReplayConflict(err error) bool {
 
 // Read returns the result of the statement that send starts on conn. The error is in the result.
 func Read(ctx context.Context, conn *pgconn.PgConn, send func() *pgconn.ResultReader) (result *pgconn.Result) {
-	_ = retry(ctx, conn, func() error {
+	_ = retryOnReplayConflict(ctx, conn, func() error {
 		result = send().Read()
 		return result.Err
 	})
@@ -83,7 +83,7 @@ func Read(ctx context.Context, conn *pgconn.PgConn, send func() *pgconn.ResultRe
 
 // Prepare creates a prepared statement.
 func Prepare(ctx context.Context, conn *pgconn.PgConn, name, sql string) error {
-	return retry(ctx, conn, func() error {
+	return retryOnReplayConflict(ctx, conn, func() error {
 		_, err := conn.Prepare(ctx, name, sql, nil)
 		if isReplayConflict(err) {
 			// PostgreSQL may have created the statement and failed only to describe it. Deallocate it, or the next

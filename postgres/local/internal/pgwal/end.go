@@ -32,7 +32,7 @@ type Files struct {
 	programs *programs.Runner
 	log      *slog.Logger
 
-	flushed flushedSaver
+	flushed flushPositionSaver
 }
 
 // New returns the Files of dir. It does no I/O.
@@ -42,7 +42,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 		dir:      dir,
 		programs: runner,
 		log:      log,
-		flushed:  flushedSaver{sem: make(chan struct{}, 1)},
+		flushed:  flushPositionSaver{sem: make(chan struct{}, 1)},
 	}
 }
 
@@ -84,7 +84,7 @@ func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan 
 		if t < known {
 			break
 		}
-		start, ok := w.scanStart(c, t)
+		start, ok := w.scanStartLSN(c, t)
 		if !ok || !have[t][uint64(start)/c.SegmentSize] {
 			continue
 		}
@@ -95,9 +95,9 @@ func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan 
 	return wal.Position{Timeline: c.Checkpoint.Timeline, LSN: lsn}, err
 }
 
-// scanStart returns where to start reading timeline t: the last checkpoint or the start of t, whichever is later. It
+// scanStartLSN returns where to start reading timeline t: the last checkpoint or the start of t, whichever is later. It
 // returns false if the checkpoint is not in the history of t, whose files are then stale.
-func (w *Files) scanStart(c datadir.Control, t wal.Timeline) (wal.LSN, bool) {
+func (w *Files) scanStartLSN(c datadir.Control, t wal.Timeline) (wal.LSN, bool) {
 	if t == c.Checkpoint.Timeline {
 		return c.Checkpoint.LSN, true
 	}

@@ -10,23 +10,24 @@ import (
 )
 
 // flushedFile is the file in the state directory that holds a WAL position which the server has flushed as a primary.
-// If the WAL later ends before that position, flushed WAL has been lost. The position only tells CheckPages when to
-// scan the data files, so a value that is too high costs time, but never causes sound data to be reported as damaged.
+// If the WAL later ends before that position, flushed WAL has been lost. The position only tells CheckPagesNotAheadOfWAL
+// when to scan the data files, so a value that is too high costs time, but never causes sound data to be reported as
+// damaged.
 const flushedFile = "wal-flushed.json"
 
 // flushedSaveInterval is the least time between two writes of flushedFile.
 const flushedSaveInterval = time.Second
 
-// flushedSaver is the state of RecordFlushed.
-type flushedSaver struct {
+// flushPositionSaver is the state of RecordFlushPosition.
+type flushPositionSaver struct {
 	sem     chan struct{} // semaphore, held during a write; it guards the other fields
 	saved   wal.Position
 	savedAt time.Time
 }
 
-// RecordFlushed saves the flush position of the running primary for CheckPages. It never waits for the disk, and skips
-// positions that arrive in quick succession. It is safe for concurrent use.
-func (w *Files) RecordFlushed(at wal.Position) {
+// RecordFlushPosition saves the flush position of the running primary for CheckPagesNotAheadOfWAL. It never waits for the
+// disk, and skips positions that arrive in quick succession. It is safe for concurrent use.
+func (w *Files) RecordFlushPosition(at wal.Position) {
 	s := &w.flushed
 	select {
 	case s.sem <- struct{}{}:
@@ -40,7 +41,7 @@ func (w *Files) RecordFlushed(at wal.Position) {
 	go func() {
 		defer func() { <-s.sem }()
 		s.savedAt = time.Now()
-		if err := w.saveFlushed(at); err != nil {
+		if err := w.saveFlushPosition(at); err != nil {
 			w.log.Debug("failed to record the flush position", "error", err)
 			return
 		}
@@ -48,8 +49,8 @@ func (w *Files) RecordFlushed(at wal.Position) {
 	}()
 }
 
-// AwaitRecorded waits up to a second for a write that RecordFlushed has begun.
-func (w *Files) AwaitRecorded() {
+// AwaitFlushPositionSaved waits up to a second for a write that RecordFlushPosition has begun.
+func (w *Files) AwaitFlushPositionSaved() {
 	select {
 	case w.flushed.sem <- struct{}{}:
 		<-w.flushed.sem
@@ -57,18 +58,18 @@ func (w *Files) AwaitRecorded() {
 	}
 }
 
-func (w *Files) flushedPath() string { return filepath.Join(w.dir.StateDir, flushedFile) }
+func (w *Files) flushPositionPath() string { return filepath.Join(w.dir.StateDir, flushedFile) }
 
-func (w *Files) saveFlushed(at wal.Position) error {
+func (w *Files) saveFlushPosition(at wal.Position) error {
 	content, err := json.Marshal(at)
 	if err == nil {
-		_, err = atomicfile.Update(w.flushedPath(), content, 0o600)
+		_, err = atomicfile.Update(w.flushPositionPath(), content, 0o600)
 	}
 	return err
 }
 
-// loadFlushed returns the saved position, or the zero Position if there is none.
-func (w *Files) loadFlushed() wal.Position {
+// loadFlushPosition returns the saved position, or the zero Position if there is none.
+func (w *Files) loadFlushPosition() wal.Position {
 	var at wal.Position
 	if text, _ := w.dir.ReadMarker(flushedFile); json.Unmarshal([]byte(text), &at) != nil {
 		return wal.Position{}

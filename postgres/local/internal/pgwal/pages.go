@@ -30,24 +30,24 @@ func IsCrashedPrimary(c datadir.Control) bool {
 	return false
 }
 
-// CheckPages returns ErrPagesAhead if a crashed primary has a page that is newer than its WAL. leader is the history of
-// the server that it is about to follow, or the zero History.
+// CheckPagesNotAheadOfWAL returns ErrPagesAhead if a crashed primary has a page that is newer than its WAL. leader is the
+// history of the server that it is about to follow, or the zero History.
 //
 // PostgreSQL flushes WAL before it writes a page, so such a page exists only if flushed WAL has disappeared. The data
-// files are therefore read only if the WAL ends before the position that RecordFlushed saved, or before the point up to
+// files are therefore read only if the WAL ends before the position that RecordFlushPosition saved, or before the point up to
 // which the leader has received it.
-func (w *Files) CheckPages(ctx context.Context, c datadir.Control, leader wal.History) error {
+func (w *Files) CheckPagesNotAheadOfWAL(ctx context.Context, c datadir.Control, leader wal.History) error {
 	if !IsCrashedPrimary(c) {
 		return nil
 	}
-	flushed := w.loadFlushed()
+	flushed := w.loadFlushPosition()
 	timeline := max(flushed.Timeline, c.Checkpoint.Timeline)
 	for _, s := range leader.Switches {
 		if sent := (wal.Position{Timeline: s.Timeline, LSN: s.LSN}); s.Timeline == timeline && sent.Compare(flushed) > 0 {
 			flushed = sent
 		}
 	}
-	if flushed.Compare(c.Checkpoint) <= 0 || w.reaches(flushed, c.SegmentSize) {
+	if flushed.Compare(c.Checkpoint) <= 0 || w.hasWALUpTo(flushed, c.SegmentSize) {
 		return nil
 	}
 	end, err := w.FindEndFromControl(ctx, c)
@@ -61,19 +61,19 @@ func (w *Files) CheckPages(ctx context.Context, c datadir.Control, leader wal.Hi
 		"end", end.String(), "flushed", flushed.String())
 	// The position may come from the leader's history. Save it, so that a later start without a leader also scans the
 	// data files.
-	if err := w.saveFlushed(flushed); err != nil {
+	if err := w.saveFlushPosition(flushed); err != nil {
 		return err
 	}
-	if err := w.scanPages(ctx, c, end.LSN); err != nil {
+	if err := w.checkNoPageBeyond(ctx, c, end.LSN); err != nil {
 		return err
 	}
-	return w.saveFlushed(end)
+	return w.saveFlushPosition(end)
 }
 
-// reaches reports whether pg_wal has records up to the position, judging only by the WAL page that contains it or ends
+// hasWALUpTo reports whether pg_wal has records up to the position, judging only by the WAL page that contains it or ends
 // at it. This spares an ordinary start a run of pg_waldump. The result is false for the unused rest of a segment after
 // a WAL switch.
-func (w *Files) reaches(at wal.Position, segmentSize uint64) bool {
+func (w *Files) hasWALUpTo(at wal.Position, segmentSize uint64) bool {
 	const remainingLengthOffset = 16 // XLogPageHeaderData.xlp_rem_len
 	start := (at.LSN - 1) / datadir.PageSize * datadir.PageSize
 	offset := int64(uint64(start) % segmentSize)
@@ -95,9 +95,9 @@ func (w *Files) reaches(at wal.Position, segmentSize uint64) bool {
 	return true
 }
 
-// scanPages returns ErrPagesAhead if a page has an LSN beyond end. It begins with the files that were modified last,
+// checkNoPageBeyond returns ErrPagesAhead if a page has an LSN beyond end. It begins with the files that were modified last,
 // where such a page is most likely.
-func (w *Files) scanPages(ctx context.Context, c datadir.Control, end wal.LSN) error {
+func (w *Files) checkNoPageBeyond(ctx context.Context, c datadir.Control, end wal.LSN) error {
 	type file struct {
 		path     string
 		modified time.Time
@@ -127,7 +127,7 @@ func (w *Files) scanPages(ctx context.Context, c datadir.Control, end wal.LSN) e
 		if lsn != 0 {
 			return fmt.Errorf("%w: %s has a page at %s, and the WAL ends at %s; if there is no leader to reinitialize this "+
 				"member from, restore the WAL or a backup, or delete %s to start with corrupt data",
-				ErrPagesAhead, f.path, lsn, end, w.flushedPath())
+				ErrPagesAhead, f.path, lsn, end, w.flushPositionPath())
 		}
 	}
 	return nil

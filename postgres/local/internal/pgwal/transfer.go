@@ -33,7 +33,7 @@ func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) (e
 	}
 	defer func() { err = errors.Join(err, r.file.Close()) }()
 	if len(data) != int(to-r.start) {
-		return fmt.Errorf("got %d bytes for the WAL from %v to %v", len(data), r.start, to)
+		return fmt.Errorf("received an unexpected length of %d bytes for the WAL from %v to %v", len(data), r.start, to)
 	}
 	if have < from.LSN {
 		return fmt.Errorf("the local WAL ends at %v, before %v", have, from.LSN)
@@ -68,7 +68,7 @@ func (w *Files) openRange(from wal.Position, to wal.LSN) (segmentRange, error) {
 	}
 	size := wal.LSN(c.SegmentSize)
 	if to < from.LSN || to-from.LSN > wal.MaxTransfer {
-		return segmentRange{}, fmt.Errorf("cannot transfer the WAL from %v to %v", from.LSN, to)
+		return segmentRange{}, fmt.Errorf("invalid range for a WAL transfer: from %v to %v", from.LSN, to)
 	}
 	if from.LSN%size == 0 || from.LSN/size != to/size {
 		return segmentRange{}, fmt.Errorf("the WAL from %v to %v is not inside one segment", from.LSN, to)

@@ -57,9 +57,9 @@ type instance struct {
 	guard  uint32 // OID of the guardType in the schema
 }
 
-// isGuardMissing reports whether a statement failed because the temporary function that it calls has been dropped. The
+// isTempFunctionDropped reports whether a statement failed because the temporary function that it calls has been dropped. The
 // server does not translate this message.
-func isGuardMissing(err error) bool {
+func isTempFunctionDropped(err error) bool {
 	return sqlState(err) == "XX000" && strings.Contains(err.Error(), "cache lookup failed for type")
 }
 
@@ -140,12 +140,12 @@ func (w *Warmer) CleanUp(ctx context.Context) error {
 		return err
 	}
 	defer pgsql.Close(conn)
-	return w.dropLeftovers(ctx, conn)
+	return w.dropLeftoverFunctions(ctx, conn)
 }
 
-// dropLeftovers implements CleanUp on a session in the agent's database. The listing function there is created first
+// dropLeftoverFunctions implements CleanUp on a session in the agent's database. The listing function there is created first
 // and dropped last, so the other databases are visited only if it exists.
-func (w *Warmer) dropLeftovers(ctx context.Context, conn *pgconn.PgConn) error {
+func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn) error {
 	if _, found, err := listFunction.find(ctx, conn); !found {
 		return err
 	}
@@ -155,7 +155,7 @@ func (w *Warmer) dropLeftovers(ctx context.Context, conn *pgconn.PgConn) error {
 	}
 	for _, database := range databases {
 		other, err := w.connect(ctx, database)
-		if isRejected(err) {
+		if isRejectedByHBA(err) {
 			continue
 		}
 		if err != nil {
@@ -170,8 +170,8 @@ func (w *Warmer) dropLeftovers(ctx context.Context, conn *pgconn.PgConn) error {
 	return listFunction.dropAll(ctx, conn)
 }
 
-// isRejected reports whether a login failed because of pg_hba.conf, which may admit the agent to some databases only.
-func isRejected(err error) bool { return sqlState(err) == "28000" }
+// isRejectedByHBA reports whether a login failed because of pg_hba.conf, which may admit the agent to some databases only.
+func isRejectedByHBA(err error) bool { return sqlState(err) == "28000" }
 
 func (w *Warmer) lockFunctions(ctx context.Context) error {
 	select {

@@ -45,7 +45,7 @@ func (w *Warmer) HotPages(ctx context.Context) (data []byte, err error) {
 		return nil, err
 	}
 	sessions = append(sessions, conn)
-	if err := w.dropLeftovers(ctx, conn); err != nil {
+	if err := w.dropLeftoverFunctions(ctx, conn); err != nil {
 		return nil, err
 	}
 	set, databases, err := readHotSet(ctx, conn)

@@ -82,7 +82,7 @@ func (w *Warmer) cancelIfReplayWaits(ctx context.Context, cancel context.CancelC
 	for err == nil {
 		var waiting int64
 		if waiting, err = queryInt(ctx, conn, sql); waiting > 0 {
-			err = errors.New("canceled because WAL replay was waiting")
+			err = errors.New("a prewarming statement was canceled because WAL replay was waiting")
 		} else if err == nil {
 			err = op.Sleep(ctx, maxReplayDelay)
 		}

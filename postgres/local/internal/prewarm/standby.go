@@ -46,7 +46,7 @@ func (w *Warmer) LoadPages(ctx context.Context, data []byte, options postgres.Lo
 	if err := w.load(ctx, conn, set.extents, deadline, options.Throttled); err != nil {
 		return postgres.Warmth{}, err
 	}
-	resident, err := w.countResident(ctx, conn, set.extents)
+	resident, err := w.countResidentPages(ctx, conn, set.extents)
 	if err != nil {
 		return postgres.Warmth{}, fmt.Errorf("count the loaded pages: %w", err)
 	}
@@ -63,7 +63,7 @@ func (w *Warmer) load(ctx context.Context, conn *pgconn.PgConn, extents []extent
 	if err != nil {
 		return err
 	}
-	extents = extents[:countFitting(extents, buffers*usableBuffersPercent/100)]
+	extents = extents[:countExtentsWithinLimit(extents, buffers*usableBuffersPercent/100)]
 
 	sessions := map[uint32]*pgconn.PgConn{} // by database
 	defer func() {
@@ -114,8 +114,8 @@ func countPages(extents []extent) (pages int64) {
 	return pages
 }
 
-// countFitting returns how many of the first extents have at most limit pages together.
-func countFitting(extents []extent, limit int64) int {
+// countExtentsWithinLimit returns how many of the first extents have at most limit pages together.
+func countExtentsWithinLimit(extents []extent, limit int64) int {
 	for i, e := range extents {
 		if limit -= e.count(); limit < 0 {
 			return i
@@ -189,7 +189,7 @@ func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done b
 		[]byte("{" + strings.Join(lasts, ",") + "}"),
 		nil,
 	}, nil, nil).Read().Err
-	if isGuardMissing(err) {
+	if isTempFunctionDropped(err) {
 		return false, errors.New("the primary's prewarming session has ended")
 	}
 	switch sqlState(err) {
@@ -201,8 +201,8 @@ func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done b
 	return true, loadFunction.explainMissingLibrary(err)
 }
 
-// countResident returns how many pages of the extents are in the shared buffers.
-func (w *Warmer) countResident(ctx context.Context, conn *pgconn.PgConn, extents []extent) (resident int64, err error) {
+// countResidentPages returns how many pages of the extents are in the shared buffers.
+func (w *Warmer) countResidentPages(ctx context.Context, conn *pgconn.PgConn, extents []extent) (resident int64, err error) {
 	hot := make(map[extentID]uint64, len(extents))
 	for _, e := range extents {
 		hot[e.extentID] = e.Pages

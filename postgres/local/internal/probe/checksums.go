@@ -12,8 +12,8 @@ type ChecksumHistory struct {
 	VerifiedAt time.Time // when all files were last verified
 }
 
-// checkChecksums reports a damaged page that the server has read. A later verification of all files supersedes that.
-func checkChecksums(c catalog, history ChecksumHistory) postgres.ProbeResult {
+// reportChecksumFailures reports a damaged page that the server has read. A later verification of all files supersedes that.
+func reportChecksumFailures(c catalog, history ChecksumHistory) postgres.ProbeResult {
 	failedAt := c.ChecksumFailedAt
 	if history.LoggedAt.After(failedAt) {
 		failedAt = history.LoggedAt
@@ -21,7 +21,7 @@ func checkChecksums(c catalog, history ChecksumHistory) postgres.ProbeResult {
 	if !failedAt.After(history.VerifiedAt) {
 		return newResult(postgres.ProbeChecksums, "", nil, "")
 	}
-	return failure(postgres.ProbeChecksums, "",
+	return failedResult(postgres.ProbeChecksums, "",
 		"PostgreSQL read a page with a wrong checksum at "+failedAt.UTC().Format(time.RFC3339),
 		"run `pgregent check --deep`, which finds the damage")
 }

@@ -14,8 +14,8 @@ func (p prober) checkConfigFiles(c catalog) postgres.ProbeResult {
 	if strings.Contains(c.FileError, " in "+c.ConfigFile+", line ") {
 		// The error is in postgresql.conf or a file that the agent generates for it, so a reload by the agent repairs
 		// it.
-		return failure(postgres.ProbeConfigFiles, "", c.FileError, "run "+p.client.MemberCommand("reload")+", which rewrites the file")
+		return failedResult(postgres.ProbeConfigFiles, "", c.FileError, "run "+p.client.FormatMemberCommand("reload")+", which rewrites the file")
 	}
-	return failure(postgres.ProbeConfigFiles, "", c.FileError,
+	return failedResult(postgres.ProbeConfigFiles, "", c.FileError,
 		"correct or delete that line, then run `SELECT pg_reload_conf()` on this member")
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// checkLanguage returns a failure if PL/pgSQL is missing or cannot be loaded. A standby needs it to disconnect from a failed
+// checkPLpgSQL returns a failure if PL/pgSQL is missing or cannot be loaded. A standby needs it to disconnect from a failed
 // leader. Other errors concern the whole server, and the logins report them.
-func checkLanguage(ctx context.Context, conn *pgconn.PgConn, c catalog) []postgres.ProbeResult {
+func checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalog) []postgres.ProbeResult {
 	const undefinedFile = "58P01"
 	r := newResult(postgres.ProbeLanguage, "", pgsql.Exec(ctx, conn, "DO 'BEGIN END'"), "reinstall PostgreSQL's package on this member")
 	switch r.SQLState {
 	case undefinedObject:
-		r.Remedy = runInDatabase(database{Name: c.Current}, "CREATE EXTENSION IF NOT EXISTS plpgsql")
+		r.Remedy = adviseSQLInDatabase(database{Name: c.Current}, "CREATE EXTENSION IF NOT EXISTS plpgsql")
 	case undefinedFile, insufficientRights, internalErrorClass + "000":
 	default:
 		return nil

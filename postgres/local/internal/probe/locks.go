@@ -44,15 +44,15 @@ const blockerSQL = `WITH locks AS (
 				WHERE CASE WHEN w.waitstart < cutoff AND w.object = l.object THEN h.pid = ANY (pg_blocking_pids(w.pid)) END))
 		ORDER BY since, c.oid LIMIT 1)`
 
-// findBlocker reports a transaction that has kept applications from working for a long time.
-func findBlocker(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+// findBlockingTransaction reports a transaction that has kept applications from working for a long time.
+func findBlockingTransaction(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
 	var b struct {
 		PID               int
 		GID, Since, Table string
 		Idle              bool
 	}
 	if err := queryJSON(ctx, conn, &b, blockerSQL); err != nil {
-		return unknown(postgres.ProbeLocks, db, err)
+		return unknownResult(postgres.ProbeLocks, db, err)
 	}
 	holder := fmt.Sprintf("process %d has been in a transaction", b.PID)
 	remedy := fmt.Sprintf("let its client end the transaction, or run `SELECT pg_terminate_backend(%d)` on the primary", b.PID)
@@ -62,7 +62,7 @@ func findBlocker(ctx context.Context, conn *pgconn.PgConn, db database) postgres
 	case b.PID == 0:
 		gid := pgsql.QuoteLiteral(b.GID)
 		holder = "transaction " + gid + " has been prepared"
-		remedy = "unless its transaction manager has decided to commit it, " + runInDatabase(db, "ROLLBACK PREPARED "+gid) +
+		remedy = "unless its transaction manager has decided to commit it, " + adviseSQLInDatabase(db, "ROLLBACK PREPARED "+gid) +
 			"; otherwise, run `COMMIT PREPARED " + gid + "` there"
 	case b.Idle:
 		holder = fmt.Sprintf("process %d has been idle in a transaction", b.PID)
@@ -71,5 +71,5 @@ func findBlocker(ctx context.Context, conn *pgconn.PgConn, db database) postgres
 	if b.Table != "" {
 		lock = "on table " + b.Table
 	}
-	return failure(postgres.ProbeLocks, db.Name, fmt.Sprintf("%s since %s, and holds a lock %s", holder, b.Since, lock), remedy)
+	return failedResult(postgres.ProbeLocks, db.Name, fmt.Sprintf("%s since %s, and holds a lock %s", holder, b.Since, lock), remedy)
 }

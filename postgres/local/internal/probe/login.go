@@ -24,9 +24,9 @@ const (
 	maxTCPLogins = 8
 )
 
-// loginToAll opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five seconds
-// for other sessions to exit, so they do not fail because of it.
-func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before catalog, writable bool) []postgres.ProbeResult {
+// loginToAllDatabases opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five
+// seconds for other sessions to exit, so they do not fail because of it.
+func (p prober) loginToAllDatabases(ctx context.Context, conn *pgconn.PgConn, before catalog, writable bool) []postgres.ProbeResult {
 	free := before.Limit - before.Sessions
 	if free <= 0 {
 		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
@@ -64,9 +64,9 @@ func (p prober) loginToAll(ctx context.Context, conn *pgconn.PgConn, before cata
 		}
 		j := slices.IndexFunc(after.Databases, func(d database) bool { return d.OID == db.OID && d.Name == db.Name })
 		if j < 0 {
-			results[i] = skipped(db)
+			results[i] = skippedLoginResult(db)
 			contents[i] = nil
-		} else if r, found := findObstacle(after.Databases[j]); found {
+		} else if r, found := loginResultFromCatalog(after.Databases[j]); found {
 			results[i] = r
 			contents[i] = nil
 		}
@@ -89,30 +89,30 @@ func (p prober) loginTarget(database string) pgclient.Target {
 	return t
 }
 
-func skipped(db database) postgres.ProbeResult {
+func skippedLoginResult(db database) postgres.ProbeResult {
 	return postgres.ProbeResult{Kind: postgres.ProbeLogin, Target: db.Name, Outcome: postgres.ProbeSkipped,
 		Error: "the database is being dropped, renamed or copied", Remedy: "run `pgregent check` again"}
 }
 
-// findObstacle returns the result of a login if the catalog determines it. A login that waits for a lock ignores timeouts
-// and the loss of its client, so none is added to one that is already waiting.
-func findObstacle(db database) (_ postgres.ProbeResult, found bool) {
+// loginResultFromCatalog returns the result of a login if the catalog determines it. A login that waits for a lock
+// ignores timeouts and the loss of its client, so none is added to one that is already waiting.
+func loginResultFromCatalog(db database) (_ postgres.ProbeResult, found bool) {
 	switch {
 	case db.Busy:
-		return skipped(db), true
+		return skippedLoginResult(db), true
 	case db.Blocker != 0:
 		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("logins wait for a lock of process %d", db.Blocker),
 			"end the transaction on the primary that holds the lock"), true
 	case db.Limit >= 0 && db.Sessions >= db.Limit:
-		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("its connection limit of %d is reached", db.Limit),
-			runOnPrimary("ALTER DATABASE "+pgsql.QuoteIdent(db.Name)+" CONNECTION LIMIT -1")), true
+		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("the database's connection limit of %d is reached", db.Limit),
+			adviseSQLOnPrimary("ALTER DATABASE "+pgsql.QuoteIdent(db.Name)+" CONNECTION LIMIT -1")), true
 	}
 	return postgres.ProbeResult{}, false
 }
 
 // login tests one database. On a primary, it uses the session to examine the database's tables and locks as well.
 func (p prober) login(ctx context.Context, db database, writable bool) (_ postgres.ProbeResult, contents []postgres.ProbeResult) {
-	if r, found := findObstacle(db); found {
+	if r, found := loginResultFromCatalog(db); found {
 		return r, nil
 	}
 	t := p.loginTarget(db.Name)
@@ -120,9 +120,9 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 	conn, err := p.connect(ctx, t)
 	defer pgsql.Close(conn)
 	if err == nil && writable {
-		contents = append(contents, findUnlogged(ctx, conn, db))
+		contents = append(contents, findUnloggedTables(ctx, conn, db))
 		if db.HasOldTransaction {
-			contents = append(contents, findBlocker(ctx, conn, db))
+			contents = append(contents, findBlockingTransaction(ctx, conn, db))
 		}
 	}
 	isReadOnly := err == nil && conn.ParameterStatus("default_transaction_read_only") == "on"
@@ -134,7 +134,7 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 	switch {
 	case err == nil:
 	case !db.Allowed:
-		r.Remedy = runOnPrimary("ALTER DATABASE " + pgsql.QuoteIdent(db.Name) + " ALLOW_CONNECTIONS true")
+		r.Remedy = adviseSQLOnPrimary("ALTER DATABASE " + pgsql.QuoteIdent(db.Name) + " ALLOW_CONNECTIONS true")
 	case r.SQLState == undefinedDatabase:
 		r.Remedy = "restore the database's directory, or reinitialize this member from one that has it"
 	case strings.HasPrefix(r.SQLState, internalErrorClass):
@@ -164,7 +164,7 @@ func (p prober) explainReadOnly(ctx context.Context, conn *pgconn.PgConn, db dat
 	}
 	remedy := "turn off " + parameter + " in the server's configuration"
 	if object, ok := objects[source]; ok {
-		remedy = runOnPrimary("BEGIN READ WRITE; ALTER " + object + " RESET " + parameter + "; COMMIT")
+		remedy = adviseSQLOnPrimary("BEGIN READ WRITE; ALTER " + object + " RESET " + parameter + "; COMMIT")
 	}
 	// The transaction is never committed, so it cannot wait for a standby if a reload has just changed the default.
 	r := newResult(postgres.ProbeWritable, db.Name, pgsql.Exec(ctx, conn, "BEGIN; SELECT "+lockRowSQL), remedy)

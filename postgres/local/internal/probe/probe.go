@@ -56,11 +56,11 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if err != nil {
 		remedy, _ := client.LoginRemedy(err)
-		return []postgres.ProbeResult{p.withExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
+		return []postgres.ProbeResult{p.explainPasswordExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
 	}
 	if conn.ParameterStatus("is_superuser") != "on" {
 		// The agent's role can lack superuser privileges unnoticed, because pg_monitor is enough for the status query.
-		return []postgres.ProbeResult{failure(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.SuperuserRemedy())}
+		return []postgres.ProbeResult{failedResult(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.SuperuserRemedy())}
 	}
 
 	var wg sync.WaitGroup
@@ -70,20 +70,20 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		wg.Go(func() { peers[i] = p.probePeer(ctx, peer, options.Rewind) })
 	}
 	if options.Commit && !options.Repeated {
-		wg.Go(func() { commits = append(commits, p.commit(ctx, before)) })
+		wg.Go(func() { commits = append(commits, p.probeCommit(ctx, before)) })
 	}
 	if options.NextStart {
 		wg.Go(func() {
-			nextStart = append(nextStart, checkProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkWAL(ctx, dir, before),
+			nextStart = append(nextStart, checkSuspendedProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkRecoveryFiles(ctx, dir, before),
 				tryStart(ctx, dryRun))
 		})
 	}
 	if options.Login {
-		logins = slices.Concat(checkLanguage(ctx, conn, before), p.loginToAll(ctx, conn, before, options.Commit))
+		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.loginToAllDatabases(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
 	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
-		checkChecksums(before, history))
+		reportChecksumFailures(before, history))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.
@@ -92,7 +92,7 @@ func (p prober) connect(ctx context.Context, t pgclient.Target) (*pgconn.PgConn,
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	for i := 0; ; i++ {
-		conn, err := p.client.ConnectUnrecorded(ctx, t)
+		conn, err := p.client.ConnectWithoutRecordingLogin(ctx, t)
 		var refusal *pgconn.PgError
 		isFull := errors.As(err, &refusal) && refusal.Code == tooManyConnections
 		if !isFull || i == retries {
@@ -128,19 +128,19 @@ func newResult(kind postgres.ProbeKind, target string, err error, remedy string)
 	return r
 }
 
-func failure(kind postgres.ProbeKind, target, cause, remedy string) postgres.ProbeResult {
+func failedResult(kind postgres.ProbeKind, target, cause, remedy string) postgres.ProbeResult {
 	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: cause, Remedy: remedy}
 }
 
-// unknown returns the result of a probe whose catalog query failed.
-func unknown(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
+// unknownResult returns the result of a probe whose catalog query failed.
+func unknownResult(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
 	r := newResult(kind, db.Name, err, "run `pgregent check --timeout 30s`")
 	r.Outcome = postgres.ProbeUnknown
 	return r
 }
 
-// withExpiry corrects the result of a login that failed because the account's password has expired.
-func (p prober) withExpiry(r postgres.ProbeResult, account pgclient.Account) postgres.ProbeResult {
+// explainPasswordExpiry corrects the result of a login that failed because the account's password has expired.
+func (p prober) explainPasswordExpiry(r postgres.ProbeResult, account pgclient.Account) postgres.ProbeResult {
 	if cause, remedy := p.client.DescribeExpiry(account); cause != "" && r.SQLState == invalidPassword {
 		r.Error += "; " + cause
 		r.Remedy = remedy
@@ -148,8 +148,8 @@ func (p prober) withExpiry(r postgres.ProbeResult, account pgclient.Account) pos
 	return r
 }
 
-func runInDatabase(db database, sql string) string {
-	return runOnPrimary(sql) + " in database " + pgsql.QuoteIdent(db.Name)
+func adviseSQLInDatabase(db database, sql string) string {
+	return adviseSQLOnPrimary(sql) + " in database " + pgsql.QuoteIdent(db.Name)
 }
 
-func runOnPrimary(sql string) string { return "run `" + sql + "` on the primary" }
+func adviseSQLOnPrimary(sql string) string { return "run `" + sql + "` on the primary" }

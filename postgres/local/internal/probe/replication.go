@@ -8,14 +8,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// replicate opens the connection that this member would need if peer became the leader. It requests no WAL, so it can never
-// count as a synchronous standby.
-func (p prober) replicate(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
+// probeReplicationLogin opens the connection that this member would need if peer became the leader. It requests no WAL,
+// so it can never count as a synchronous standby.
+func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
 	conn, err := p.connect(ctx, pgclient.Target{Host: peer.Host, Port: peer.Port, Account: pgclient.Replication, Replication: true})
 	pgsql.Close(conn)
 	r := newResult(postgres.ProbeReplication, peer.Name, err,
 		"check the network, and postgresql.connect_address and the certificate of the member that is connected to")
-	grant := runOnPrimary("ALTER ROLE " + pgsql.QuoteIdent(p.client.Credentials(pgclient.Replication).Username) + " LOGIN REPLICATION")
+	grant := adviseSQLOnPrimary("ALTER ROLE " + pgsql.QuoteIdent(p.client.Credentials(pgclient.Replication).Username) + " LOGIN REPLICATION")
 	switch r.SQLState {
 	case invalidPassword:
 		r.Remedy = "correct postgresql.authentication.replication and reload, or set that password with ALTER ROLE"
@@ -26,5 +26,5 @@ func (p prober) replicate(ctx context.Context, peer postgres.Source) postgres.Pr
 	case tooManyConnections:
 		r.Remedy = "stop other replication clients, or raise max_wal_senders"
 	}
-	return p.withExpiry(r, pgclient.Replication)
+	return p.explainPasswordExpiry(r, pgclient.Replication)
 }

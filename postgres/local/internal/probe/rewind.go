@@ -14,19 +14,19 @@ const rewindSQL = `SELECT length(pg_read_binary_file('global/pg_control')), pg_r
 
 // probePeer tests the connections that this member would need if peer became the leader.
 func (p prober) probePeer(ctx context.Context, peer postgres.Source, rewinds bool) []postgres.ProbeResult {
-	replication := p.replicate(ctx, peer)
+	replication := p.probeReplicationLogin(ctx, peer)
 	if !rewinds || replication.Outcome != postgres.ProbePassed { // A rewind needs a replication connection too.
 		return []postgres.ProbeResult{replication}
 	}
-	rewind := p.readAsRewindUser(ctx, peer)
+	rewind := p.probeRewindAccess(ctx, peer)
 	if mayBeTransient := rewind.SQLState != ""; mayBeTransient { // A recovery conflict, for example, terminates sessions.
-		rewind = p.readAsRewindUser(ctx, peer)
+		rewind = p.probeRewindAccess(ctx, peer)
 	}
 	return []postgres.ProbeResult{replication, rewind}
 }
 
-// readAsRewindUser does on peer what pg_rewind does first.
-func (p prober) readAsRewindUser(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
+// probeRewindAccess does on peer what pg_rewind does first.
+func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
 	conn, err := p.connect(ctx, pgclient.Target{Host: peer.Host, Port: peer.Port, Account: pgclient.Rewind,
 		Params: pgsql.StatementTimeoutFor(ctx)})
 	defer pgsql.Close(conn)
@@ -40,16 +40,16 @@ func (p prober) readAsRewindUser(ctx context.Context, peer postgres.Source) post
 		"correct what the error names; postgresql.authentication.rewind has the settings of this login")
 	switch {
 	case r.SQLState == insufficientRights && connected:
-		r.Remedy = runInDatabase(db, p.client.RewindGrants())
+		r.Remedy = adviseSQLInDatabase(db, p.client.RewindGrants())
 	case r.SQLState == insufficientRights:
-		r.Remedy = runOnPrimary("GRANT CONNECT ON DATABASE " + pgsql.QuoteIdent(db.Name) + " TO " + user)
+		r.Remedy = adviseSQLOnPrimary("GRANT CONNECT ON DATABASE " + pgsql.QuoteIdent(db.Name) + " TO " + user)
 	case r.SQLState == invalidPassword:
 		r.Remedy = "correct postgresql.authentication.rewind and reload, or set that password with ALTER ROLE or CREATE USER"
 	case r.SQLState == invalidAuthorization:
-		r.Remedy = "allow the connection in postgresql.pg_hba; if the error is about the role, " + runOnPrimary("ALTER ROLE "+user+" LOGIN")
+		r.Remedy = "allow the connection in postgresql.pg_hba; if the error is about the role, " + adviseSQLOnPrimary("ALTER ROLE "+user+" LOGIN")
 	case err != nil && ctx.Err() != nil:
 		r.Outcome = postgres.ProbeUnknown
 		r.Remedy = "run `pgregent check --timeout 30s`"
 	}
-	return p.withExpiry(r, pgclient.Rewind)
+	return p.explainPasswordExpiry(r, pgclient.Rewind)
 }

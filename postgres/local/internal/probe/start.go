@@ -35,9 +35,9 @@ func tryStart(ctx context.Context, dryRun DryRun) postgres.ProbeResult {
 	}
 	switch {
 	case err != nil:
-		return unknown(postgres.ProbeStart, database{}, err)
+		return unknownResult(postgres.ProbeStart, database{}, err)
 	case reason != "":
-		return failure(postgres.ProbeStart, "", reason,
+		return failedResult(postgres.ProbeStart, "", reason,
 			"restore or correct on this member what the error names, or remove the setting that refers to it")
 	}
 	return newResult(postgres.ProbeStart, "", nil, "")
@@ -55,33 +55,34 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	found, ok := op.RunCancellable(ctx, func() []datadir.Unwritable { return dir.FindUnwritable(directories, c.LogDir) })
 	switch {
 	case !ok:
-		return unknown(postgres.ProbePermissions, database{}, ctx.Err())
+		return unknownResult(postgres.ProbePermissions, database{}, ctx.Err())
 	case len(found) == 0:
-		return p.checkRuntimeFiles(dir)
+		return p.checkLockFilesAndSockets(dir)
 	}
 	cause := fmt.Sprintf("%s: %v", found[0].Path, found[0].Err)
 	if len(found) > 1 {
 		cause += fmt.Sprintf(", and %d more paths", len(found)-1)
 	}
-	return failure(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
+	return failedResult(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
 }
 
-// checkRuntimeFiles reports a lock file or Unix socket that has been deleted, as cleanup jobs do. Only a start creates them.
-func (p prober) checkRuntimeFiles(data *datadir.Dir) postgres.ProbeResult {
+// checkLockFilesAndSockets reports a lock file or Unix socket that has been deleted, as cleanup jobs do. Only a start
+// creates them.
+func (p prober) checkLockFilesAndSockets(data *datadir.Dir) postgres.ProbeResult {
 	if _, err := data.PostmasterPID(); err != nil {
-		return failure(postgres.ProbeLockFile, "", data.Join("postmaster.pid")+" is missing or does not name the running server",
-			"run "+p.client.MemberCommand("restart"))
+		return failedResult(postgres.ProbeLockFile, "", data.Join("postmaster.pid")+" is missing or does not name the running server",
+			"run "+p.client.FormatMemberCommand("restart"))
 	}
 	dir, port := p.client.LocalAddress(true)
 	socket := filepath.Join(dir, ".s.PGSQL."+strconv.Itoa(port))
 	if _, err := os.Lstat(socket); filepath.IsAbs(dir) && errors.Is(err, fs.ErrNotExist) {
-		return failure(postgres.ProbeSocket, "", socket+" does not exist", "run "+p.client.MemberCommand("restart"))
+		return failedResult(postgres.ProbeSocket, "", socket+" does not exist", "run "+p.client.FormatMemberCommand("restart"))
 	}
 	return newResult(postgres.ProbePermissions, "", nil, "")
 }
 
-// describeMissingLog describes a file that crash recovery or a promotion needs and would not find, or returns "".
-func describeMissingLog(dir *datadir.Dir, end wal.LSN) (string, error) {
+// describeMissingRecoveryFile describes a file that crash recovery or a promotion needs and would not find, or returns "".
+func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) {
 	if segment, err := dir.FindMissingWAL(end); segment != "" || err != nil {
 		return "pg_wal lacks the segment " + segment, err
 	}
@@ -92,7 +93,7 @@ func describeMissingLog(dir *datadir.Dir, end wal.LSN) (string, error) {
 	}
 	postmaster, err := dir.PostmasterPID()
 	if err != nil {
-		return "", nil // checkRuntimeFiles reports that.
+		return "", nil // checkLockFilesAndSockets reports that.
 	}
 	// If pg_wal is replaced by a copy, the receiver keeps acknowledging commits that it writes to the deleted original.
 	for _, c := range pgproc.Children(postmaster) {
@@ -110,32 +111,32 @@ func describeMissingLog(dir *datadir.Dir, end wal.LSN) (string, error) {
 
 var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
 
-// checkWAL reports the result of describeMissingLog.
-func (p prober) checkWAL(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
+// checkRecoveryFiles reports the result of describeMissingRecoveryFile.
+func (p prober) checkRecoveryFiles(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
 	type result struct {
 		missing string
 		err     error
 	}
 	r, ok := op.RunCancellable(ctx, func() result {
-		missing, err := describeMissingLog(dir, c.WALEnd)
+		missing, err := describeMissingRecoveryFile(dir, c.WALEnd)
 		return result{missing, err}
 	})
 	switch {
 	case !ok || r.err != nil:
-		return unknown(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
+		return unknownResult(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
 	case r.missing == "":
 		return newResult(postgres.ProbeWAL, "", nil, "")
 	}
-	remedy := "run " + p.client.MemberCommand("reinit")
+	remedy := "run " + p.client.FormatMemberCommand("reinit")
 	if !c.InRecovery {
-		remedy = "run `pgregent switchover --force`, then " + p.client.MemberCommand("reinit")
+		remedy = "run `pgregent switchover --force`, then " + p.client.FormatMemberCommand("reinit")
 	}
-	return failure(postgres.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
+	return failedResult(postgres.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
 }
 
-// checkProcesses reports a process of the server that a signal or a debugger has suspended. A standby without its startup
-// process, for example, keeps acknowledging commits and cannot be promoted.
-func checkProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult {
+// checkSuspendedProcesses reports a process of the server that a signal or a debugger has suspended. A standby without
+// its startup process, for example, keeps acknowledging commits and cannot be promoted.
+func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult {
 	suspended, ok := op.RunCancellable(ctx, func() []pgproc.Child {
 		postmaster, err := dir.PostmasterPID()
 		if err != nil {
@@ -145,7 +146,7 @@ func checkProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult 
 	})
 	switch {
 	case !ok:
-		return unknown(postgres.ProbeProcesses, database{}, ctx.Err())
+		return unknownResult(postgres.ProbeProcesses, database{}, ctx.Err())
 	case len(suspended) == 0:
 		return newResult(postgres.ProbeProcesses, "", nil, "")
 	}
@@ -154,6 +155,6 @@ func checkProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult 
 		pids = append(pids, strconv.Itoa(c.PID))
 	}
 	list := strings.Join(pids, " ")
-	return failure(postgres.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
+	return failedResult(postgres.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
 		"run `kill -CONT "+list+"` on this member, or detach the debugger")
 }

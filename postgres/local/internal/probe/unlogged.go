@@ -17,11 +17,11 @@ const maxListedTables = 10
 const unloggedSQL = `SELECT json_agg(oid::regclass ORDER BY oid) FROM pg_class c WHERE relpersistence = 'u' AND relkind = 'r'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')`
 
-// findUnlogged reports the tables whose rows no standby has.
-func findUnlogged(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+// findUnloggedTables reports the tables whose rows no standby has.
+func findUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
 	var tables []string
 	if err := queryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
-		return unknown(postgres.ProbeLogged, db, err)
+		return unknownResult(postgres.ProbeLogged, db, err)
 	}
 	if len(tables) == 0 {
 		return newResult(postgres.ProbeLogged, db.Name, nil, "")
@@ -35,6 +35,6 @@ func findUnlogged(ctx context.Context, conn *pgconn.PgConn, db database) postgre
 	for _, table := range listed {
 		statements = append(statements, "ALTER TABLE "+table+" SET LOGGED")
 	}
-	return failure(postgres.ProbeLogged, db.Name, cause,
-		runInDatabase(db, strings.Join(statements, "; "))+", which locks each table while rewriting it")
+	return failedResult(postgres.ProbeLogged, db.Name, cause,
+		adviseSQLInDatabase(db, strings.Join(statements, "; "))+", which locks each table while rewriting it")
 }

@@ -63,8 +63,8 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 	return nil
 }
 
-// FindMissing describes the first located program that can no longer be executed, or returns "".
-func (r *Runner) FindMissing() string {
+// DescribeMissingProgram describes the first located program that can no longer be executed, or returns "".
+func (r *Runner) DescribeMissingProgram() string {
 	for _, path := range slices.Sorted(maps.Values(r.Paths())) {
 		if err := osproc.CheckProgram(path); err != nil {
 			return "the program " + err.Error()
@@ -77,7 +77,7 @@ func (r *Runner) FindMissing() string {
 func ParseMajor(text string) (major int, err error) {
 	var skip string
 	if _, err := fmt.Sscan(text, &skip, &skip, &major); err != nil {
-		return 0, fmt.Errorf("cannot parse version %q", strings.TrimSpace(text))
+		return 0, fmt.Errorf("cannot parse the PostgreSQL version %q", strings.TrimSpace(text))
 	}
 	return major, nil
 }

@@ -59,9 +59,9 @@ func (r *Runner) checkProgram(ctx context.Context, dir, word string) error {
 	return missing
 }
 
-// CheckArguments looks for further programs, and for directories, that a shell command names and that are unusable. An error
-// is only a suspicion, because the command may create a path or refer to another host.
-func (r *Runner) CheckArguments(ctx context.Context, dir, command string) error {
+// CheckPathsInArguments looks for further programs, and for directories, that a shell command names and that are
+// unusable. An error is only a suspicion, because the command may create a path or refer to another host.
+func (r *Runner) CheckPathsInArguments(ctx context.Context, dir, command string) error {
 	if strings.Contains(command, "mkdir") {
 		return nil
 	}

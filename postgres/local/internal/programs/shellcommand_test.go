@@ -35,7 +35,7 @@ func TestShellCommandChecks(t *testing.T) {
 	} {
 		err := r.CheckFirstProgram(t.Context(), dir, test.command)
 		assert.Equal(t, test.program, err != nil, "%s: %v", test.command, err)
-		err = r.CheckArguments(t.Context(), dir, test.command)
+		err = r.CheckPathsInArguments(t.Context(), dir, test.command)
 		assert.Equal(t, test.further, err != nil, "%s: %v", test.command, err)
 	}
 }

@@ -34,7 +34,7 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 		if last := in.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
-		same, err := in.sameFirstRecord(ctx, from, at.start, c.SegmentSize)
+		same, err := in.timelineStartMatches(ctx, from, at.start, c.SegmentSize)
 		// Some tools restore and promote every member separately, which gives each its own timeline of the same number.
 		// If this server is a former primary that still has the start of a restored timeline and the source does not,
 		// it has probably created that timeline itself, so report a conflict.
@@ -56,8 +56,8 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 	return 0, nil
 }
 
-// sameFirstRecord reports whether a timeline starts with the same record locally and on the source.
-func (in *Inspector) sameFirstRecord(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
+// timelineStartMatches reports whether a timeline starts with the same record locally and on the source.
+func (in *Inspector) timelineStartMatches(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := bytesThroughRecordHeader(at.LSN, segment)
 	own, err := fsutil.ReadAt(in.dir.WALFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)

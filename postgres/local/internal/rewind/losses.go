@@ -64,8 +64,8 @@ type comparison struct {
 	losses    []loss
 }
 
-// findLosses lists what a rewind would remove without an explanation, outside the directory logDir.
-func (r *Rewinder) findLosses(ctx context.Context, from postgres.Source, control datadir.Control, fork wal.LSN,
+// findFilesLostByRewind lists what a rewind would remove without an explanation, outside the directory logDir.
+func (r *Rewinder) findFilesLostByRewind(ctx context.Context, from postgres.Source, control datadir.Control, fork wal.LSN,
 	logDir string) (_ []loss, err error) {
 	c := comparison{Rewinder: r, from: from, control: control, fork: fork}
 	if c.conn, err = c.connect(ctx, ""); err != nil {

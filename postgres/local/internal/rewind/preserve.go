@@ -54,10 +54,10 @@ func (r *Rewinder) findLogDir(ctx context.Context) string {
 	return dir
 }
 
-// preserveDuring saves the files whose content a rewind would destroy (losses), and then calls replace with the
+// preserveFilesDuring saves the files whose content a rewind would destroy (losses), and then calls replace with the
 // server's logs moved out of the way. The logs return to logDir afterwards, so that log rotation still finds them. If
 // the agent dies first, they remain in logsDir.
-func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
+func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
 	if err := r.checkSpaceForLosses(losses); err != nil {
 		return fmt.Errorf("preserve the files that the rewind removes: %w", err)
 	}
@@ -75,7 +75,7 @@ func (r *Rewinder) preserveDuring(ctx context.Context, losses []loss, logDir str
 			root = filepath.Join(r.dir.StateDir, missingDir, stamp)
 		}
 		// pg_rewind truncates a file in place, which would also truncate a hard link to it.
-		if err := duplicate(ctx, r.dir.Join(l.path), filepath.Join(root, l.path), !l.truncated); err != nil {
+		if err := linkOrCopy(ctx, r.dir.Join(l.path), filepath.Join(root, l.path), !l.truncated); err != nil {
 			return discard(fmt.Errorf("preserve %s: %w", l.path, err))
 		}
 		counts[root]++
@@ -116,7 +116,7 @@ func (r *Rewinder) checkSpaceForLosses(losses []loss) error {
 
 func checkSpace(dir string, size int64) error {
 	if need := uint64(size) + spaceReserve; size > 0 && datadir.FreeSpace(dir) < need {
-		return fmt.Errorf("copying needs %d MB of free space in %s", need>>20+1, dir)
+		return fmt.Errorf("copying the files to preserve needs %d MB of free space in %s", need>>20+1, dir)
 	}
 	return nil
 }
@@ -130,15 +130,15 @@ func moveFiles(ctx context.Context, from, to string) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}
-		if err := duplicate(ctx, path, to+strings.TrimPrefix(path, from), true); err != nil {
+		if err := linkOrCopy(ctx, path, to+strings.TrimPrefix(path, from), true); err != nil {
 			return err
 		}
 		return os.Remove(path)
 	})
 }
 
-// duplicate durably makes to a hard link to from, if that is allowed and possible, and a copy otherwise.
-func duplicate(ctx context.Context, from, to string, mayLink bool) error {
+// linkOrCopy durably makes to a hard link to from, if that is allowed and possible, and a copy otherwise.
+func linkOrCopy(ctx context.Context, from, to string, mayLink bool) error {
 	info, err := os.Stat(from)
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return err

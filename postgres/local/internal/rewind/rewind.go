@@ -104,7 +104,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	}
 	// pg_rewind finds the changed pages by reading the WAL, so it would miss pages whose WAL is lost. Check for those
 	// now, because crash recovery would hide the loss.
-	if err := r.wal.CheckPages(ctx, c, line.History); errors.Is(err, pgwal.ErrPagesAhead) {
+	if err := r.wal.CheckPagesNotAheadOfWAL(ctx, c, line.History); errors.Is(err, pgwal.ErrPagesAhead) {
 		return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
 	} else if err != nil {
 		return err
@@ -120,26 +120,26 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	r.archiver.ArchiveUpToFork(ctx, c, fork)
 	logDir := r.findLogDir(ctx)
 	if r.prefersBaseBackup(ctx, from) {
-		losses, err := r.findLosses(ctx, from, c, fork.LSN, logDir)
+		losses, err := r.findFilesLostByRewind(ctx, from, c, fork.LSN, logDir)
 		if err != nil {
 			return err
 		}
 		// A relation file is complete only after the crash recovery that precedes pg_rewind.
 		if !slices.ContainsFunc(losses, func(l loss) bool { return l.isRelation }) {
 			r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
-			return r.preserveDuring(ctx, losses, logDir, func() error {
-				return r.cloner.Replace(ctx, from, startStep("basebackup", progress))
+			return r.preserveFilesDuring(ctx, losses, logDir, func() error {
+				return r.cloner.Replace(ctx, from, startProgressStep("basebackup", progress))
 			})
 		}
 	}
 	if err := r.recoverFromCrash(ctx, c, end, progress); err != nil {
 		return err
 	}
-	losses, err := r.findLosses(ctx, from, c, fork.LSN, logDir)
+	losses, err := r.findFilesLostByRewind(ctx, from, c, fork.LSN, logDir)
 	if err != nil {
 		return err
 	}
-	return r.preserveDuring(ctx, losses, logDir, func() error { return r.runRewind(ctx, from, c, progress) })
+	return r.preserveFilesDuring(ctx, losses, logDir, func() error { return r.runRewind(ctx, from, c, progress) })
 }
 
 // findWALEnd finds the end of the local WAL. For a crashed primary it reads only the last part, because crash recovery
@@ -156,15 +156,15 @@ func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) 
 	if from.MaxBackupSize == 0 {
 		return false
 	}
-	if err := r.cloner.CheckReplace(ctx, from); err != nil {
+	if err := r.cloner.CheckCanReplaceRewind(ctx, from); err != nil {
 		r.log.InfoContext(ctx, "running pg_rewind instead of taking a base backup", "source", from.Name, "cause", err)
 		return false
 	}
 	return true
 }
 
-// startStep reports that a step has started, and returns the function that reports its progress. progress may be nil.
-func startStep(name string, progress func(postgres.Progress)) func(postgres.Progress) {
+// startProgressStep reports that a step has started, and returns the function that reports its progress. progress may be nil.
+func startProgressStep(name string, progress func(postgres.Progress)) func(postgres.Progress) {
 	if progress == nil {
 		return nil
 	}
@@ -265,10 +265,10 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 	if err := r.dir.SetStandbySignal(false); err != nil {
 		return err
 	}
-	startStep("crash recovery", progress)
+	startProgressStep("crash recovery", progress)
 	err := r.recoverSingleUser(ctx)
 	if err == nil && c.State == postgres.ControlInProduction {
-		if err = r.checkRecoveredTo(end); err != nil {
+		if err = r.checkCrashRecoveryReached(end); err != nil {
 			// Write the marker of an interrupted rewind, so that this data directory is never started.
 			err = errors.Join(err, r.dir.WriteMarker(datadir.RewindMarker, "crash recovery ended early"))
 		}
@@ -284,7 +284,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 		return err
 	}
 	defer remove()
-	env = append(env, pgclient.OptionsEnv(r.client.SettingsFor(pgclient.Target{Account: pgclient.Rewind})))
+	env = append(env, pgclient.OptionsEnv(r.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Rewind})))
 	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
 	}
@@ -293,7 +293,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	args = append(args, r.restoreWALOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
-	readProgress := programs.NewProgressParser(startStep("pg_rewind", progress))
+	readProgress := programs.NewProgressParser(startProgressStep("pg_rewind", progress))
 	onLine := func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
 		if readProgress != nil {
@@ -304,7 +304,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Dir: r.dir.Path, Env: env,
 		OnStderrLine: onLine, StallTimeout: r.programs.RemoteStallTimeout})
 	if err == nil {
-		if err := r.checkRewound(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {
+		if err := r.checkWALCompleteAfterRewind(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {
 			return err
 		}
 		r.log.InfoContext(ctx, "pg_rewind completed", "source", from.Name)
@@ -321,9 +321,9 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	return r.classifyRewindError(ctx, from, err)
 }
 
-// checkRecoveredTo verifies that crash recovery has reached end. Damaged WAL stops it earlier, and it then writes a
+// checkCrashRecoveryReached verifies that crash recovery has reached end. Damaged WAL stops it earlier, and it then writes a
 // checkpoint that the source lacks. If that is before the fork, neither pg_rewind nor streaming detects the divergence.
-func (r *Rewinder) checkRecoveredTo(end wal.Position) error {
+func (r *Rewinder) checkCrashRecoveryReached(end wal.Position) error {
 	c, err := datadir.ReadFullControl(r.dir.Path)
 	if err != nil {
 		return err
@@ -335,9 +335,10 @@ func (r *Rewinder) checkRecoveredTo(end wal.Position) error {
 	return nil
 }
 
-// checkRewound verifies that the rewound directory has all WAL since the last common checkpoint, unless an archive can
-// supply it. pg_rewind does not check this, and the server would start but never reach consistency (hazard B11).
-func (r *Rewinder) checkRewound(c datadir.Control, archive bool) error {
+// checkWALCompleteAfterRewind verifies that the rewound directory has all WAL since the last common checkpoint, unless an
+// archive can supply it. pg_rewind does not check this, and the server would start but never reach consistency (hazard
+// B11).
+func (r *Rewinder) checkWALCompleteAfterRewind(c datadir.Control, archive bool) error {
 	label, err := os.ReadFile(r.dir.Join("backup_label"))
 	if archive || errors.Is(err, os.ErrNotExist) {
 		return nil // nothing was rewound

@@ -129,7 +129,7 @@ func findExitReason(all []logEntry, served bool) string {
 			fatal, served = "", true
 		case e.Severity == "FATAL" && !sessionErrorPattern.MatchString(e.Message):
 			fatal = e.text()
-			if cause := causeOf(all[:i], e); cause != "" {
+			if cause := causeOfSummaryEntry(all[:i], e); cause != "" {
 				fatal = cause + "; " + fatal
 			}
 		case e.Severity == "LOG" && startupExitPattern.MatchString(e.Message):
@@ -166,8 +166,8 @@ func redactSecrets(message string) string {
 	return quotedHBAPattern.ReplaceAllString(message, "$1")
 }
 
-// causeOf returns the message that explains e if e is only a summary, and "" otherwise.
-func causeOf(before []logEntry, e logEntry) string {
+// causeOfSummaryEntry returns the message that explains e if e is only a summary, and "" otherwise.
+func causeOfSummaryEntry(before []logEntry, e logEntry) string {
 	if summaryErrorPattern.MatchString(e.Message) {
 		for _, cause := range slices.Backward(before) {
 			if cause.Severity == "LOG" {

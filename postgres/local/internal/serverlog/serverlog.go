@@ -47,8 +47,8 @@ func New(path, dataDir string) *Log {
 	return &Log{path: path, dataDir: dataDir}
 }
 
-// CancelledWaits returns the number of cancelled waits for synchronous standbys that ScanAndRotate has counted.
-func (l *Log) CancelledWaits() uint64 { return l.cancelledWaits.Load() }
+// CancelledSyncWaits returns the number of cancelled waits for synchronous standbys that ScanAndRotate has counted.
+func (l *Log) CancelledSyncWaits() uint64 { return l.cancelledWaits.Load() }
 
 // MarkServerStart marks the start of a new server's output. It ignores errors, which must not prevent the start.
 func (l *Log) MarkServerStart(role postgres.Role) {

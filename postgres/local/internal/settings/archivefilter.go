@@ -27,10 +27,10 @@ func (m *Manager) Archive() ArchiveAccess {
 	return m.archive
 }
 
-// installTimelines writes the leader's history files, and routes restore_command and archive_command in f through
-// timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a timeline that
-// a server outside the cluster has archived.
-func (m *Manager) installTimelines(c *configChange, f confInputs) error {
+// installHistoryAndArchiveFilter writes the leader's history files, and routes restore_command and archive_command in f
+// through timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a
+// timeline that a server outside the cluster has archived.
+func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f confInputs) error {
 	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
 	maps.Copy(effective, f.parameters)
 	maps.Copy(effective, f.recovery)

@@ -37,7 +37,7 @@ type Config struct {
 	ReplicaAddresses func() []string
 }
 
-// Manager manages the configuration files. Configure, RecordStart, RecordStartFailure and RevertLockout must be
+// Manager manages the configuration files. Configure, RecordStart, RecordStartFailure and RevertLockoutSettings must be
 // serialized. Applied is safe for concurrent use.
 type Manager struct {
 	cfg          Config
@@ -190,7 +190,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 		// A configuration that locked the agent out may work with the new password.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest != "" })
 	}
-	m.retryFailedStart(wanted)
+	m.clearStartFailuresForRetry(wanted)
 	if slices.Contains(l.Passed, key) {
 		usable, failed := l.revertFailedItems(wanted, wanted, nil)
 		return usable, failed, nil
@@ -213,7 +213,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 	}
 	defer r.close()
 	var why string
-	for _, last := range m.bisectBaselines(c) {
+	for _, last := range m.baselinesForBisection(c) {
 		usable, refused, ok, err := bisectConfig(ctx, last, wanted, r.run)
 		if ctx.Err() != nil {
 			return nil, nil, fmt.Errorf("preflight check of the settings: %w", err)
@@ -227,8 +227,8 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 		}
 		usable, refused = keepWorkingTLS(l.LastWorking, wanted, usable, refused)
 		if len(refused) == 0 {
-			l.recordPassed(key)
-			l.recordPassed(wanted.asPrimary().digest()) // spare a failover the dry run
+			l.recordPassedDryRun(key)
+			l.recordPassedDryRun(wanted.withoutRecoveryParameters().digest()) // spare a failover the dry run
 		} else {
 			l.Tried, l.Usable, l.Refused = key, usable, refused
 		}
@@ -285,7 +285,7 @@ func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configIt
 func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran configItems, onlyCopies []string) {
 	ran = m.history.LastWorking.withValuesFrom(wanted, "port", "listen_addresses", "cluster_name")
 	if c.role == postgres.RolePrimary {
-		ran = ran.asPrimary()
+		ran = ran.withoutRecoveryParameters()
 	}
 	return ran, slices.DeleteFunc(wanted.changedKeys(ran), func(name string) bool {
 		return !strings.HasPrefix(name, itemAlterSystem) && !m.isManuallyEdited(c, name)
@@ -308,8 +308,8 @@ func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why e
 	return usable, refused, nil
 }
 
-// modTimes returns the modification times of the files that users edit, in nanoseconds.
-func (m *Manager) modTimes(c *configChange) (times [4]int64) {
+// userFileModTimes returns the modification times of the files that users edit, in nanoseconds.
+func (m *Manager) userFileModTimes(c *configChange) (times [4]int64) {
 	for i, path := range []string{m.dir.Join("postgresql.auto.conf"), c.paths.baseConf, c.paths.hba, c.paths.ident} {
 		if info, err := os.Stat(path); err == nil {
 			times[i] = info.ModTime().UnixNano()
@@ -325,9 +325,9 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 	l := m.history
 	install := func(p configItems) error {
 		// The server may have loaded an edit that has been undone since, so equal contents do not make a reload unnecessary.
-		wasEdited := m.installedModTimes != m.modTimes(c)
+		wasEdited := m.installedModTimes != m.userFileModTimes(c)
 		written, err := m.installFiles(c, p)
-		m.installedModTimes = m.modTimes(c)
+		m.installedModTimes = m.userFileModTimes(c)
 		m.needsReload = m.needsReload || written || wasEdited
 		changed = changed || written
 		return err
@@ -341,7 +341,7 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 		m.needsReload = false // the server reads the files when it starts
 		return usable, nil, changed, err
 	}
-	if m.certificates.TakeChange() {
+	if m.certificates.TakeFilesChanged() {
 		m.needsReload = true
 	}
 	if m.loginVerifiedDigest == usable.digest() {

@@ -253,13 +253,13 @@ func (r *dryRun) runPostgres(ctx context.Context, parameters map[string]string, 
 func (r *dryRun) writeFiles(p configItems) error {
 	f := confInputs{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
 	var err error
-	if f.include, err = r.pathFor(p, itemBase, r.paths.baseConf, filepath.Join(r.dir, "base.conf")); err != nil {
+	if f.include, err = r.pathForFileItem(p, itemBase, r.paths.baseConf, filepath.Join(r.dir, "base.conf")); err != nil {
 		return err
 	}
-	if f.hba, err = r.pathFor(p, itemHBA, r.paths.hba, r.accessFilePath("pg_hba.conf")); err != nil {
+	if f.hba, err = r.pathForFileItem(p, itemHBA, r.paths.hba, r.accessFilePath("pg_hba.conf")); err != nil {
 		return err
 	}
-	if f.ident, err = r.pathFor(p, itemIdent, r.paths.ident, r.accessFilePath("pg_ident.conf")); err != nil {
+	if f.ident, err = r.pathForFileItem(p, itemIdent, r.paths.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
@@ -269,9 +269,9 @@ func (r *dryRun) writeFiles(p configItems) error {
 	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.m.renderConf(f)), 0o600)
 }
 
-// pathFor returns the path to use for a file item. That is effective if the item is absent or the file already has its
-// content. Otherwise pathFor writes the content to the alternative path.
-func (r *dryRun) pathFor(p configItems, part, effective, otherwise string) (string, error) {
+// pathForFileItem returns the path to use for a file item. That is effective if the item is absent or the file already
+// has its content. Otherwise pathForFileItem writes the content to the alternative path.
+func (r *dryRun) pathForFileItem(p configItems, part, effective, otherwise string) (string, error) {
 	content, ok := p[part]
 	if !ok && part == itemBase {
 		return "", nil

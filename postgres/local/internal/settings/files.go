@@ -113,7 +113,7 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 		return nil, err
 	}
 	login := m.client.ConnInfo(m.client.Credentials(pgclient.Replication), up.Host, up.Port, passfile)
-	login = m.client.WithoutReceiverIdentity(login)
+	login = m.client.ReplaceIdentityWithService(login)
 	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = login.With("application_name", m.cfg.Scope+"/"+m.cfg.Name)
 	}

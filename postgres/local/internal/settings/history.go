@@ -47,7 +47,7 @@ type itemFailure struct {
 	Value  string `json:"value"`
 	Reason string `json:"reason"`
 	// ConfigDigest is the digest of the configuration in which the item locked the agent out. It is retried in any other
-	// configuration. It is empty if the item broke a start; see Manager.retryFailedStart.
+	// configuration. It is empty if the item broke a start; see Manager.clearStartFailuresForRetry.
 	ConfigDigest string `json:"config_digest,omitempty"`
 	// Transient reports whether the failure may have had another cause. The item is retried as soon as the server runs.
 	Transient bool `json:"transient,omitempty"`
@@ -97,8 +97,8 @@ func (l *settingsHistory) revertFailedItems(wanted, usable configItems, refused 
 // maxPassedDigests bounds Passed. It is enough for each role before and after a change.
 const maxPassedDigests = 8
 
-// recordPassed records that a configuration passed the dry run.
-func (l *settingsHistory) recordPassed(digest string) {
+// recordPassedDryRun records that a configuration passed the dry run.
+func (l *settingsHistory) recordPassedDryRun(digest string) {
 	l.Passed = append(slices.DeleteFunc(l.Passed, func(d string) bool { return d == digest }), digest)
 	l.Passed = l.Passed[max(0, len(l.Passed)-maxPassedDigests):]
 	l.Tried, l.Usable, l.Refused = "", nil, nil

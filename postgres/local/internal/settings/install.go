@@ -133,7 +133,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 	if err != nil {
 		return changed, err
 	}
-	if err := m.installTimelines(c, f); err != nil {
+	if err := m.installHistoryAndArchiveFilter(c, f); err != nil {
 		return changed, err
 	}
 	note(atomicfile.Update(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
@@ -218,13 +218,13 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	return p
 }
 
-// bisectBaselines returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and
+// baselinesForBisection returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and
 // the defaults with a minimal pg_hba.conf.
-func (m *Manager) bisectBaselines(c *configChange) []configItems {
+func (m *Manager) baselinesForBisection(c *configChange) []configItems {
 	var all []configItems
 	if ran := m.history.LastWorking; ran != nil {
 		if c.role == postgres.RolePrimary {
-			ran = ran.asPrimary()
+			ran = ran.withoutRecoveryParameters()
 		}
 		all = append(all, ran)
 	}

@@ -70,8 +70,8 @@ func (p configItems) withPrefix(prefix string) map[string]string {
 	return out
 }
 
-// asPrimary returns a copy without the recovery parameters.
-func (p configItems) asPrimary() configItems {
+// withoutRecoveryParameters returns a copy without the recovery parameters.
+func (p configItems) withoutRecoveryParameters() configItems {
 	out := maps.Clone(p)
 	maps.DeleteFunc(out, func(name, _ string) bool { return strings.HasPrefix(name, itemRecovery) })
 	return out

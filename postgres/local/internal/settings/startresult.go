@@ -57,7 +57,7 @@ func (m *Manager) RecordStartFailure(why string) {
 		return
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
-	suspects := narrowSuspects(m.lastApplied.items.changedKeys(l.LastWorking), why)
+	suspects := itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(l.LastWorking), why)
 	if l.LastWorking == nil || len(suspects) == 0 {
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
 	} else {
@@ -77,13 +77,13 @@ func (m *Manager) RecordStartFailure(why string) {
 	m.saveHistory()
 }
 
-// retryFailedStart forgets that items have prevented a start when the cause may be gone. The cause can lie outside the
-// items, for example in the permissions of a directory, and only a real start can tell. They are therefore retried after
-// every clean shutdown, and when a value that the error quotes has changed.
+// clearStartFailuresForRetry forgets that items have prevented a start when the cause may be gone. The cause can lie
+// outside the items, for example in the permissions of a directory, and only a real start can tell. They are therefore
+// retried after every clean shutdown, and when a value that the error quotes has changed.
 //
 // Nothing is retried between a failed start and the next successful one, so the fallback to the last working settings
 // always happens.
-func (m *Manager) retryFailedStart(wanted configItems) {
+func (m *Manager) clearStartFailuresForRetry(wanted configItems) {
 	l := m.history
 	if l.StartFailed || len(l.Failures) == 0 {
 		return
@@ -104,16 +104,17 @@ func (m *Manager) retryFailedStart(wanted configItems) {
 	})
 }
 
-// narrowSuspects removes the changed items that cannot have caused a failed start, given the logged reason.
-func narrowSuspects(changed []string, why string) []string {
+// itemsSuspectedOfStartFailure removes the changed items that cannot have caused a failed start, given the logged reason.
+func itemsSuspectedOfStartFailure(changed []string, why string) []string {
 	if !strings.Contains(why, "could not restore file") {
 		return changed
 	}
 	return slices.DeleteFunc(changed, func(name string) bool { return !strings.HasSuffix(name, "restore_command") })
 }
 
-// RevertLockout reverts the settings that lock the agent out of a newly started server. It reports whether that helped.
-func (m *Manager) RevertLockout(ctx context.Context) bool {
+// RevertLockoutSettings reverts the settings that lock the agent out of a newly started server. It reports whether that
+// helped.
+func (m *Manager) RevertLockoutSettings(ctx context.Context) bool {
 	conf := m.LastApplied()
 	if conf == nil || !m.loadHistory().Unproven {
 		return false

@@ -13,7 +13,7 @@ func TestNarrowSuspects(t *testing.T) {
 		missing = `FATAL: could not restore file "00000002.history" from archive: command not found`
 		command = itemRecovery + "restore_command"
 	)
-	require.Empty(t, narrowSuspects([]string{"archive_mode"}, missing))
-	require.Equal(t, []string{command}, narrowSuspects([]string{"archive_mode", command}, missing))
-	require.Len(t, narrowSuspects([]string{"archive_mode", command}, "FATAL: out of memory"), 2)
+	require.Empty(t, itemsSuspectedOfStartFailure([]string{"archive_mode"}, missing))
+	require.Equal(t, []string{command}, itemsSuspectedOfStartFailure([]string{"archive_mode", command}, missing))
+	require.Len(t, itemsSuspectedOfStartFailure([]string{"archive_mode", command}, "FATAL: out of memory"), 2)
 }

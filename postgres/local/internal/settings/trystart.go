@@ -25,7 +25,7 @@ func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
 	// Run in a goroutine, so that TryStart can return when ctx ends even if the disk hangs.
 	r, ok := op.RunCancellable(ctx, func() result {
 		if !m.tryingStart.TryLock() {
-			return result{err: errors.New("an earlier dry run has not returned")}
+			return result{err: errors.New("an earlier dry run of the configuration has not finished")}
 		}
 		defer m.tryingStart.Unlock()
 		reason, err := m.tryStart(ctx, conf)
@@ -38,12 +38,12 @@ func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
 }
 
 func (m *Manager) tryStart(ctx context.Context, conf *AppliedConfig) (reason string, err error) {
-	if reason := m.programs.FindMissing(); reason != "" {
+	if reason := m.programs.DescribeMissingProgram(); reason != "" {
 		return reason, nil
 	}
 	r, err := m.newDryRun(conf.change, "start-probe")
 	if err != nil {
-		return "", fmt.Errorf("prepare the dry run: %w", err)
+		return "", fmt.Errorf("prepare the dry run of the configuration: %w", err)
 	}
 	defer r.close()
 	parameters, err := r.prepare(conf.items)

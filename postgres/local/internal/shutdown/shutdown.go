@@ -48,7 +48,7 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 	since := time.Now()
 	for op.Sleep(ctx, pollInterval) == nil {
 		current, children := e.observePhase()
-		if worked := e.checkpointerWorked(children); (worked || current > latest) && plan.OnProgress != nil {
+		if worked := e.checkpointerMadeProgress(children); (worked || current > latest) && plan.OnProgress != nil {
 			plan.OnProgress()
 		}
 		latest = max(latest, current)
@@ -90,8 +90,8 @@ type expediter struct {
 	loggedPIDs         map[int]bool
 }
 
-// checkpointerWorked reports whether the checkpointer has written or synchronized data since the previous poll.
-func (e *expediter) checkpointerWorked(children []pgproc.Child) bool {
+// checkpointerMadeProgress reports whether the checkpointer has written or synchronized data since the previous poll.
+func (e *expediter) checkpointerMadeProgress(children []pgproc.Child) bool {
 	i := slices.IndexFunc(children, func(c pgproc.Child) bool { return c.HasType("checkpointer") })
 	if i < 0 {
 		return false

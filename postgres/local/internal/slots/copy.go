@@ -37,8 +37,8 @@ type slotReadiness struct {
 	unreadyReason       string            // why the other slots are not ready
 }
 
-// needsCheck reports whether any slot still needs a readiness check.
-func (c *slotReadiness) needsCheck(v *slotPlanner) bool { return len(c.unreadySlots(v)) > 0 }
+// hasUnreadySlots reports whether any slot still needs a readiness check.
+func (c *slotReadiness) hasUnreadySlots(v *slotPlanner) bool { return len(c.unreadySlots(v)) > 0 }
 
 func (c *slotReadiness) unreadySlots(v *slotPlanner) (names []string) {
 	for name, slot := range v.existing {
@@ -95,9 +95,9 @@ func (m *Manager) UnreadyReason(name string) string {
 	return "the slot has not been checked against the leader yet"
 }
 
-// checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
-// CopyFromLeader, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
-func (m *Manager) checkLeaderSlots(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
+// refreshReadinessAndListCopyable queries the leader about missing slots and about copies that are not ready. It returns
+// the slots for CopyFromLeader, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
+func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
 	m.mu.Lock()
 	for name := range m.state.readiness.ready {
 		if v.existing[name] == nil || slices.Contains(missing, name) {

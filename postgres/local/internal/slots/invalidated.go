@@ -38,8 +38,8 @@ func dropActiveSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone
 	return false, fmt.Errorf("the slot is invalidated, and its WAL sender did not exit within %v", releaseTimeout)
 }
 
-// isLostPhysical reports whether the slot is a permanent physical slot that PostgreSQL has invalidated.
-func (r *slotRow) isLostPhysical() bool {
+// isInvalidatedPhysical reports whether the slot is a permanent physical slot that PostgreSQL has invalidated.
+func (r *slotRow) isInvalidatedPhysical() bool {
 	permanentPhysical := r.Type == "physical" && !r.Temporary
 	return permanentPhysical && r.WALStatus == "lost"
 }

@@ -94,7 +94,7 @@ func (v *slotPlanner) plan() []slotStep {
 		case slot == nil:
 		case describeMismatch(desired, slot) != "":
 			step.action, step.reason, step.err = v.planMismatched(slot, describeMismatch(desired, slot))
-		case slot.isLostPhysical() && !v.Keep: // even if it is active; see WALStatusSQL
+		case slot.isInvalidatedPhysical() && !v.Keep: // even if it is active; see WALStatusSQL
 			step.action = slotRecreate
 			step.reason = "it is invalidated"
 		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized

@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
-// serialized; UnreadyReason, IsPermanent and Synchronizable may run concurrently with them.
+// serialized; UnreadyReason, IsPermanent and NativelySyncedSlots may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -110,7 +110,7 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 		}
 	}
 	errs = append(errs, m.saveOwnedSlots(before, v.owned))
-	missing, err = m.checkLeaderSlots(ctx, v, missing)
+	missing, err = m.refreshReadinessAndListCopyable(ctx, v, missing)
 	return missing, errors.Join(append(errs, err)...)
 }
 
@@ -123,7 +123,7 @@ func isWALRemovedError(err error) bool {
 // AdvancePhysical advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
 func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
 	v, err := m.loadSlotPlanner(ctx, conn, w)
-	if err != nil || m.state.readiness.needsCheck(v) || v.adoptFailoverSlots() {
+	if err != nil || m.state.readiness.hasUnreadySlots(v) || v.adoptFailoverSlots() {
 		return false
 	}
 	steps := v.plan()
@@ -147,9 +147,9 @@ func (m *Manager) IsPermanent(name string) bool {
 	return m.wanted[name].Logical()
 }
 
-// Synchronizable returns the desired slots that PostgreSQL 17 and later can synchronize to this server: the logical ones,
-// if it is a replica that streams directly from the leader.
-func (m *Manager) Synchronizable() (names []string) {
+// NativelySyncedSlots returns the desired slots that PostgreSQL 17 and later can synchronize to this server: the logical
+// ones, if it is a replica that streams directly from the leader.
+func (m *Manager) NativelySyncedSlots() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, slot := range m.wanted {
@@ -207,7 +207,7 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 		return nil
 	case slotDrop, slotRecreate:
 		drop := dropSlot
-		if step.action == slotRecreate && v.existing[step.name].isLostPhysical() {
+		if step.action == slotRecreate && v.existing[step.name].isInvalidatedPhysical() {
 			drop = dropActiveSlot
 		}
 		gone, err := drop(ctx, conn, step.name)
@@ -258,7 +258,7 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 	defer pgsql.Close(conn)
 	if step.action == slotAdvance {
 		at := v.existing[step.name].Confirmed
-		for _, next := range advanceSteps(at, desired.At) {
+		for _, next := range splitAdvance(at, desired.At) {
 			if _, err := pgsql.QueryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
 				return err
 			}
@@ -275,9 +275,9 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 	return err
 }
 
-// advanceSteps splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
+// splitAdvance splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
 // always exceeds the timeout would never make progress.
-func advanceSteps(from, to wal.LSN) (all []wal.LSN) {
+func splitAdvance(from, to wal.LSN) (all []wal.LSN) {
 	const stride = 1 << 30
 	for ; to-from > stride; from += stride {
 		all = append(all, from+stride)

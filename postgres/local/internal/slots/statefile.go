@@ -51,10 +51,10 @@ func ClearSyncedFlag(state []byte) ([]byte, error) {
 	return withSyncedFlag(state, 0), nil
 }
 
-// SyncedCopies returns, by name, the state files that slot synchronization would give a standby for the failover slots
-// of the stopped primary in dataDir. They are valid for a standby that starts at the primary's shutdown checkpoint and
-// has the slots' WAL.
-func SyncedCopies(dataDir string) (map[string][]byte, error) {
+// SyncedSlotStateFiles returns, by name, the state files that slot synchronization would give a standby for the failover
+// slots of the stopped primary in dataDir. They are valid for a standby that starts at the primary's shutdown checkpoint
+// and has the slots' WAL.
+func SyncedSlotStateFiles(dataDir string) (map[string][]byte, error) {
 	entries, err := os.ReadDir(filepath.Join(dataDir, "pg_replslot"))
 	if err != nil {
 		return nil, err

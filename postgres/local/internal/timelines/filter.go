@@ -47,7 +47,7 @@ var filterTemplate string
 // InstallFilter writes FilterScript for a restore_command. followArchive lets the archive supply the history files that
 // pg_wal lacks. A running server needs no reload.
 func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
-	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quote(restoreCommand))
+	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quoteShell(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
 	_, err := atomicfile.Update(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
@@ -57,10 +57,10 @@ func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) 
 const NoRestartPoint = "000000000000000000000000"
 
 // FilterRestore returns a restore_command that runs command through FilterScript.
-func FilterRestore(command string) string { return restorePrefix + quote(Unfiltered(command)) }
+func FilterRestore(command string) string { return restorePrefix + quoteShell(Unfiltered(command)) }
 
 // FilterArchive returns an archive_command that runs command through FilterScript.
-func FilterArchive(command string) string { return archivePrefix + quote(Unfiltered(command)) }
+func FilterArchive(command string) string { return archivePrefix + quoteShell(Unfiltered(command)) }
 
 // Unfiltered reverses FilterRestore and FilterArchive. It returns any other value unchanged.
 func Unfiltered(value string) string {
@@ -72,5 +72,5 @@ func Unfiltered(value string) string {
 	return value
 }
 
-// quote makes s one word for the shell.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// quoteShell makes s one word for the shell.
+func quoteShell(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -47,11 +47,11 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 	}
 	// An aborted promotion may have left placeholder history files (see Reserve). Remove them, or PostgreSQL would take
 	// one for the latest timeline and not follow the leader's.
-	if err := removeAbove(dir, max(leader.Timeline, Current(c)), isPlaceholder); err != nil {
+	if err := removeHistoryFilesAbove(dir, max(leader.Timeline, Current(c)), isPlaceholder); err != nil {
 		return err
 	}
-	contents := ancestorFiles(leader)
-	if err := writeMissing(dir, contents, Current(c)); err != nil {
+	contents := ancestorHistoryFiles(leader)
+	if err := writeMissingHistoryFiles(dir, contents, Current(c)); err != nil {
 		return err
 	}
 	// In descending order, a running server sees none of the new files until all exist.
@@ -71,9 +71,9 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 	return nil
 }
 
-// writeMissing writes the history files up to timeline last that pg_wal lacks, as it does in a restored backup. A
+// writeMissingHistoryFiles writes the history files up to timeline last that pg_wal lacks, as it does in a restored backup. A
 // promotion would otherwise create a history without ancestors.
-func writeMissing(dir *datadir.Dir, contents map[wal.Timeline]string, last wal.Timeline) error {
+func writeMissingHistoryFiles(dir *datadir.Dir, contents map[wal.Timeline]string, last wal.Timeline) error {
 	for tl, content := range contents {
 		if isNeeded := tl <= last && content != ""; !isNeeded || fsutil.Exists(historyPath(dir, tl)) {
 			continue
@@ -85,9 +85,9 @@ func writeMissing(dir *datadir.Dir, contents map[wal.Timeline]string, last wal.T
 	return nil
 }
 
-// ancestorFiles returns the content of the history file of every timeline in f. PostgreSQL creates each by appending an
-// entry to that of the parent.
-func ancestorFiles(f wal.HistoryFile) map[wal.Timeline]string {
+// ancestorHistoryFiles returns the content of the history file of every timeline in f. PostgreSQL creates each by
+// appending an entry to that of the parent.
+func ancestorHistoryFiles(f wal.HistoryFile) map[wal.Timeline]string {
 	contents := map[wal.Timeline]string{f.Timeline: f.Content}
 	offset, previousEntryEnd := 0, 0
 	for line := range strings.Lines(f.Content) {
@@ -115,8 +115,8 @@ func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filt
 	if err != nil {
 		return err
 	}
-	return removeAbove(dir, max(leader, Current(c)), func(f wal.HistoryFile) bool {
-		isForeign := len(segments[f.Timeline]) == 0 && !isLabeled(f)
+	return removeHistoryFilesAbove(dir, max(leader, Current(c)), func(f wal.HistoryFile) bool {
+		isForeign := len(segments[f.Timeline]) == 0 && !hasPromotionID(f)
 		mayBeStray := filtered && isForeign
 		return mayBeStray || isPlaceholder(f)
 	})
@@ -124,8 +124,9 @@ func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filt
 
 func isPlaceholder(f wal.HistoryFile) bool { return f.Content == placeholder }
 
-// removeAbove removes the history files of the timelines after keep, newest first, for as long as they are unwanted.
-func removeAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(wal.HistoryFile) bool) error {
+// removeHistoryFilesAbove removes the history files of the timelines after keep, newest first, for as long as they are
+// unwanted.
+func removeHistoryFilesAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(wal.HistoryFile) bool) error {
 	for tl := Newest(dir, keep); tl > keep; tl-- {
 		content, err := os.ReadFile(historyPath(dir, tl))
 		if err != nil || !unwanted(wal.HistoryFile{Timeline: tl, Content: string(content)}) {

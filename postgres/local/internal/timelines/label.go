@@ -19,14 +19,14 @@ import (
 // exist. The server may still switch to any timeline from current on, so all of them get the comment.
 func Label(dir *datadir.Dir, current wal.Timeline, id string) error {
 	for tl := Newest(dir, current); tl >= max(current, 1); tl-- {
-		if err := labelFile(dir, tl, id); err != nil {
+		if err := writePromotionID(dir, tl, id); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func labelFile(dir *datadir.Dir, tl wal.Timeline, id string) error {
+func writePromotionID(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	path := historyPath(dir, tl)
 	old, err := os.ReadFile(path)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
@@ -57,8 +57,8 @@ func labelFile(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	return err
 }
 
-// isLabeled reports whether the timeline of f has a promotion ID, which means that a member of the cluster created it.
-func isLabeled(f wal.HistoryFile) bool {
+// hasPromotionID reports whether the timeline of f has a promotion ID, which means that a member of the cluster created it.
+func hasPromotionID(f wal.HistoryFile) bool {
 	h, err := wal.ParseHistory(f.Timeline, []byte(f.Content))
 	return err == nil && h.PromotionID(f.Timeline) != ""
 }

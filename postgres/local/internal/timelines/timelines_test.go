@@ -26,7 +26,7 @@ func newDirOnTimeline2(t *testing.T) *datadir.Dir {
 
 func TestWriteMissing(t *testing.T) {
 	dir := newDirOnTimeline2(t)
-	require.NoError(t, writeMissing(dir, map[wal.Timeline]string{1: "", 2: "b", 3: "c", 4: "d"}, 3))
+	require.NoError(t, writeMissingHistoryFiles(dir, map[wal.Timeline]string{1: "", 2: "b", 3: "c", 4: "d"}, 3))
 	require.NoFileExists(t, historyPath(dir, 1))
 	require.EqualValues(t, len(ownEntry), fsutil.FileSize(historyPath(dir, 2)))
 	require.EqualValues(t, 3, Newest(dir, 1))

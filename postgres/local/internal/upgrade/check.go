@@ -44,7 +44,7 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 		return result, err
 	}
 	l := layoutOf(record)
-	result.Blockers = slices.Concat(checkLayout(l), checkSpace(l, p, inv), checkArchive(inv))
+	result.Blockers = slices.Concat(findHardLinkBlockers(l), checkSpace(l, p, inv), checkArchiveNotShared(inv))
 	if p.InRecovery {
 		result.Warnings = u.checkStandbySlots(l, p, inv)
 	} else {
@@ -62,8 +62,8 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 	return result, cmp.Or(ctx.Err(), err)
 }
 
-// checkLayout returns the reasons why the directories do not allow an upgrade with hard links.
-func checkLayout(l layout) (blockers []string) {
+// findHardLinkBlockers returns the reasons why the directories do not allow an upgrade with hard links.
+func findHardLinkBlockers(l layout) (blockers []string) {
 	add := func(format string, args ...any) { blockers = append(blockers, fmt.Sprintf(format, args...)) }
 	if fsutil.IsUnmovable(l.data) {
 		add("the data directory %s cannot be renamed: make it a subdirectory of its mount point, with a writable parent", l.data)
@@ -159,12 +159,12 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 		}
 	}
 	if len(inv.slots) > 0 { // see advanceIfIdle
-		if err := connector(u.connectLive).exec(ctx, "", "LOAD 'test_decoding'"); isStatementError(err) {
+		if err := connector(u.connectToRunningServer).exec(ctx, "", "LOAD 'test_decoding'"); isStatementError(err) {
 			blockers = append(blockers, fmt.Sprintf("draining logical slots needs test_decoding (%v): install the contrib "+
 				"modules of the current version", err))
 		}
 	}
-	if _, err := querySubscriptions(ctx, u.connectLive); errors.Is(err, errSynchronizing) {
+	if _, err := querySubscriptions(ctx, u.connectToRunningServer); errors.Is(err, errSynchronizing) {
 		blockers = append(blockers, err.Error())
 	} else if err != nil {
 		return nil, nil, err
@@ -185,10 +185,10 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 	return blockers, warnings, nil
 }
 
-// checkArchive refuses an archive that both versions would share. The new cluster starts on timeline 1 again. Its standbys
-// would fetch the history files of the old cluster and fail to start, and its own files would collide with those that
-// old backups need. pgBackRest separates versions itself.
-func checkArchive(inv inventory) (blockers []string) {
+// checkArchiveNotShared refuses an archive that both versions would share. The new cluster starts on timeline 1 again.
+// Its standbys would fetch the history files of the old cluster and fail to start, and its own files would collide with
+// those that old backups need. pgBackRest separates versions itself.
+func checkArchiveNotShared(inv inventory) (blockers []string) {
 	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
 		name, command := setting[0], timelines.Unfiltered(setting[1])
 		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")

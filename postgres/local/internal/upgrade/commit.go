@@ -20,7 +20,7 @@ import (
 // Commit implements postgres.Upgrader.CommitUpgrade.
 func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "commit upgrade")
-	record, err := u.attempt(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	record, err := u.recordInPhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
 	if err != nil || record.Phase == postgres.UpgradeCommitted {
 		return err
 	}
@@ -58,7 +58,7 @@ func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgre
 }
 
 func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
-	if err := u.enter(record, postgres.UpgradeCommitting); err != nil {
+	if err := u.enterPhase(record, postgres.UpgradeCommitting); err != nil {
 		return err
 	}
 	if record.ByClone {
@@ -66,7 +66,7 @@ func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
 			return err
 		}
 	} else {
-		if err := install(layoutOf(record)); err != nil {
+		if err := installNewCluster(layoutOf(record)); err != nil {
 			return err
 		}
 		if err := u.dir.SaveSystemID(); err != nil {
@@ -76,11 +76,11 @@ func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
 	if err := u.switchPrograms(record); err != nil {
 		return err
 	}
-	return u.enter(record, postgres.UpgradeCommitted)
+	return u.enterPhase(record, postgres.UpgradeCommitted)
 }
 
-// install puts the new data directory in place. Each step can be repeated, and the last one is atomic.
-func install(l layout) error {
+// installNewCluster puts the new data directory in place. Each step can be repeated, and the last one is atomic.
+func installNewCluster(l layout) error {
 	if !fsutil.Exists(l.newDir()) {
 		return nil
 	}
@@ -96,8 +96,8 @@ func installSteps() []func(layout) error {
 	return []func(layout) error{
 		retireOldCluster,
 		carryOverFiles,
-		vacateWALDir,
-		fillWALDir,
+		moveOldWALAside,
+		moveNewWALToExternalDir,
 		// These directories hold hard links to the files in use. pg_rewind copies everything in a tablespace location,
 		// and would overwrite the files through them.
 		func(l layout) error { return removeVersionDirs(l.old, l.from) },
@@ -163,8 +163,8 @@ func externalWALDir(l layout) (dir, preserved string) {
 	return dir, resolved + oldSuffix(l.from)
 }
 
-// vacateWALDir moves the old WAL out of a separate WAL directory, so that the new cluster can have the same path.
-func vacateWALDir(l layout) error {
+// moveOldWALAside moves the old WAL out of a separate WAL directory, so that the new cluster can have the same path.
+func moveOldWALAside(l layout) error {
 	dir, preserved := externalWALDir(l)
 	done := filepath.Join(l.work, "wal-vacated")
 	if dir == "" || fsutil.Exists(done) {
@@ -183,8 +183,8 @@ func vacateWALDir(l layout) error {
 	return err
 }
 
-// fillWALDir copies the new WAL to the separate WAL directory, and replaces pg_wal by a link to that.
-func fillWALDir(l layout) error {
+// moveNewWALToExternalDir copies the new WAL to the separate WAL directory, and replaces pg_wal by a link to that.
+func moveNewWALToExternalDir(l layout) error {
 	dir, _ := externalWALDir(l)
 	link := filepath.Join(l.newDir(), "pg_wal")
 	if dir == "" || fsutil.IsSymlink(link) {

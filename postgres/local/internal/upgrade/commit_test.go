@@ -52,7 +52,7 @@ func TestInstallResumesAfterEveryStep(t *testing.T) {
 		for _, step := range installSteps()[:done] {
 			require.NoError(t, step(l))
 		}
-		require.NoError(t, install(l), "after %d steps", done)
+		require.NoError(t, installNewCluster(l), "after %d steps", done)
 		for name, want := range map[string]string{
 			"data/global/pg_control": "new", "data/postgresql.conf": "old", "data/conf.d/a.conf": "old", "data/standby.signal": "",
 			"data/pg_wal/0001": "new", "wal/0002": "new", "data/pg_tblspc/9/PG_17_1/5/1": "new",
@@ -73,7 +73,7 @@ func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	u := New(&datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs.New(log), nil, nil, false, log)
 	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: postgres.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
-	require.NoError(t, u.enter(record, postgres.UpgradeLinking))
+	require.NoError(t, u.enterPhase(record, postgres.UpgradeLinking))
 	require.NoError(t, retireOldCluster(l))
 	orphan := exec.CommandContext(t.Context(), "sleep", "600")
 	orphan.Env = []string{u.processTag()}

@@ -46,7 +46,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 	}
 	restart := time.Since(began)
 	err = s.withServer(ctx, l.newCluster(), func(connect connector) error {
-		blockers, err = checkModules(ctx, connect, inv, l)
+		blockers, err = findMissingModules(ctx, connect, inv, l)
 		return err
 	})
 	if err == nil {
@@ -66,7 +66,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 		return 0, nil, err
 	}
 	began = time.Now()
-	if _, err := u.link(ctx, "check", l, p, old); err != nil {
+	if _, err := u.runLinkUpgrade(ctx, "check", l, p, old); err != nil {
 		return 0, []string{fmt.Sprintf("a dry run with a copy of the schema failed (%v): correct the object in the "+
 			"error, or install a later minor release of PostgreSQL %d", err, l.to)}, nil
 	}
@@ -84,8 +84,8 @@ func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
 	return (dryRun + restarts*restart).Round(10 * time.Millisecond)
 }
 
-// checkModules starts a temporary server of the new version, and returns the extensions and libraries that it lacks.
-func checkModules(ctx context.Context, connect connector, inv inventory, l layout) (blockers []string, err error) {
+// findMissingModules starts a temporary server of the new version, and returns the extensions and libraries that it lacks.
+func findMissingModules(ctx context.Context, connect connector, inv inventory, l layout) (blockers []string, err error) {
 	var available []string
 	if err := connect.queryJSON(ctx, "", "SELECT json_agg(name) FROM pg_available_extensions", &available); err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		return err
 	}
 	defer remove()
-	env = append(env, pgclient.OptionsEnv(u.client.SettingsFor(pgclient.Target{Account: pgclient.Superuser})))
+	env = append(env, pgclient.OptionsEnv(u.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
 	_, err = u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
 		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
 		"--lock-wait-timeout=30000", "--role=" + s.plan.InstallUser, "--file=" + dumpFile,

@@ -21,7 +21,7 @@ import (
 // Finish implements postgres.Upgrader.FinishUpgrade. The steps are in the order of their urgency.
 func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 	defer op.WrapError(&err, "finish upgrade")
-	connect := connector(u.connectLive)
+	connect := connector(u.connectToRunningServer)
 	var server struct {
 		InRecovery bool     `json:"in_recovery"`
 		Archive    string   `json:"archive"`
@@ -33,7 +33,7 @@ func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 		return nil, err
 	}
 	if server.InRecovery {
-		return nil, errors.New("the server is a standby")
+		return nil, errors.New("the server is a standby, but only the primary can finish an upgrade")
 	}
 	if args := stanzaUpgradeArgs(server.Archive); args != nil {
 		_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Args: args[1:], Dir: u.dir.Path, IsUserProgram: true,
@@ -42,7 +42,7 @@ func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}
 	}
-	statements, err := finishingStatements(ctx, connect, server.Databases, u.programs.Major())
+	statements, err := postUpgradeStatements(ctx, connect, server.Databases, u.programs.Major())
 	if err != nil {
 		return warnings, err
 	}
@@ -69,8 +69,8 @@ type statement struct {
 	sql      string
 }
 
-// finishingStatements returns the statements that collect statistics and update extensions.
-func finishingStatements(ctx context.Context, connect connector, databases []string, major int) ([]statement, error) {
+// postUpgradeStatements returns the statements that collect statistics and update extensions.
+func postUpgradeStatements(ctx context.Context, connect connector, databases []string, major int) ([]statement, error) {
 	var rough, updates, full []statement
 	for _, database := range databases {
 		// From version 18, pg_upgrade carries over all but the extended statistics.

@@ -44,7 +44,7 @@ const databaseInventorySQL = `SELECT json_build_object(
 		WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r' AND relname <> 'pg_largeobject'))`
 
 func (u *Upgrader) takeInventory(ctx context.Context) (inv inventory, err error) {
-	connect := connector(u.connectLive)
+	connect := connector(u.connectToRunningServer)
 	if err := connect.queryJSON(ctx, "", inventorySQL, &inv); err != nil {
 		return inv, fmt.Errorf("list the databases: %w", err)
 	}

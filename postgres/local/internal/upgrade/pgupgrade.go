@@ -35,7 +35,7 @@ func (s *sandbox) runPgUpgrade(ctx context.Context, l layout, old cluster) error
 		return nil
 	}
 	if ctx.Err() == nil && out.Stdout != "" {
-		err = fmt.Errorf("pg_upgrade failed: %s", explainFailure(out.Stdout, l.newDir()))
+		err = fmt.Errorf("pg_upgrade failed: %s", explainPgUpgradeFailure(out.Stdout, l.newDir()))
 	}
 	return errors.Join(err, s.u.stopLeftoverProcesses(context.WithoutCancel(ctx)))
 }
@@ -47,9 +47,9 @@ var logErrorPattern = regexp.MustCompile(`\b(?:ERROR|FATAL|PANIC): .*`)
 // boilerplatePattern matches the parts of pg_upgrade's output that only refer to its files.
 var boilerplatePattern = regexp.MustCompile(`(Consult the last few lines|A list of .* is in the file|Failure, exiting).*`)
 
-// explainFailure summarizes why pg_upgrade failed. It prints the reason on its standard output and refers to files in the
-// new data directory for details, which are about to be deleted.
-func explainFailure(stdout, newDir string) string {
+// explainPgUpgradeFailure summarizes why pg_upgrade failed. It prints the reason on its standard output and refers to
+// files in the new data directory for details, which are about to be deleted.
+func explainPgUpgradeFailure(stdout, newDir string) string {
 	lines := strings.Split(strings.TrimSpace(stdout), "\n")
 	start := 0
 	for i, line := range lines {

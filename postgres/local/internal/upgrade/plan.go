@@ -57,15 +57,15 @@ func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
 		names = append(names, pgsql.QuoteLiteral(p.Name))
 	}
 	var p plan
-	if err := connector(u.connectLive).queryJSON(ctx, "", fmt.Sprintf(planSQL, strings.Join(names, ",")), &p); err != nil {
-		return p, fmt.Errorf("query the settings: %w", err)
+	if err := connector(u.connectToRunningServer).queryJSON(ctx, "", fmt.Sprintf(planSQL, strings.Join(names, ",")), &p); err != nil {
+		return p, fmt.Errorf("query the settings of the old cluster: %w", err)
 	}
 	if p.InstallUser == "" {
 		return p, errors.New("the database template0 is missing")
 	}
 	maps.DeleteFunc(p.FileSettings, func(name, _ string) bool { return pgconf.IsRecoveryParameter(name) })
 	if p.ProtectedSettings["wal_level"] == "logical" { // Otherwise a logical slot prevents the start.
-		p.SyncedSlots = u.slots.Synchronizable()
+		p.SyncedSlots = u.slots.NativelySyncedSlots()
 	}
 	return p, nil
 }

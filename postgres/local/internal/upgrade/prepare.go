@@ -36,7 +36,7 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	}
 	l := layoutOf(record)
 	// A rollback relies on these checks when it renames and deletes directories.
-	if blockers := checkLayout(l); len(blockers) > 0 {
+	if blockers := findHardLinkBlockers(l); len(blockers) > 0 {
 		return errors.New(strings.Join(blockers, "; "))
 	}
 	p, err := u.queryPlan(ctx)
@@ -46,7 +46,7 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	if err := u.createWorkDir(ctx, l, p); err != nil {
 		return errors.Join(err, os.RemoveAll(l.work))
 	}
-	return u.enter(record, postgres.UpgradePrepared)
+	return u.enterPhase(record, postgres.UpgradePrepared)
 }
 
 // createWorkDir creates the work directory with the plan and, on a primary, the empty new cluster. The plan is written

@@ -18,7 +18,7 @@ import (
 // UpgradePrimary implements postgres.Upgrader.
 func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.UpgradeResult, err error) {
 	defer op.WrapError(&err, "upgrade primary")
-	record, err := u.attempt(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
+	record, err := u.recordInPhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
 		postgres.UpgradeCommitted)
 	if err != nil || record.Phase != postgres.UpgradePrepared {
 		return record.Result, err
@@ -26,12 +26,12 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	l := layoutOf(record)
 	p, err := loadPlan(l.planFile())
 	if err != nil {
-		return record.Result, fmt.Errorf("the preparation is incomplete: %w", err)
+		return record.Result, fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
 	if p.InRecovery {
-		return record.Result, errors.New("this member was prepared as a standby")
+		return record.Result, errors.New("this member was prepared for the upgrade as a standby, not as the primary")
 	}
-	control, err := u.stoppedControl()
+	control, err := u.readStoppedControl()
 	if err != nil {
 		return record.Result, err
 	}
@@ -39,7 +39,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 		return record.Result, fmt.Errorf("the primary was not shut down cleanly: its state is %q", control.State)
 	}
 
-	if err := u.enter(record, postgres.UpgradeLinking); err != nil {
+	if err := u.enterPhase(record, postgres.UpgradeLinking); err != nil {
 		return record.Result, err
 	}
 	if err := rename(l.data, l.old); err != nil {
@@ -51,15 +51,15 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 		return record.Result, err
 	}
 	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from, original: true}
-	record.Result, err = u.link(ctx, id, l, p, old)
+	record.Result, err = u.runLinkUpgrade(ctx, id, l, p, old)
 	if err != nil {
 		return postgres.UpgradeResult{}, err
 	}
-	return record.Result, u.enter(record, postgres.UpgradeLinked)
+	return record.Result, u.enterPhase(record, postgres.UpgradeLinked)
 }
 
-// stoppedControl returns the pg_control of the data directory, which must be complete and not in use.
-func (u *Upgrader) stoppedControl() (datadir.Control, error) {
+// readStoppedControl returns the pg_control of the data directory, which must be complete and not in use.
+func (u *Upgrader) readStoppedControl() (datadir.Control, error) {
 	if err := u.dir.CheckStopped(); err != nil {
 		return datadir.Control{}, err
 	}
@@ -83,9 +83,9 @@ func readNextXID(path string) (uint64, error) {
 // The offset in readNextXID must be checked before a cluster of version 19 can be upgraded.
 const _ = uint(19 - datadir.MaxMajor)
 
-// link upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The result
-// is on disk when it returns. A dry run takes the same path.
-func (u *Upgrader) link(ctx context.Context, id string, l layout, p plan, old cluster) (postgres.UpgradeResult, error) {
+// runLinkUpgrade upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The
+// result is on disk when it returns. A dry run takes the same path.
+func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p plan, old cluster) (postgres.UpgradeResult, error) {
 	var none postgres.UpgradeResult
 	before, err := datadir.ReadControl(old.dataDir) // every start of the old server adds a checkpoint
 	if err != nil {
@@ -125,7 +125,7 @@ func (u *Upgrader) link(ctx context.Context, id string, l layout, p plan, old cl
 	}
 	m := manifest{ID: id, OldSystemID: before.SystemID, Checksums: before.DataChecksums,
 		Result: postgres.UpgradeResult{SystemID: after.SystemID, Checkpoint: before.Checkpoint}}
-	if err := saveStream(ctx, l, m, after); err != nil {
+	if err := saveStandbyStream(ctx, l, m, after); err != nil {
 		return none, fmt.Errorf("save the files for the standbys: %w", err)
 	}
 	return m.Result, syncCluster(l.newDir())

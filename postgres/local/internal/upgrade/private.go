@@ -183,7 +183,7 @@ func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f f
 	defer timeout.Stop()
 	<-exited
 	if errors.Is(err, postgres.ErrNotRunning) || err == nil && exitErr != nil {
-		return fmt.Errorf("PostgreSQL %d failed: %s", c.major, serverlog.StartupError(out.Stderr))
+		return fmt.Errorf("the temporary server of PostgreSQL %d failed: %s", c.major, serverlog.StartupError(out.Stderr))
 	}
 	return err
 }

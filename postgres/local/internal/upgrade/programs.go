@@ -36,7 +36,7 @@ func (u *Upgrader) locateCurrentPrograms(binDir string, binNames map[string]stri
 		}
 	}
 	dataMajor, err := datadir.ReadMajor(u.dir.Path)
-	otherData := err == nil && dataMajor != upgraded.Major && !u.ExpectsOldData()
+	otherData := err == nil && dataMajor != upgraded.Major && !u.MayHaveOldVersionData()
 	if upgraded.Major <= u.programs.Major() || otherData {
 		return configuredErr
 	}

@@ -12,8 +12,8 @@ import (
 // connector opens a superuser session in a database.
 type connector func(ctx context.Context, database string) (*pgconn.PgConn, error)
 
-// connectLive is the connector for the member's running server. An empty name selects the agent's database.
-func (u *Upgrader) connectLive(ctx context.Context, database string) (*pgconn.PgConn, error) {
+// connectToRunningServer is the connector for the member's running server. An empty name selects the agent's database.
+func (u *Upgrader) connectToRunningServer(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	if database == "" {
 		return u.client.ConnectLocal(ctx, nil)
 	}

@@ -31,24 +31,24 @@ import (
 // prove nothing, because hint bits and empty pages differ.
 func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err error) {
 	defer op.WrapError(&err, "relink standby")
-	record, err := u.attempt(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
+	record, err := u.recordInPhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
 		postgres.UpgradeCommitted)
 	if err != nil || record.Phase != postgres.UpgradePrepared {
 		return err
 	}
 	l := layoutOf(record)
-	control, err := u.stoppedControl()
+	control, err := u.readStoppedControl()
 	if err != nil {
 		return err
 	}
 	framed, err := gzip.NewReader(bufio.NewReaderSize(stream, 1<<20))
 	if err != nil {
-		return fmt.Errorf("read the stream: %w", err)
+		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
 	archive := tar.NewReader(framed)
 	m, err := readManifest(archive)
 	if err != nil {
-		return fmt.Errorf("read the stream: %w", err)
+		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
 	if err := m.checkStandby(id, control); err != nil {
 		return err
@@ -56,20 +56,20 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 	if err := errors.Join(u.stopLeftoverProcesses(ctx), discardNewCluster(l)); err != nil {
 		return err
 	}
-	if err := extract(ctx, archive, l, u.dir.FileMode()); err != nil {
-		return fmt.Errorf("read the stream: %w", err)
+	if err := extractNewCluster(ctx, archive, l, u.dir.FileMode()); err != nil {
+		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
 	if _, err := io.Copy(io.Discard, framed); err != nil { // the checksum is at the end
-		return fmt.Errorf("read the stream: %w", err)
+		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
 	if err := linkRelations(ctx, l, m.Relations); err != nil {
 		return err
 	}
 	p, err := loadPlan(l.planFile())
 	if err != nil {
-		return fmt.Errorf("the preparation is incomplete: %w", err)
+		return fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
-	if err := u.makeStandby(ctx, l, p, m); err != nil {
+	if err := u.initializeAsStandby(ctx, l, p, m); err != nil {
 		return err
 	}
 	if err := installSyncedSlots(l, p, m, u.dir.FileMode()); err != nil {
@@ -79,7 +79,7 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 		return err
 	}
 	record.Result = m.Result
-	return u.enter(record, postgres.UpgradeLinked)
+	return u.enterPhase(record, postgres.UpgradeLinked)
 }
 
 func readManifest(archive *tar.Reader) (manifest, error) {
@@ -108,15 +108,15 @@ func (m manifest) checkStandby(id string, c datadir.Control) error {
 		return fmt.Errorf("%w: its state is %q", postgres.ErrNotAtCheckpoint, c.State)
 	case c.Checkpoint != want:
 		return fmt.Errorf("%w: its last checkpoint is at %v, expected %v", postgres.ErrNotAtCheckpoint, c.Checkpoint, want)
-	case !isWithinCheckpoint(c.MinRecovery, want):
+	case !isNotBeyondCheckpoint(c.MinRecovery, want):
 		return fmt.Errorf("%w: it has replayed WAL up to %v, beyond %v", postgres.ErrNotAtCheckpoint, c.MinRecovery, want)
 	}
 	return nil
 }
 
-// isWithinCheckpoint reports whether a standby's minimum recovery point does not lie beyond the checkpoint record at
+// isNotBeyondCheckpoint reports whether a standby's minimum recovery point does not lie beyond the checkpoint record at
 // checkpoint. It detects a standby that has followed another primary since.
-func isWithinCheckpoint(minRecovery, checkpoint wal.Position) bool {
+func isNotBeyondCheckpoint(minRecovery, checkpoint wal.Position) bool {
 	const recordSize = 128 // at most, with alignment
 	return minRecovery.Timeline <= checkpoint.Timeline &&
 		minRecovery.LSN <= checkpoint.LSN+recordSize+datadir.SegmentHeaderSize
@@ -127,11 +127,11 @@ func discardNewCluster(l layout) error {
 	return errors.Join(removeVersionDirs(l.data, l.to), removeDir(l.newDir()))
 }
 
-// extract creates the new data directory from the archive, with the standby's own tablespace locations.
+// extractNewCluster creates the new data directory from the archive, with the standby's own tablespace locations.
 //
 // The archive can create only directories and new regular files, and checkEntryName confines their names. The only
 // symbolic links on their paths are the tablespace links.
-func extract(ctx context.Context, archive *tar.Reader, l layout, fileMode fs.FileMode) error {
+func extractNewCluster(ctx context.Context, archive *tar.Reader, l layout, fileMode fs.FileMode) error {
 	dirMode := dirModeFor(fileMode)
 	if err := os.MkdirAll(filepath.Join(l.newDir(), "pg_tblspc"), dirMode); err != nil {
 		return err
@@ -236,10 +236,10 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 	return nil
 }
 
-// makeStandby runs the new cluster as a standby for a moment, without an upstream. Until then its pg_control is that of
-// a stopped primary, and a start as a primary would write WAL that diverges from the real primary's on the same
+// initializeAsStandby runs the new cluster as a standby for a moment, without an upstream. Until then its pg_control is
+// that of a stopped primary, and a start as a primary would write WAL that diverges from the real primary's on the same
 // timeline.
-func (u *Upgrader) makeStandby(ctx context.Context, l layout, p plan, m manifest) error {
+func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m manifest) error {
 	if err := datadir.WriteStandbySignal(l.newDir(), ""); err != nil {
 		return err
 	}
@@ -263,7 +263,7 @@ func (u *Upgrader) makeStandby(ctx context.Context, l layout, p plan, m manifest
 // would create them only after their consumers have advanced, which takes 30 s or more. It keeps these up to date like
 // its own, and invalidates one if the primary has removed catalog rows that it needs.
 //
-// It must follow makeStandby, because a server without hot_standby refuses to start with a logical slot.
+// It must follow initializeAsStandby, because a server without hot_standby refuses to start with a logical slot.
 func installSyncedSlots(l layout, p plan, m manifest, fileMode fs.FileMode) error {
 	for _, name := range p.SyncedSlots {
 		state, ok := m.Slots[name]

@@ -37,7 +37,7 @@ func TestExtractRefusesForeignPaths(t *testing.T) {
 		var stream bytes.Buffer
 		archive := tar.NewWriter(&stream)
 		require.NoError(t, errors.Join(archive.WriteHeader(&header), archive.Close()))
-		require.ErrorContains(t, extract(t.Context(), tar.NewReader(&stream), l, 0o600), strconv.Quote(header.Name))
+		require.ErrorContains(t, extractNewCluster(t.Context(), tar.NewReader(&stream), l, 0o600), strconv.Quote(header.Name))
 	}
 }
 

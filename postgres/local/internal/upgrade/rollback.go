@@ -27,7 +27,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 		return postgres.ErrUpgradeCommitted
 	case postgres.UpgradeLinked:
 		// Record the earlier phase first, so that the new cluster cannot be committed after an interrupted rollback.
-		if err := u.enter(record, postgres.UpgradeLinking); err != nil {
+		if err := u.enterPhase(record, postgres.UpgradeLinking); err != nil {
 			return err
 		}
 	}
@@ -48,7 +48,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 	u.mu.Lock()
 	u.confirmed = nil
 	u.mu.Unlock()
-	return u.enter(record, postgres.UpgradeNone)
+	return u.enterPhase(record, postgres.UpgradeNone)
 }
 
 // restoreOldCluster moves the old data directory back to its place.
@@ -103,5 +103,5 @@ func (u *Upgrader) RemoveOld(ctx context.Context) (err error) {
 			}
 		}
 	}
-	return u.enter(record, postgres.UpgradeNone)
+	return u.enterPhase(record, postgres.UpgradeNone)
 }

@@ -52,7 +52,7 @@ func mayHaveLogicalSlots(dataDir string) bool {
 // does not save when it shuts down.
 func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "drain logical slots")
-	return connector(u.connectLive).session(ctx, "", func(conn *pgconn.PgConn) error {
+	return connector(u.connectToRunningServer).session(ctx, "", func(conn *pgconn.PgConn) error {
 		end, err := pgsql.QueryText(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
 		if err != nil {
 			return err
@@ -79,7 +79,7 @@ func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 				return nil
 			}
 			if err := op.Sleep(ctx, 4*pollInterval); err != nil {
-				return fmt.Errorf("the consumers of %s have not confirmed %s: %w", seen.Behind, end, err)
+				return fmt.Errorf("the consumers of the logical slots %s have not confirmed the WAL position %s: %w", seen.Behind, end, err)
 			}
 		}
 	})

@@ -114,9 +114,9 @@ func findLinkedRelations(l layout, entries []entry) (map[string]string, error) {
 	return relations, nil
 }
 
-// saveStream writes the archive from which the standbys build their new data directories. The new cluster, whose
+// saveStandbyStream writes the archive from which the standbys build their new data directories. The new cluster, whose
 // pg_control is control, must not have run for clients.
-func saveStream(ctx context.Context, l layout, m manifest, control datadir.Control) error {
+func saveStandbyStream(ctx context.Context, l layout, m manifest, control datadir.Control) error {
 	entries, err := listCluster(l.newDir(), l.to, clusterEntries()...)
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func saveStream(ctx context.Context, l layout, m manifest, control datadir.Contr
 	if err != nil {
 		return err
 	}
-	if m.Slots, err = slots.SyncedCopies(l.newDir()); err != nil {
+	if m.Slots, err = slots.SyncedSlotStateFiles(l.newDir()); err != nil {
 		return err
 	}
 	m.Relations = maps.Clone(linked)
@@ -202,7 +202,7 @@ func writeEntry(archive *tar.Writer, dataDir string, e entry) error {
 // OpenStream implements postgres.Upgrader.OpenUpgradeStream.
 func (u *Upgrader) OpenStream(id string) (_ io.ReadCloser, err error) {
 	defer op.WrapError(&err, "open upgrade stream")
-	record, err := u.attempt(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	record, err := u.recordInPhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}

@@ -63,9 +63,9 @@ func (u *Upgrader) Load(binDir string, binNames map[string]string) error {
 // State returns the state of the upgrade. It does no I/O and is safe for concurrent use.
 func (u *Upgrader) State() postgres.UpgradeState { return u.current().UpgradeState }
 
-// ExpectsOldData reports whether the data directory may still be of the old version although the new programs are in
+// MayHaveOldVersionData reports whether the data directory may still be of the old version although the new programs are in
 // use.
-func (u *Upgrader) ExpectsOldData() bool {
+func (u *Upgrader) MayHaveOldVersionData() bool {
 	_, outdated := u.dir.ReadMarker(datadir.OutdatedMarker)
 	return outdated || u.State().Phase == postgres.UpgradeCommitting
 }
@@ -82,8 +82,8 @@ func (u *Upgrader) setRecord(record datadir.UpgradeRecord) {
 	u.record = record
 }
 
-// enter durably records a phase.
-func (u *Upgrader) enter(record datadir.UpgradeRecord, phase postgres.UpgradePhase) error {
+// enterPhase durably records a phase.
+func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase postgres.UpgradePhase) error {
 	record.Phase = phase
 	var err error
 	if phase == postgres.UpgradeNone {
@@ -105,8 +105,8 @@ func (u *Upgrader) enter(record datadir.UpgradeRecord, phase postgres.UpgradePha
 	return nil
 }
 
-// attempt returns the state of the upgrade, provided that it has the given id and is in one of the phases.
-func (u *Upgrader) attempt(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
+// recordInPhase returns the state of the upgrade, provided that it has the given id and is in one of the phases.
+func (u *Upgrader) recordInPhase(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
 	record := u.current()
 	if record.Phase == postgres.UpgradeNone || record.ID != id {
 		return record, fmt.Errorf("this member was not prepared for the upgrade %s", id)

@@ -28,8 +28,8 @@ type relation struct {
 	Path        string // of the first segment, relative to the data directory
 }
 
-// locate returns the file and the byte offset of a block.
-func (rel relation) locate(block uint32) (path string, offset int64) {
+// locateBlock returns the file and the byte offset of a block.
+func (rel relation) locateBlock(block uint32) (path string, offset int64) {
 	path = rel.Path
 	if segment := block / segmentPages; segment > 0 {
 		path = fmt.Sprintf("%s.%d", path, segment)
@@ -77,7 +77,7 @@ func (r *run) listRelations(ctx context.Context, databaseOID, oid string) ([]rel
 		if len(found) == 0 {
 			return nil, err
 		}
-		list, err := r.readAnyCatalog(ctx, found[0], oid)
+		list, err := r.readLocalOrPeerCatalog(ctx, found[0], oid)
 		if err == nil || attempt == attempts {
 			return list, err
 		}
@@ -87,8 +87,9 @@ func (r *run) listRelations(ctx context.Context, databaseOID, oid string) ([]rel
 	}
 }
 
-// readAnyCatalog reads the local catalog. It turns to a peer if that fails, because the catalog may be what is damaged.
-func (r *run) readAnyCatalog(ctx context.Context, db database, oid string) ([]relation, error) {
+// readLocalOrPeerCatalog reads the local catalog. It turns to a peer if that fails, because the catalog may be what is
+// damaged.
+func (r *run) readLocalOrPeerCatalog(ctx context.Context, db database, oid string) ([]relation, error) {
 	list, err := r.readCatalog(ctx, r.local, db, oid)
 	if conclusive := err == nil && !db.Closed; conclusive || len(r.peers) == 0 {
 		return list, err

@@ -17,7 +17,7 @@ var columnSeeds = [columns]uint32{
 	0x783125BB, 0x6CA8EAA2, 0xE407EAC6, 0x4B5CFC3E, 0x9FBF8C76, 0x15CA20BE, 0xF2CA9FD3, 0x959BD756,
 }
 
-func mix(x uint32) uint32 { return x*16777619 ^ x>>17 }
+func mixChecksum(x uint32) uint32 { return x*16777619 ^ x>>17 }
 
 // checksum computes the value that pd_checksum must have if the page is the given block of its relation.
 func (p *page) checksum(block uint32) int {
@@ -33,12 +33,12 @@ func (p *page) checksum(block uint32) int {
 		d := seeds[column+3]
 		for at := uint(4 * column); at <= pageSize-16; at += rowSize {
 			words := (*[16]byte)(p[at : at+16])
-			a = mix(a ^ binary.NativeEndian.Uint32(words[0:]))
-			b = mix(b ^ binary.NativeEndian.Uint32(words[4:]))
-			c = mix(c ^ binary.NativeEndian.Uint32(words[8:]))
-			d = mix(d ^ binary.NativeEndian.Uint32(words[12:]))
+			a = mixChecksum(a ^ binary.NativeEndian.Uint32(words[0:]))
+			b = mixChecksum(b ^ binary.NativeEndian.Uint32(words[4:]))
+			c = mixChecksum(c ^ binary.NativeEndian.Uint32(words[8:]))
+			d = mixChecksum(d ^ binary.NativeEndian.Uint32(words[12:]))
 		}
-		sum ^= mix(mix(a)) ^ mix(mix(b)) ^ mix(mix(c)) ^ mix(mix(d))
+		sum ^= mixChecksum(mixChecksum(a)) ^ mixChecksum(mixChecksum(b)) ^ mixChecksum(mixChecksum(c)) ^ mixChecksum(mixChecksum(d))
 	}
 	return int(sum%65535 + 1)
 }

@@ -61,11 +61,11 @@ func (r *run) verifyCommitSegment(ctx context.Context, first, count uint32) (dam
 			continue
 		}
 		// VACUUM may have removed the file since the checkpoint. It advances datfrozenxid first.
-		isNeeded, err := r.local.holds(ctx, "max(age(datfrozenxid)) >= age($1::xid) FROM pg_database", xid)
+		isNeeded, err := r.local.evalCondition(ctx, "max(age(datfrozenxid)) >= age($1::xid) FROM pg_database", xid)
 		if !isNeeded {
 			return false, err
 		}
-		if err := errors.Join(r.checkSameHistory(ctx, p), r.checkUnchanged(ctx)); err != nil {
+		if err := errors.Join(r.checkSameHistory(ctx, p), r.checkServerStateUnchanged(ctx)); err != nil {
 			return false, err
 		}
 		r.result.Damage = append(r.result.Damage,

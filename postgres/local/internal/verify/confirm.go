@@ -13,8 +13,8 @@ import (
 // tornReadDelay is the time allowed for a write that overlapped a read to finish.
 const tornReadDelay = time.Second
 
-// confirmInvalid returns a defect if a page is invalid or ahead of the WAL, and stays so.
-func (r *run) confirmInvalid(ctx context.Context, rel relation, block uint32) error {
+// confirmPageInvalid returns a defect if a page is invalid or ahead of the WAL, and stays so.
+func (r *run) confirmPageInvalid(ctx context.Context, rel relation, block uint32) error {
 	const attempts = 10
 	var previous page
 	for range attempts {
@@ -54,20 +54,20 @@ func (r *run) updateWALEnd(ctx context.Context) error {
 const unlockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
 	AND relation = $2 AND mode = 'AccessExclusiveLock' AND granted)`
 
-// confirmOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The
+// confirmPageOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The
 // package comment explains how its steps rule out differences that are not damage, such as hint bits or a truncation by
 // VACUUM.
-func (r *run) confirmOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
+func (r *run) confirmPageOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
 	ours, err := r.readLocalPage(rel, block)
 	if err != nil {
 		return err
 	}
 	if !ours.isValid(block, r.result.Checksums) {
-		return r.confirmInvalid(ctx, rel, block)
+		return r.confirmPageInvalid(ctx, rel, block)
 	}
 	isOutdated := func() (bool, error) {
 		theirs, err := p.readPage(ctx, rel, block)
-		isEvidence := theirs.isValid(block, p.checksums) && r.isWritten(theirs.lsn())
+		isEvidence := theirs.isValid(block, p.checksums) && r.mustBeOnDisk(theirs.lsn())
 		return isEvidence && ours.lacksChangeOf(theirs), err
 	}
 	if outdated, err := isOutdated(); !outdated {

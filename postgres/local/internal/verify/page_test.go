@@ -10,10 +10,10 @@ import (
 func TestPlaceholderLSNsAreNoEvidence(t *testing.T) {
 	var r run
 	r.result.Horizon = 1 << 24
-	assert.False(t, r.isWritten(0))
-	assert.False(t, r.isWritten(1))
-	assert.True(t, r.isWritten(r.result.Horizon))
-	assert.False(t, r.isWritten(r.result.Horizon+1))
+	assert.False(t, r.mustBeOnDisk(0))
+	assert.False(t, r.mustBeOnDisk(1))
+	assert.True(t, r.mustBeOnDisk(r.result.Horizon))
+	assert.False(t, r.mustBeOnDisk(r.result.Horizon+1))
 }
 
 func BenchmarkChecksum(b *testing.B) {

@@ -38,8 +38,8 @@ type peer struct {
 	checksums bool
 }
 
-// skip records the first reason for which something was not verified. It ignores nil.
-func (r *run) skip(err error) {
+// recordSkipReason records the first reason for which something was not verified. It ignores nil.
+func (r *run) recordSkipReason(err error) {
 	if err != nil {
 		r.result.Incomplete = cmp.Or(r.result.Incomplete, err.Error())
 	}
@@ -49,7 +49,7 @@ func (r *run) skip(err error) {
 func (r *run) execute(ctx context.Context, work func(context.Context) error) postgres.Verification {
 	var err error
 	if r.local, err = r.connect(ctx, postgres.Source{Name: r.cfg.Name}, ""); err != nil {
-		r.skip(err)
+		r.recordSkipReason(err)
 		return r.result
 	}
 	defer pgsql.Close(r.local.conn)
@@ -57,14 +57,14 @@ func (r *run) execute(ctx context.Context, work func(context.Context) error) pos
 		var p peer
 		if p.session, err = r.connect(ctx, source, ""); err == nil {
 			defer pgsql.Close(p.conn)
-			p.checksums, err = p.holds(ctx, checksumsSQL)
+			p.checksums, err = p.evalCondition(ctx, checksumsSQL)
 		}
 		if err == nil {
 			r.peers = append(r.peers, p)
 		}
-		r.skip(err) // Checksums can be verified without the peer.
+		r.recordSkipReason(err) // Checksums can be verified without the peer.
 	}
-	r.skip(work(ctx))
+	r.recordSkipReason(work(ctx))
 	return r.result
 }
 
@@ -81,14 +81,14 @@ func (r *run) checkpoint(ctx context.Context) error {
 	return pgsql.Exec(ctx, r.local.conn, "SET statement_timeout = 0; CHECKPOINT")
 }
 
-// begin records the server's role, redo position and checksum setting at the start of the verification.
-func (r *run) begin(ctx context.Context) error {
-	supported, err := r.local.holds(ctx, "database_block_size = $1 AND blocks_per_segment = $2 FROM pg_control_init()",
+// recordInitialState records the server's role, redo position and checksum setting at the start of the verification.
+func (r *run) recordInitialState(ctx context.Context) error {
+	supported, err := r.local.evalCondition(ctx, "database_block_size = $1 AND blocks_per_segment = $2 FROM pg_control_init()",
 		pageSize, segmentPages)
 	if !supported {
 		return cmp.Or(err, errors.New("only the default block_size and segment_size are supported"))
 	}
-	if r.isStandby, err = r.local.holds(ctx, "pg_is_in_recovery()"); err != nil {
+	if r.isStandby, err = r.local.evalCondition(ctx, "pg_is_in_recovery()"); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(r.dir.Path)
@@ -98,9 +98,9 @@ func (r *run) begin(ctx context.Context) error {
 	return err
 }
 
-// checkUnchanged returns an error if the state that begin recorded no longer holds.
-func (r *run) checkUnchanged(ctx context.Context) error {
-	same, err := r.local.holds(ctx, "pg_is_in_recovery() = $1 AND ("+checksumsSQL+") = $2", r.isStandby, r.result.Checksums)
+// checkServerStateUnchanged returns an error if the state saved by recordInitialState no longer holds.
+func (r *run) checkServerStateUnchanged(ctx context.Context) error {
+	same, err := r.local.evalCondition(ctx, "pg_is_in_recovery() = $1 AND ("+checksumsSQL+") = $2", r.isStandby, r.result.Checksums)
 	if !same {
 		return cmp.Or(err, errors.New("the server's role or data_checksums changed during the verification"))
 	}
@@ -108,7 +108,7 @@ func (r *run) checkUnchanged(ctx context.Context) error {
 }
 
 func (r *run) verifyDatabases(ctx context.Context) error {
-	if err := r.begin(ctx); err != nil {
+	if err := r.recordInitialState(ctx); err != nil {
 		return err
 	}
 	databases, err := queryList[database](ctx, r.local, databasesSQL, allOIDs)
@@ -118,7 +118,7 @@ func (r *run) verifyDatabases(ctx context.Context) error {
 	shared := map[string]bool{} // Every database lists the shared catalogs.
 	for _, db := range databases {
 		relations, err := r.listRelations(ctx, db.OID, allOIDs)
-		r.skip(err)
+		r.recordSkipReason(err)
 		for _, rel := range relations {
 			if shared[rel.Path] {
 				continue
@@ -130,15 +130,15 @@ func (r *run) verifyDatabases(ctx context.Context) error {
 				return err
 			}
 			if len(r.result.Damage) == maxDamage {
-				return fmt.Errorf("stopped after %d damaged relations", maxDamage)
+				return fmt.Errorf("the verification stopped after %d damaged relations", maxDamage)
 			}
 		}
 	}
-	r.skip(r.verifyCommitLog(ctx))
+	r.recordSkipReason(r.verifyCommitLog(ctx))
 	for _, p := range r.peers {
-		r.skip(r.checkSameHistory(ctx, p))
+		r.recordSkipReason(r.checkSameHistory(ctx, p))
 	}
-	return r.checkUnchanged(ctx)
+	return r.checkServerStateUnchanged(ctx)
 }
 
 // verifyRelation adds the first defect of a relation to the result, unless the relation was dropped or rewritten meanwhile.
@@ -150,7 +150,7 @@ func (r *run) verifyRelation(ctx context.Context, rel relation) error {
 	if exists, err := r.isInCatalog(ctx, rel); !exists {
 		return err
 	}
-	if err := r.checkUnchanged(ctx); err != nil {
+	if err := r.checkServerStateUnchanged(ctx); err != nil {
 		return err
 	}
 	r.result.Damage = append(r.result.Damage, fmt.Sprintf("%s (%s): %s", rel.Name, rel.Path, found))

@@ -59,15 +59,15 @@ func (r *run) scanChunk(ctx context.Context, rel relation, first uint32) (pages 
 		if failures[i] != nil && p.conn.IsClosed() {
 			return 0, failures[i]
 		}
-		r.skip(failures[i])
+		r.recordSkipReason(failures[i])
 		count := len(theirs[i]) / lsnSize
 		pages = max(pages, count)
 		for n := range count {
 			lsn := parseLSN(theirs[i][n*lsnSize:])
-			if behind := n >= len(ours) || ours[n] < lsn; !behind || !r.isWritten(lsn) {
+			if behind := n >= len(ours) || ours[n] < lsn; !behind || !r.mustBeOnDisk(lsn) {
 				continue
 			}
-			if err := r.confirmOutdated(ctx, rel, first+uint32(n), p); err != nil {
+			if err := r.confirmPageOutdated(ctx, rel, first+uint32(n), p); err != nil {
 				return 0, err
 			}
 		}
@@ -75,8 +75,8 @@ func (r *run) scanChunk(ctx context.Context, rel relation, first uint32) (pages 
 	return pages, nil
 }
 
-// isWritten reports whether the local files must have the change that gave a page this LSN.
-func (r *run) isWritten(lsn wal.LSN) bool {
+// mustBeOnDisk reports whether the local files must have the change that gave a page this LSN.
+func (r *run) mustBeOnDisk(lsn wal.LSN) bool {
 	// The primary writes the pages of a new GiST index with this placeholder and logs them afterwards. It says nothing about
 	// their age, and a standby may have them only in shared buffers.
 	const gistBuildLSN = 1
@@ -102,7 +102,7 @@ func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([
 			p := (*page)(data)
 			block := first + uint32(len(lsns))
 			if !p.isValid(block, r.result.Checksums) || p.lsn() > r.walEnd {
-				if err := r.confirmInvalid(ctx, rel, block); err != nil {
+				if err := r.confirmPageInvalid(ctx, rel, block); err != nil {
 					return nil, err
 				}
 			}
@@ -114,7 +114,7 @@ func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([
 
 // open opens the local file of a block. Only the first segment must exist; for another, the file can be nil without an error.
 func (r *run) open(rel relation, block uint32) (f *os.File, offset int64, err error) {
-	path, offset := rel.locate(block)
+	path, offset := rel.locateBlock(block)
 	f, err = os.OpenFile(r.dir.Join(path), os.O_RDWR, 0) // as PostgreSQL does, even to read
 	if errors.Is(err, fs.ErrNotExist) && block >= segmentPages {
 		return nil, 0, nil

@@ -71,8 +71,8 @@ func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte,
 	return result.Rows[0][0], nil
 }
 
-// holds evaluates a boolean expression.
-func (s *session) holds(ctx context.Context, condition string, args ...any) (bool, error) {
+// evalCondition evaluates a boolean expression.
+func (s *session) evalCondition(ctx context.Context, condition string, args ...any) (bool, error) {
 	value, err := s.query(ctx, "SELECT "+condition, args...)
 	return string(value) == "\x01", err
 }
@@ -80,7 +80,7 @@ func (s *session) holds(ctx context.Context, condition string, args ...any) (boo
 // await waits until a boolean expression is true. what describes it for the error.
 func (s *session) await(ctx context.Context, timeout time.Duration, what, condition string, args ...any) error {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
-		if ok, err := s.holds(ctx, condition, args...); ok || err != nil {
+		if ok, err := s.evalCondition(ctx, condition, args...); ok || err != nil {
 			return err
 		}
 		if err := op.Sleep(ctx, pollInterval); err != nil {
@@ -115,13 +115,13 @@ const pageLSNsSQL = `SELECT string_agg(
 
 // readLSNs returns the concatenated LSNs of the chunk that begins at the given block.
 func (s *session) readLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
-	path, offset := rel.locate(block)
+	path, offset := rel.locateBlock(block)
 	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
 }
 
 // readPage reads a page from the server's files, bypassing its shared buffers.
 func (s *session) readPage(ctx context.Context, rel relation, block uint32) (*page, error) {
-	path, offset := rel.locate(block)
+	path, offset := rel.locateBlock(block)
 	data, err := s.query(ctx, "SELECT pg_read_binary_file($1, $2, $3, true)", path, offset, pageSize)
 	if len(data) < pageSize {
 		return new(page), err

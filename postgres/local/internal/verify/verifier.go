@@ -65,7 +65,7 @@ func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) p
 	case v.sem <- struct{}{}:
 		result, ok := op.RunCancellable(ctx, func() postgres.Verification {
 			defer func() { <-v.sem }()
-			r.skip(v.record(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
+			r.recordSkipReason(v.record(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
 			v.log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
 				"damaged_relations", len(r.result.Damage), "incomplete", r.result.Incomplete)
 			return r.result
