@@ -14,9 +14,9 @@ func toThirdPerson(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
-// whyDeferredTo explains the choice of a leader that recorded no event, from the decision of a member that deferred to
-// it. It returns "" if there is no such decision.
-func whyDeferredTo(next term, decisions []Decision) (why string) {
+// explainLeaderChoice explains the choice of a leader that recorded no event, from the decision of a member that
+// deferred to it. It returns "" if there is no such decision.
+func explainLeaderChoice(next term, decisions []Decision) (why string) {
 	for _, n := range decisions {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == reasonNotBest && n.Member != next.member && slices.Contains(words, next.member) {

@@ -41,7 +41,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 		incidents = append(incidents, Incident{Kind: IncidentEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
-	for _, a := range h.findAbsences() {
+	for _, a := range h.findMemberAbsences() {
 		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
 		incidents = append(incidents, a)
 	}
@@ -126,8 +126,8 @@ func (h *history) findDCSOutages() (all []Incident) {
 	return all
 }
 
-// findAbsences returns the intervals in which a member was absent. Overlapping reports about one member are merged.
-func (h *history) findAbsences() (all []Incident) {
+// findMemberAbsences returns the intervals in which a member was absent. Overlapping reports about one member are merged.
+func (h *history) findMemberAbsences() (all []Incident) {
 	for e := range h.eventsOfKind(MemberAbsent) {
 		i := len(all) - 1
 		for i >= 0 && all[i].Members[0] != e.Other {
@@ -171,8 +171,8 @@ func (h *history) findPauses() (all []Incident) {
 	return all
 }
 
-// describeObstacles returns a clause about pauses and DCS outages that caused or prolonged the outage.
-func (h *history) describeObstacles(o Outage, until time.Time) (text string) {
+// describePausesAndDCSOutages returns a clause about pauses and DCS outages that caused or prolonged the outage.
+func (h *history) describePausesAndDCSOutages(o Outage, until time.Time) (text string) {
 	for _, p := range h.pauseIncidents {
 		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= outageMargin {
 			text += "; the cluster was paused " + p.timeRange() + ", which disables automatic restart and failover"
@@ -193,9 +193,9 @@ func (r Incident) timeRange() string {
 	return "from " + formatTimeOfDay(r.From) + " to " + formatTimeOfDay(r.Until)
 }
 
-// splitNoticePhase splits the first phase of an outage, the time before the next leader acted, into pauses, DCS outages
+// splitDetectionPhase splits the first phase of an outage, the time before the next leader acted, into pauses, DCS outages
 // and the rest.
-func (h *history) splitNoticePhase(o Outage) []Phase {
+func (h *history) splitDetectionPhase(o Outage) []Phase {
 	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
 		return o.Phases
 	}

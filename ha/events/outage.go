@@ -15,16 +15,16 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.AtMost, o.Caveat = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
 		o.Loss = Loss{Text: "unknown until writes resume"}
 		o.Decisions = h.decisionsAround(o.Began, h.now)
-		o.Cause += h.describeObstacles(o, h.now)
+		o.Cause += h.describePausesAndDCSOutages(o, h.now)
 		return o
 	}
 	o.Ended, o.To = next.from.at, next.member
 	if o.Began.After(o.Ended) { // Both members accepted writes for a while.
 		o.Began = o.Ended
 	}
-	o.UnrecordedLeaders, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
+	o.UnrecordedLeaders, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveBeenLeader(last, *next)
 	o.Caveat = describeUnrecordedLeaders(o)
-	o.AtMost = o.AtMost || !next.from.isObserved() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumed(last, *next)
+	o.AtMost = o.AtMost || !next.from.isObserved() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumedWrites(last, *next)
 	o.Kind = h.classifyOutage(last, *next)
 	if e := next.startEvent; e != nil && o.Kind != KindRestart {
 		o.Why = toThirdPerson(e.Member, e.Detail)
@@ -48,16 +48,16 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	}
 	o.Decisions = h.decisionsAround(o.Began, o.Ended)
 	if next.startEvent == nil && o.Kind != KindRestart {
-		o.Why = whyDeferredTo(*next, o.Decisions)
+		o.Why = explainLeaderChoice(*next, o.Decisions)
 	}
 	if o.Cause != "" {
-		o.Cause += h.describeObstacles(o, o.Ended)
+		o.Cause += h.describePausesAndDCSOutages(o, o.Ended)
 	}
 	for e := range h.eventsSince(o.Ended, Operation) {
 		if e.Member == next.member {
 			if !e.At.Add(time.Duration(-e.Took)).After(o.Ended) {
 				o.Phases = clipPhasesToOutage(o, *e)
-				o.Phases = h.splitNoticePhase(o)
+				o.Phases = h.splitDetectionPhase(o)
 			}
 			break // later operations began after the outage
 		}
@@ -141,8 +141,9 @@ func (h *history) unrecordedLeaders(last, next term) int {
 	return max(n, 0)
 }
 
-// patroniMayHaveLed reports whether a Patroni member may have been the leader between two terms without being observed.
-func patroniMayHaveLed(last, next term) bool {
+// patroniMayHaveBeenLeader reports whether a Patroni member may have been the leader between two terms without being
+// observed.
+func patroniMayHaveBeenLeader(last, next term) bool {
 	least := maxObservedUncertainty
 	if next.firstEpoch == 0 { // A Patroni successor may itself have been the leader briefly before.
 		least = time.Second
@@ -161,9 +162,9 @@ func describeUnrecordedLeaders(o Outage) string {
 	return ""
 }
 
-// mayHaveResumed reports whether the last leader may have accepted writes again before the next term without a record
+// mayHaveResumedWrites reports whether the last leader may have accepted writes again before the next term without a record
 // of it: its agent hung, its server restarted and exited immediately, or its host failed before the event was written.
-func (h *history) mayHaveResumed(last, next term) bool {
+func (h *history) mayHaveResumedWrites(last, next term) bool {
 	starts := 0
 	if next.member == last.member {
 		starts = -1 // do not count the start that began the next term

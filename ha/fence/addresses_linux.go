@@ -79,7 +79,7 @@ func (g *guard) agentKeepsAddressesUntil() time.Duration {
 
 // removeAddresses removes the addresses from all interfaces.
 func removeAddresses(all []netip.Addr) error {
-	if !mayChangeAddresses() { // report this at startup, before the capability is needed
+	if !hasCapNetAdmin() { // report this at startup, before the capability is needed
 		return errors.New("the guard lacks CAP_NET_ADMIN and cannot remove virtual IP addresses if the agent dies")
 	}
 	dump, err := syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_UNSPEC)
@@ -100,7 +100,7 @@ func removeAddresses(all []netip.Addr) error {
 	return err
 }
 
-func mayChangeAddresses() bool {
+func hasCapNetAdmin() bool {
 	var have [2]unix.CapUserData
 	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &have[0])
 	return err == nil && have[0].Effective&(1<<unix.CAP_NET_ADMIN) != 0

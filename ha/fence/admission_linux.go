@@ -30,8 +30,8 @@ type admissionControl struct {
 	inLeadingSet bool // the port is in the set `leading`
 }
 
-// newAdmission recreates the table, which opens the port. No process of an earlier primary may remain.
-func newAdmission(port int) (*admissionControl, error) {
+// newAdmissionControl recreates the table, which opens the port. No process of an earlier primary may remain.
+func newAdmissionControl(port int) (*admissionControl, error) {
 	if port <= 0 || port > 65535 {
 		return nil, fmt.Errorf("cannot create firewall rules for the invalid PostgreSQL port %d", port)
 	}
@@ -162,7 +162,7 @@ func (a *admissionControl) drainResponses(buf []byte) {
 func parseNetlinkAck(b []byte) error {
 	const header = unix.SizeofNlMsghdr
 	if len(b) < header+4 || binary.NativeEndian.Uint16(b[4:]) != unix.NLMSG_ERROR {
-		return errors.New("the kernel's response is not an acknowledgement")
+		return errors.New("the kernel's netlink response is not an acknowledgement")
 	}
 	if code := int32(binary.NativeEndian.Uint32(b[header:])); code != 0 {
 		return syscall.Errno(-code)

@@ -273,7 +273,7 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 		g.mu.Lock()
 		delete(g.pendingReplies, id)
 		g.mu.Unlock()
-		return reply{}, fmt.Errorf("fence: %s: %w", r.Op, ctx.Err())
+		return reply{}, fmt.Errorf("fence: wait for the guard's response to the %s request: %w", r.Op, ctx.Err())
 	}
 }
 

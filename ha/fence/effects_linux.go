@@ -14,7 +14,7 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
-			sig, _ := signalOf(e.Mode)
+			sig, _ := signalForStopMode(e.Mode)
 			g.signalPostmaster(sig)
 		case fencerules.KillProcesses:
 			g.killServerProcesses(e.First)
@@ -53,8 +53,8 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 	}
 }
 
-// applyEffectsOrFail applies the effects that a call to the state machine has returned, and passes its error through.
-func (g *guard) applyEffectsOrFail(effects []fencerules.Effect, err error) error {
+// applyEffectsAndPassError applies the effects that a call to the state machine has returned, and passes its error through.
+func (g *guard) applyEffectsAndPassError(effects []fencerules.Effect, err error) error {
 	g.applyEffects(effects)
 	return err
 }

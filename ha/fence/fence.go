@@ -71,8 +71,8 @@ const (
 	EventGuardLost = guardapi.EventGuardLost
 )
 
-// signalOf returns the signal for a stop mode.
-func signalOf(m Mode) (syscall.Signal, bool) {
+// signalForStopMode returns the signal for a stop mode.
+func signalForStopMode(m Mode) (syscall.Signal, bool) {
 	switch m {
 	case ModeFast:
 		return syscall.SIGINT, true

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pollAfterWrites is like pollUntil for a condition that depends only on the files in dirs. While none of them is
+// pollOnFileWrites is like pollUntil for a condition that depends only on the files in dirs. While none of them is
 // written, it does not wake up. If the kernel cannot report writes, for example because the user has exhausted
 // fs.inotify.max_user_instances, it polls.
-func pollAfterWrites(ctx context.Context, dirs []string, interval time.Duration, cond func() bool) bool {
+func pollOnFileWrites(ctx context.Context, dirs []string, interval time.Duration, cond func() bool) bool {
 	writes, err := watchWrites(dirs)
 	if err != nil {
 		return pollUntil(ctx, interval, cond)

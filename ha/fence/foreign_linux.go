@@ -31,7 +31,7 @@ func (g *guard) adoptPostmaster(pid int) error {
 	}
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return fmt.Errorf("process %d: %w", pid, err)
+		return fmt.Errorf("open a pidfd for postmaster %d: %w", pid, err)
 	}
 	f := &adoptedPostmaster{pid: pid, pidfd: fd, executable: filepath.Base(executablePath(pid))}
 	g.adoptedPostmaster = f

@@ -24,7 +24,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	})
 	g := &guard{clock: dcs.Boottime(), rules: fencerules.New(1)}
 	now := g.clock.Now()
-	require.NoError(t, g.applyEffectsOrFail(g.rules.OpenEpoch(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
+	require.NoError(t, g.applyEffectsAndPassError(g.rules.OpenEpoch(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
 	g.rules.PostmasterStarted(server.Process.Pid, true, 1)
 	g.applyEffects(g.rules.Step(now, 1000))
 	f := g.freezer

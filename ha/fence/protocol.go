@@ -81,7 +81,7 @@ func parseRequest(b []byte) (request, error) {
 		return request{}, err
 	}
 	if r.ID == 0 {
-		return request{}, errors.New("request has no ID")
+		return request{}, errors.New("request to the guard has no ID")
 	}
 	switch r.Op {
 	case opHello:
@@ -90,11 +90,11 @@ func parseRequest(b []byte) (request, error) {
 		}
 	case opStart:
 		if r.Start == nil || r.Start.Path == "" {
-			return r, errors.New("start request has no path")
+			return r, errors.New("start request has no path to the postgres executable")
 		}
 	case opStop:
-		if _, ok := signalOf(r.Mode); !ok {
-			return r, fmt.Errorf("unknown stop mode %q", r.Mode)
+		if _, ok := signalForStopMode(r.Mode); !ok {
+			return r, fmt.Errorf("unknown PostgreSQL stop mode %q", r.Mode)
 		}
 	case opOpen, opExtend:
 		if err := validateTerm(r.Term); err != nil {
@@ -121,13 +121,13 @@ const maxDeadline = 200 * 365 * 24 * time.Hour
 func validateTerm(t *Term) error {
 	switch {
 	case t == nil || t.Epoch == 0:
-		return errors.New("term has no epoch")
+		return errors.New("the lease term has no epoch")
 	case t.Deadline < 0 || t.Deadline > maxDeadline:
-		return fmt.Errorf("invalid deadline %v: must be a time since boot", t.Deadline)
+		return fmt.Errorf("invalid lease deadline %v: must be a time since boot", t.Deadline)
 	case t.HeadStart < 0 || t.HeadStart > time.Hour:
-		return fmt.Errorf("invalid head start %v: must be between 0 and 1h", t.HeadStart)
+		return fmt.Errorf("invalid fencing head start %v: must be between 0 and 1h", t.HeadStart)
 	case t.TTL < 0 || t.TTL > lease.MaxTTL:
-		return fmt.Errorf("invalid ttl %v: must be above 0 and at most %v", t.TTL, lease.MaxTTL)
+		return fmt.Errorf("invalid lease ttl %v: must be above 0 and at most %v", t.TTL, lease.MaxTTL)
 	}
 	return nil
 }

@@ -123,7 +123,7 @@ func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred boo
 	case opExtend:
 		err = g.extendDeadline(*r.Term)
 	case opPromote:
-		err = g.applyEffectsOrFail(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
+		err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
 	case opLeave:
 		c.announcedDisconnect = true
 	case opShutdown:
@@ -147,12 +147,12 @@ func (g *guard) openEpoch(t Term) error {
 	if err := g.feedWatchdog(t); err != nil {
 		return err
 	}
-	return g.applyEffectsOrFail(g.rules.OpenEpoch(g.clock.Now(), t))
+	return g.applyEffectsAndPassError(g.rules.OpenEpoch(g.clock.Now(), t))
 }
 
 // extendDeadline moves the deadline of the open epoch.
 func (g *guard) extendDeadline(t Term) error {
-	if err := g.applyEffectsOrFail(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil || t.MemoOnly {
+	if err := g.applyEffectsAndPassError(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil || t.MemoOnly {
 		return err
 	}
 	return g.feedWatchdog(t)

@@ -146,7 +146,7 @@ func (g *guard) watchForPromotion() {
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
 		dirs := []string{dir, filepath.Join(dir, "global")} // the directories of postmaster.pid and pg_control
-		if pollAfterWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
+		if pollOnFileWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil && g.watchingForPromotion {
 					g.onBecamePrimary()

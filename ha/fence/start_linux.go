@@ -50,23 +50,23 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 			return 0, fmt.Errorf("remove standby.signal to start as primary: %w", err)
 		}
 	}
-	g.prepareMechanisms()
+	g.prepareFencingMechanisms()
 	g.previousPIDFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
 	if req.Primary {
-		if err := g.applyEffectsOrFail(g.rules.BeforePrimaryStart(g.clock.Now(), req.Epoch)); err != nil {
+		if err := g.applyEffectsAndPassError(g.rules.BeforePrimaryStart(g.clock.Now(), req.Epoch)); err != nil {
 			// The deadline may have passed while the disk or nft was slow.
 			return 0, err
 		}
 	}
 	pid, err := g.forkPostmaster(req)
 	if err != nil {
-		return 0, fmt.Errorf("start %s: %w", req.Path, err)
+		return 0, fmt.Errorf("start the postmaster %s: %w", req.Path, err)
 	}
 	return pid, nil
 }
 
-// prepareMechanisms sets up the cgroup and admission control for a new server. No earlier server process remains.
-func (g *guard) prepareMechanisms() {
+// prepareFencingMechanisms sets up the cgroup and admission control for a new server. No earlier server process remains.
+func (g *guard) prepareFencingMechanisms() {
 	if g.cgroup != nil && g.cgroup.killed {
 		g.cgroup.remove()
 		g.cgroup = nil
@@ -77,7 +77,7 @@ func (g *guard) prepareMechanisms() {
 		g.cgroup, g.problems.cgroup = c, errorText(err)
 	}
 	if port := g.options.AdmissionPort; port != 0 && (g.admission == nil || int(g.admission.port) != port) {
-		a, err := newAdmission(port)
+		a, err := newAdmissionControl(port)
 		g.admission, g.problems.admission = a, errorText(err)
 	}
 }

@@ -88,14 +88,14 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	}
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
 	if a.NewSystem {
-		if err := forgetPreviousSystem(step); err != nil {
+		if err := clearPreUpgradeWALState(step); err != nil {
 			return err
 		}
 	} else if n.config.SynchronousMode != "" {
 		// This node's eligibility was decided from the sync key, so the acquisition must fail if that key has changed.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := replication.VotesFromSyncKey(n.store.Sync)
-		if next := now.AfterTakeover(n.cfg.Name, n.cleanPredecessor()); !reflect.DeepEqual(next, now) {
+		if next := now.AfterTakeover(n.cfg.Name, n.cleanlyStoppedPredecessor()); !reflect.DeepEqual(next, now) {
 			step.Txn.Then = append(step.Txn.Then, replication.SyncKeyPutOp(next))
 		}
 	}
@@ -124,8 +124,8 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	return nil
 }
 
-// cleanPredecessor returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
-func (n *Node) cleanPredecessor() string {
+// cleanlyStoppedPredecessor returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
+func (n *Node) cleanlyStoppedPredecessor() string {
 	r, _, ok, _ := n.lease.Record()
 	metadata, known := n.lease.Metadata()
 	if !ok || !known || metadata.End.LSN == 0 ||
@@ -141,5 +141,5 @@ func (n *Node) switchoverPredecessor() string {
 	if metadata, _ := n.lease.Metadata(); metadata.Crashed || !n.store.Failover.Requested() {
 		return ""
 	}
-	return n.cleanPredecessor()
+	return n.cleanlyStoppedPredecessor()
 }

@@ -134,7 +134,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.CommitUpgrade:
 		return true, n.commitUpgrade(ctx, a.Record)
 	case policy.StartUpgradeJob:
-		n.upgrade.StartJob(ctx, a.Kind, n.checkpointLimit())
+		n.upgrade.StartJob(ctx, a.Kind, n.maxFinalCheckpoint())
 		return false, nil
 	case policy.CancelUpgradeJob:
 		n.upgrade.CancelJob()
@@ -146,7 +146,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		return false, nil
 	default:
-		n.settlePreparation(a)
+		n.consumeOrDiscardPreparation(a)
 		return false, n.startTask(ctx, v, a)
 	}
 }

@@ -110,9 +110,9 @@ func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy
 // guardSilenceLimit is how long the guard may fail to respond before that is reported. A busy machine can delay one response.
 const guardSilenceLimit = 5 * time.Second
 
-// reportSilentGuard reports a guard that does not respond. The standby under that guard keeps streaming, so the fault
+// reportUnresponsiveGuard reports a guard that does not respond. The standby under that guard keeps streaming, so the fault
 // would otherwise go unnoticed until the standby has to be promoted.
-func (b *decisionProblems) reportSilentGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
+func (b *decisionProblems) reportUnresponsiveGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
 	var found []problem.Problem
 	if guard.Err == nil {
 		b.guardFailingSince = 0

@@ -141,15 +141,15 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 		return n.lineage.RecordBootstrapAbandoned(preserved)
 	})
 	n.log.Error("bootstrap failed and was rolled back", "error", why, "remedy", remedyBootstrap)
-	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))
+	err = errors.Join(err, n.retryRemoveClusterKeys(ctx, epoch, nonce))
 	return errors.Join(why, err)
 }
 
 // errGuardReplaced means that the DCS keys of a failed bootstrap cannot be removed safely, so the attempts stop.
 var errGuardReplaced = errors.New("the guard was restarted and cannot prove that PostgreSQL has stopped")
 
-// awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
-func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
+// retryRemoveClusterKeys retries removeClusterKeys until it succeeds or is no longer permitted.
+func (n *Node) retryRemoveClusterKeys(ctx context.Context, epoch uint64, nonce string) error {
 	for ctx.Err() == nil {
 		err := n.inbox.RunInLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
 		switch {

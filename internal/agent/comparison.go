@@ -46,8 +46,8 @@ type comparisonState struct {
 	result    api.Comparison
 }
 
-// compareRegularly keeps a standby's comparison up to date until ctx is done.
-func (n *Node) compareRegularly(ctx context.Context) {
+// compareWithLeaderPeriodically keeps a standby's comparison up to date until ctx is done.
+func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
 	c := &n.comparison
 	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
 		interval := idleComparisonInterval
@@ -141,7 +141,7 @@ func (n *Node) localProfile(ctx context.Context) (postgres.Profile, error) {
 	if err != nil {
 		return profile, err
 	}
-	scripts, err := n.scripts.findBroken(ctx)
+	scripts, err := n.scripts.findUnexecutable(ctx)
 	profile.BrokenCommands = append(profile.BrokenCommands, scripts...)
 	return profile, err
 }

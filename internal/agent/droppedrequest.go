@@ -9,11 +9,13 @@ import (
 // droppedRequestRetention is how long a dropped request is reported, unless the operator makes another one.
 const droppedRequestRetention = 10 * time.Minute
 
-// reportDropped reports a request that was accepted and cannot be carried out. Its sender no longer waits for an
+// reportDroppedRequest reports a request that was accepted and cannot be carried out. Its sender no longer waits for an
 // answer, so it is shown as a problem of the member.
-func (w *requests) reportDropped(code problem.Code, cause string) {
+func (w *requests) reportDroppedRequest(code problem.Code, cause string) {
 	w.droppedAt = w.host.Now()
 	w.problems.Set(code, cause, "repeat the request if it is still needed")
 }
 
-func (w *requests) clearDropped() { w.problems.Clear(problem.RestartDropped, problem.ReinitDropped) }
+func (w *requests) clearDroppedRequest() {
+	w.problems.Clear(problem.RestartDropped, problem.ReinitDropped)
+}

@@ -21,8 +21,8 @@ const (
 	duplicateProblemRetention = time.Minute // the problem is cleared after this long without a write
 )
 
-// detectDuplicate checks whether another session has overwritten the member key that this node wrote.
-func (t *publisher) detectDuplicate(m cluster.Member, session string) {
+// detectDuplicateMember checks whether another session has overwritten the member key that this node wrote.
+func (t *publisher) detectDuplicateMember(m cluster.Member, session string) {
 	r, now := &t.duplicateMember, t.host.Now()
 	switch ownVersion, wrote := t.lastWriteByKey[cluster.MembersPrefix+t.self.Name]; {
 	case wrote && ownVersion.Session == session && m.Session != "" && m.Session != session && m.Key.Version != r.lastKeyVersion:

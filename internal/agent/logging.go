@@ -118,7 +118,7 @@ func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
 var taskMessages = map[policy.TaskKind]string{
 	policy.TaskInitdb:       "initialized data directory",
 	policy.TaskClone:        "cloned data directory",
-	policy.TaskRewind:       "data directory is ready to rejoin", // successMessage may replace this
+	policy.TaskRewind:       "data directory is ready to rejoin", // taskSuccessMessage may replace this
 	policy.TaskStartPrimary: "started PostgreSQL as primary",
 	policy.TaskStartReplica: "started PostgreSQL as standby",
 	policy.TaskPromote:      "promoted PostgreSQL",
@@ -134,9 +134,9 @@ const (
 	stepBaseBackup = "basebackup"
 )
 
-// successMessage returns the log message for a task that has succeeded, or "". A rewind may have run pg_rewind, taken
+// taskSuccessMessage returns the log message for a task that has succeeded, or "". A rewind may have run pg_rewind, taken
 // a base backup, or found nothing to do, so its message depends on the last step that it reported.
-func successMessage(t *task) string {
+func taskSuccessMessage(t *task) string {
 	if p := t.progress.Load(); p != nil && t.kind == policy.TaskRewind {
 		switch p.Method {
 		case stepPgRewind:
@@ -170,7 +170,7 @@ func (t *tasks) logTaskStart(started *task) {
 
 func (t *tasks) logTaskResult(ended *task, took time.Duration, err error) {
 	args := append(taskAttrs(ended), "duration", took.Round(time.Millisecond))
-	switch message := successMessage(ended); {
+	switch message := taskSuccessMessage(ended); {
 	case errors.Is(err, context.Canceled):
 		t.log.Info("task canceled", append(args, "error", err)...)
 	case err != nil:

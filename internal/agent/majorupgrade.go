@@ -18,9 +18,9 @@ import (
 // standbySignalTimeout limits the creation or removal of standby.signal.
 const standbySignalTimeout = 10 * time.Second
 
-// isOpenForMaintenance reports whether the data directory is that of the last leader's primary in a paused cluster.
+// isLastPrimaryOfPausedCluster reports whether the data directory is that of the last leader's primary in a paused cluster.
 // It then has no standby.signal, with which pg_upgrade fails.
-func (n *Node) isOpenForMaintenance() bool {
+func (n *Node) isLastPrimaryOfPausedCluster() bool {
 	record, _, valid, _ := n.lease.Record()
 	leader := n.store.Leader.Name // A Patroni member does not write the lease record.
 	isLastLeader := valid && record.Holder == n.cfg.Name && (leader == "" || leader == n.cfg.Name)
@@ -43,12 +43,12 @@ func (n *Node) hasPrimaryData() bool {
 // of a paused cluster. The guard writes the file once for each run of a primary, and the agent removes it only once. An
 // operator who creates it again wants a standby.
 func (n *Node) mustRemoveStandbySignal() bool {
-	alreadyRemoved := n.lineage.Maintenance.SignalRemovedFor == n.lastPrimaryRun()
-	return n.server.Control.SignalStandby && !alreadyRemoved && n.isOpenForMaintenance()
+	alreadyRemoved := n.lineage.Maintenance.SignalRemovedFor == n.lastPrimaryRunID()
+	return n.server.Control.SignalStandby && !alreadyRemoved && n.isLastPrimaryOfPausedCluster()
 }
 
-// lastPrimaryRun identifies the last occasion on which the guard wrote standby.signal.
-func (n *Node) lastPrimaryRun() string {
+// lastPrimaryRunID identifies the last occasion on which the guard wrote standby.signal.
+func (n *Node) lastPrimaryRunID() string {
 	return fmt.Sprintf("%s/%d/%d", n.guard.Nonce, n.guard.Epoch, n.guard.Postmaster.PID)
 }
 
@@ -80,11 +80,11 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 	}
 	// A directory of another database system is left alone. It may be the target of a running pg_upgrade.
 	isManaged := n.server.Control.SystemID == n.store.Initialize.SystemID
-	missing := !n.server.Control.SignalStandby && n.hasPrimaryData() && isManaged && !n.isOpenForMaintenance()
+	missing := !n.server.Control.SignalStandby && n.hasPrimaryData() && isManaged && !n.isLastPrimaryOfPausedCluster()
 	if !missing && !n.mustRemoveStandbySignal() {
 		return
 	}
-	run := n.lastPrimaryRun()
+	run := n.lastPrimaryRunID()
 	n.postgres.TryRunInBackground(ctx, "standby.signal", standbySignalTimeout, func(ctx context.Context) error {
 		if err := n.postgres.SetStandbySignal(ctx, missing); err != nil {
 			return err
@@ -113,17 +113,17 @@ func (n *Node) unconfirmedDataMajor() int {
 	return n.server.Control.CatalogMajor
 }
 
-// runsNewSystem reports whether the primary was upgraded and started manually within the epoch that metadata describes,
-// and the operator has confirmed that by deleting the initialize key.
-func (n *Node) runsNewSystem(metadata cluster.LeaseMetadata) bool {
+// runsManuallyUpgradedPrimary reports whether the primary was upgraded and started manually within the epoch that
+// metadata describes, and the operator has confirmed that by deleting the initialize key.
+func (n *Node) runsManuallyUpgradedPrimary(metadata cluster.LeaseMetadata) bool {
 	previous := metadata.Flushed.SystemID
 	differs := n.server.Data == postgres.DataReady && previous != "" && previous != n.server.Control.SystemID
 	return differs && n.server.RunsAsPrimary() && !n.store.Initialize.Present
 }
 
-// forgetPreviousSystem extends an acquisition so that it removes what the DCS holds about the WAL of the database
+// clearPreUpgradeWALState extends an acquisition so that it removes what the DCS holds about the WAL of the database
 // system before a major upgrade.
-func forgetPreviousSystem(step *lease.Step) error {
+func clearPreUpgradeWALState(step *lease.Step) error {
 	for _, key := range []string{cluster.KeyHistory, cluster.KeyStatus, cluster.KeySync} {
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(key))
 	}

@@ -235,7 +235,7 @@ func (n *Node) serve(ctx context.Context) error {
 	n.host.Go(func() { n.server.Run(runCtx) })
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
 	if n.deps.Postgres.Capabilities().Profile != nil {
-		n.host.Go(func() { n.compareRegularly(runCtx) })
+		n.host.Go(func() { n.compareWithLeaderPeriodically(runCtx) })
 	}
 	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)
 	err = n.loop(runCtx)
@@ -353,7 +353,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	isConfirmed := false
 	for n.store.ReadErr == nil {
 		needsConfirmation := isDestructive(d) && !isConfirmed
-		actsOnCache := n.store.FromCache && !isPassive(d)
+		actsOnCache := n.store.FromCache && !onlyRenewsOrWaits(d)
 		if !needsConfirmation && !actsOnCache {
 			break
 		}
@@ -366,11 +366,11 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	}
 	// After a decision that changes nothing, the next cycle may use the watch cache, unless a write fails in between. A
 	// rolling restart needs real reads, because it waits for member keys, which are not watched.
-	n.store.AllowCache(isPassive(d) && !n.store.RollingRestart.InProgress())
+	n.store.AllowCache(onlyRenewsOrWaits(d) && !n.store.RollingRestart.InProgress())
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)
-	n.report.decisionProblems.reportSilentGuard(n.problems, v.Now, n.guard)
+	n.report.decisionProblems.reportUnresponsiveGuard(n.problems, v.Now, n.guard)
 	record, _, _, _ := n.lease.Record()
 	reportUnmanagedPrimary(n.problems, v, rules, record)
 	ended := n.traceDecision(v, d)
@@ -410,9 +410,9 @@ func isDestructive(d policy.Decision) bool {
 	})
 }
 
-// isPassive reports whether a decision does nothing except possibly renew the lease. Such a decision may be based on
-// cached DCS data, because a renewal fails if the lease record has changed.
-func isPassive(d policy.Decision) bool {
+// onlyRenewsOrWaits reports whether a decision does nothing except possibly renew the lease. Such a decision may be
+// based on cached DCS data, because a renewal fails if the lease record has changed.
+func onlyRenewsOrWaits(d policy.Decision) bool {
 	return !d.RequestVotes && !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		r, renews := a.(policy.Renew)
 		return !renews || r.Announce.ID != ""
@@ -420,7 +420,7 @@ func isPassive(d policy.Decision) bool {
 }
 
 // isIdle reports whether a decision is that of a healthy member with nothing to do.
-func isIdle(d policy.Decision) bool { return d.Service.IsSteady() && isPassive(d) }
+func isIdle(d policy.Decision) bool { return d.Service.IsSteady() && onlyRenewsOrWaits(d) }
 
 // waitForEvent blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles int) bool {

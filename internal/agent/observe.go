@@ -44,7 +44,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	}
 	// The temporary servers of pg_upgrade do not respond at the usual address. They must not be adopted, because the
 	// guard would write standby.signal for them.
-	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isOpenForMaintenance()
+	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isLastPrimaryOfPausedCluster()
 	// A bootstrap from a backup runs temporary servers, which leave recovery before they are shut down. The guard must
 	// not adopt them as primaries.
 	bootstrapping := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskInitdb && !n.store.Initialize.Valid()
@@ -150,7 +150,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	n.store.Tracker.DiscardFormerScope(&n.store.Cluster, n.config.Dynamic)
 	n.lease.ApplySnapshot(snap, n.lineage.LocalBranch().Promotions)
 	me, _ := n.store.Member(n.cfg.Name)
-	n.publisher.detectDuplicate(me, n.lease.SessionID())
+	n.publisher.detectDuplicateMember(me, n.lease.SessionID())
 	if was := n.config.Remote; n.config.ApplyFromDCS() {
 		if now := n.config.Remote; now.Host != was.Host || now.Port != was.Port {
 			n.config.SetFallbackHost("")

@@ -15,17 +15,17 @@ const (
 	settleTimeout = 6 * time.Second
 )
 
-// plannedTracker follows a switchover, restart or upgrade, so that a health check can tell the interruption from a
+// plannedOperationTracker follows a switchover, restart or upgrade, so that a health check can tell the interruption from a
 // failure. No decision depends on it.
-type plannedTracker struct {
+type plannedOperationTracker struct {
 	operation api.PlannedOperation
 	until     time.Time
 	wasLeader bool // the member was the leader in the previous report
 }
 
 // update derives the planned operation from a new report, and stores it in that report.
-func (t *plannedTracker) update(r *api.Report) {
-	kind := plannedKind(r)
+func (t *plannedOperationTracker) update(r *api.Report) {
+	kind := plannedOperationKind(r)
 	inProgress := t.operation.Kind != "" && !t.operation.Settling
 	switch {
 	case kind != "" && !inProgress:
@@ -35,7 +35,7 @@ func (t *plannedTracker) update(r *api.Report) {
 			t.until = t.until.Add(2 * r.Cluster.Upgrade.PredictedOutage)
 		}
 	case kind == "" && inProgress:
-		if isInService(r) {
+		if isWritableOrReplicating(r) {
 			t.operation.Settling = true
 			t.until = r.LoopAt.Add(settleTimeout)
 		}
@@ -45,9 +45,9 @@ func (t *plannedTracker) update(r *api.Report) {
 	r.PlannedUntil = t.until
 }
 
-// plannedKind names the operation for which PostgreSQL is being stopped, or returns "". The preparation of a switchover or
-// restart is not a task and does not count, because it interrupts nothing.
-func plannedKind(r *api.Report) string {
+// plannedOperationKind names the operation for which PostgreSQL is being stopped, or returns "". The preparation of a
+// switchover or restart is not a task and does not count, because it interrupts nothing.
+func plannedOperationKind(r *api.Report) string {
 	switch reason := policy.Reason(r.Reason); {
 	case r.Cluster.InCutover():
 		return "upgrade"
@@ -62,7 +62,7 @@ func plannedKind(r *api.Report) string {
 	return ""
 }
 
-func isInService(r *api.Report) bool {
+func isWritableOrReplicating(r *api.Report) bool {
 	isUp := r.Task == "" && r.Server.Responding
 	hasRole := r.Writable || r.ReplicationState() != ""
 	return isUp && hasRole

@@ -11,7 +11,7 @@ import (
 )
 
 func TestPlannedOperationBecomesOverdue(t *testing.T) {
-	var tracker plannedTracker
+	var tracker plannedOperationTracker
 	r := &api.Report{LoopAt: time.Unix(1, 0), IsLeader: true}
 	kindAfter := func(d time.Duration) string {
 		r.LoopAt = r.LoopAt.Add(d)

@@ -58,7 +58,7 @@ func (m *probeMonitor) runRequested(ctx context.Context, probe probeFunc) []post
 		m.cancelRepeat()
 	}
 	if !m.host.Await(ctx, sched.NoTimeout, func() bool { return m.cancelRepeat == nil }) {
-		return untested(postgres.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
+		return untestedProbeResults(postgres.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
 	}
 	m.backoff = probeMinBackoff
 	return m.run(ctx, probe, false)
@@ -88,7 +88,7 @@ func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) 
 		return sched.RecoverPanic(func() error { results = probe(ctx, repeated); return nil })
 	})
 	if err != nil {
-		results = untested(postgres.ProbeUnknown, err.Error(), "report this defect of the controller")
+		results = untestedProbeResults(postgres.ProbeUnknown, err.Error(), "report this defect of the controller")
 	}
 	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
 		m.record(results, server)
@@ -110,7 +110,7 @@ func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServe
 	}
 	for _, old := range m.failed {
 		isObsolete := old.Kind == postgres.ProbeCommit && server != m.server
-		if !isObsolete && !isRetested(old, results) {
+		if !isObsolete && !supersedesProbeFailure(old, results) {
 			failed = append(failed, old)
 		}
 	}
@@ -120,10 +120,10 @@ func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServe
 	m.report.update(m.fillReport)
 }
 
-// isRetested reports whether results replace the earlier failure old. A probe is also missing from results if its
-// target no longer exists. A missing probe therefore clears the failure, unless it is the commit probe or the login
-// that it needs was not tested.
-func isRetested(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
+// supersedesProbeFailure reports whether results replace the earlier failure old. A probe is also missing from results
+// if its target no longer exists. A missing probe therefore clears the failure, unless it is the commit probe or the
+// login that it needs was not tested.
+func supersedesProbeFailure(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
 	isComplete := old.Kind != postgres.ProbeCommit
 	for _, r := range results {
 		if r.Kind == old.Kind && r.Target == old.Target {

@@ -33,7 +33,7 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		require.Zero(t, runs, "an idle member runs no probes")
 
 		request(returning(login))
-		repeat(returning(untested(postgres.ProbeUnknown, "", "")...))
+		repeat(returning(untestedProbeResults(postgres.ProbeUnknown, "", "")...))
 		require.Len(t, n.Report().FailedProbes, 1, "an inconclusive run clears nothing")
 
 		repeat(func(ctx context.Context, _ bool) []postgres.ProbeResult { <-ctx.Done(); return nil })

@@ -50,7 +50,7 @@ func otherMembers(r *api.Report) []cluster.Member {
 	return slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
 }
 
-func untested(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
+func untestedProbeResults(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
 	return []postgres.ProbeResult{{Kind: postgres.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
 }
 
@@ -59,9 +59,9 @@ func (n *Node) probePostgres(ctx context.Context, r *api.Report, options postgre
 	isRunning := r.Server.Responding || r.Writable
 	switch {
 	case prober == nil:
-		return untested(postgres.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
+		return untestedProbeResults(postgres.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
 	case !isRunning || r.Cluster.InCutover(): // pg_upgrade must find no new WAL and no other session.
-		return untested(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
+		return untestedProbeResults(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}
 	return prober.Probe(ctx, options)
 }
@@ -80,7 +80,7 @@ func replicationSources(r *api.Report, others []cluster.Member) (sources []postg
 func (n *Node) probeStateDir(ctx context.Context) postgres.ProbeResult {
 	var err error
 	n.host.Do(func() { err = n.stateDir.Save(ctx, "state-probe", []byte("\n")) })
-	return probeResult(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
+	return probeResultFromError(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
 }
 
 // probeGuard requests the guard's state. The loop of an idle standby does so only once in loop_wait.
@@ -90,7 +90,7 @@ func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) 
 			return
 		}
 		_, err := n.guard.Client.State(ctx)
-		results = append(results, probeResult(api.ProbeGuard, "", err, n.guard.SilenceRemedy()))
+		results = append(results, probeResultFromError(api.ProbeGuard, "", err, n.guard.SilenceRemedy()))
 	})
 	return results
 }
@@ -103,11 +103,11 @@ func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results
 		if poll.Err != nil {
 			failed = append(failed, members[i])
 		} else {
-			results = append(results, probeResult(api.ProbeAPI, poll.Member, nil, ""))
+			results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, nil, ""))
 		}
 	}
 	for _, poll := range n.Ask(ctx, failed) {
-		results = append(results, probeResult(api.ProbeAPI, poll.Member, poll.Err, remedy))
+		results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, poll.Err, remedy))
 	}
 	return results
 }
@@ -128,12 +128,12 @@ func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResul
 			Remedy: "run `pgregent check --timeout 30s`"}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(outcomes)) {
-		results = append(results, probeResult(api.ProbeDCSPeer, name, outcomes[name], remedy))
+		results = append(results, probeResultFromError(api.ProbeDCSPeer, name, outcomes[name], remedy))
 	}
 	return results
 }
 
-func probeResult(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+func probeResultFromError(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
 	if certificateRejectionReason(err) != "" {
 		remedy = "correct the certificate of " + target + ", or restore the CA file on this member (ca.crt in pki.dir, or cacert)"
 	}

@@ -111,7 +111,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 		metadata = cluster.LeaseMetadata{}
 	}
 	changed := metadata.Target != "" || metadata.End.LSN != 0 || metadata.Crashed
-	if n.runsNewSystem(metadata) {
+	if n.runsManuallyUpgradedPrimary(metadata) {
 		metadata, changed = cluster.LeaseMetadata{}, true
 	}
 	metadata.Target, metadata.End = "", wal.Position{}

@@ -34,7 +34,7 @@ type report struct {
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblems
-	planned          plannedTracker
+	planned          plannedOperationTracker
 }
 
 func newReport(env component.Env) *report {
@@ -86,7 +86,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.ReplaceForSource(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
 	n.problems.Set(problem.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
-	n.problems.Set(problem.LogBlocked, describeBlockedLog(n.log),
+	n.problems.Set(problem.LogBlocked, describeBlockedLogHandler(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant()
 	slots, archived := n.slots.Positions()
@@ -162,8 +162,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.report.Store(r)
 }
 
-// describeBlockedLog describes a blocked log handler, or returns "".
-func describeBlockedLog(log *slog.Logger) string {
+// describeBlockedLogHandler describes a blocked log handler, or returns "".
+func describeBlockedLogHandler(log *slog.Logger) string {
 	if !logqueue.Stalled(log) {
 		return ""
 	}

@@ -129,8 +129,8 @@ func (w *requests) setStartTimeout(timeout time.Duration) time.Duration {
 	return timeout
 }
 
-// markServerDown records that the requested restart applies to a server that is down.
-func (w *requests) markServerDown() {
+// markRestartOfStoppedServer records that the requested restart applies to a server that is down.
+func (w *requests) markRestartOfStoppedServer() {
 	if r := w.pendingRestart; r != nil {
 		r.inProgress, r.serverWasDown, r.requestedAt = true, true, w.host.Now()
 	}
@@ -160,11 +160,11 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 	case policy.RequestScheduled:
 		w.ScheduledRestart = nil
 		if !a.Unneeded {
-			w.reportDropped(problem.RestartDropped, "the scheduled restart was not carried out: "+a.Why)
+			w.reportDroppedRequest(problem.RestartDropped, "the scheduled restart was not carried out: "+a.Why)
 		}
 	case policy.RequestReinit:
 		w.PendingReinit = nil
-		w.reportDropped(problem.ReinitDropped, api.ReinitDroppedPrefix+a.Why)
+		w.reportDroppedRequest(problem.ReinitDropped, api.ReinitDroppedPrefix+a.Why)
 	}
 }
 
@@ -172,7 +172,7 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 // preparation, which has its own timeout, does not count.
 func (w *requests) expireRestart(d policy.Decision, preparing bool) {
 	if w.host.Now()-w.droppedAt > droppedRequestRetention {
-		w.clearDropped()
+		w.clearDroppedRequest()
 	}
 	r := w.pendingRestart
 	switch {
@@ -190,7 +190,7 @@ func (w *requests) expireRestart(d policy.Decision, preparing bool) {
 func (w *requests) setScheduledRestart(r *api.RestartRequest) (existed bool) {
 	existed, w.ScheduledRestart = w.ScheduledRestart != nil, nil
 	if r != nil {
-		w.clearDropped()
+		w.clearDroppedRequest()
 		w.ScheduledRestart = &scheduledRestart{RestartRequest: *r, postmasterStartedAt: w.server.PostmasterStart}
 	}
 	return existed
@@ -199,7 +199,7 @@ func (w *requests) setScheduledRestart(r *api.RestartRequest) (existed bool) {
 // setPendingReinit sets the pending reinitialization, or clears it if r is nil.
 func (w *requests) setPendingReinit(r *api.ReinitializeRequest) {
 	if w.PendingReinit = nil; r != nil {
-		w.clearDropped()
+		w.clearDroppedRequest()
 		w.PendingReinit = &pendingReinit{ReinitializeRequest: *r}
 	}
 }

@@ -28,7 +28,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	n.tracer.StartPhase(api.StepRewind)
 	expectedEnd := n.host.Date().Add(a.Estimate)
 	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
-		if a.Estimate > 0 && usesPlannedEnd(p) {
+		if a.Estimate > 0 && showsEstimatedWALEnd(p) {
 			p.EstimatedEnd = expectedEnd
 		}
 		t.progress.Store(&p)
@@ -53,10 +53,10 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	})
 }
 
-// usesPlannedEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That applies to
+// showsEstimatedWALEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That applies to
 // crash recovery and the scan of the WAL, which report no progress. A step that copies files is estimated from its own
 // rate.
-func usesPlannedEnd(p postgres.Progress) bool {
+func showsEstimatedWALEnd(p postgres.Progress) bool {
 	return p.EstimatedEnd.IsZero() && p.TotalBytes == 0 && p.Method != stepBaseBackup
 }
 

@@ -13,20 +13,20 @@ import (
 
 // StartRollingRestart calls ops.StartRollingRestart with the host's clock.
 func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
-	return ops.StartRollingRestart(ctx, withoutWakeup{n}, q, n.host.Date)
+	return ops.StartRollingRestart(ctx, nonWakingCluster{n}, q, n.host.Date)
 }
 
 // CancelRollingRestart calls ops.CancelRollingRestart.
 func (n *Node) CancelRollingRestart(ctx context.Context) (existed bool, err error) {
-	return ops.CancelRollingRestart(ctx, withoutWakeup{n})
+	return ops.CancelRollingRestart(ctx, nonWakingCluster{n})
 }
 
-// withoutWakeup is an ops.Cluster whose writes start no extra HA cycle. This member learns of them from the DCS, like the
-// other members that act on them.
-type withoutWakeup struct{ *Node }
+// nonWakingCluster is an ops.Cluster whose writes start no extra HA cycle. This member learns of them from the DCS,
+// like the other members that act on them.
+type nonWakingCluster struct{ *Node }
 
 // Commit implements ops.Cluster.
-func (w withoutWakeup) Commit(ctx context.Context, txn dcs.Txn) (err error) {
+func (w nonWakingCluster) Commit(ctx context.Context, txn dcs.Txn) (err error) {
 	w.host.Do(func() { _, err = w.store.Commit(ctx, txn) })
 	return err
 }

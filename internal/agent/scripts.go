@@ -133,8 +133,8 @@ func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// findBroken returns the scripts that cannot be executed.
-func (s *scripts) findBroken(ctx context.Context) (broken []postgres.BrokenCommand, _ error) {
+// findUnexecutable returns the scripts that cannot be executed.
+func (s *scripts) findUnexecutable(ctx context.Context) (broken []postgres.BrokenCommand, _ error) {
 	if s.Scripts == nil {
 		return nil, nil
 	}

@@ -158,7 +158,7 @@ func classifyStartError(ctx context.Context, err error) error {
 func (n *Node) startForRestart() error {
 	err := n.markRestartDue()
 	if err == nil {
-		n.requests.markServerDown()
+		n.requests.markRestartOfStoppedServer()
 	}
 	return err
 }

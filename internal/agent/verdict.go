@@ -60,30 +60,30 @@ func (m *verdictMonitor) reconcile(ctx context.Context) {
 	if !enabled || m.scheduled {
 		return
 	}
-	if m.host.Now() < m.dueAt && m.digest() == m.lastDigest {
+	if m.host.Now() < m.dueAt && m.dcsFingerprint() == m.lastDigest {
 		return
 	}
 	m.scheduled = true
 	m.host.Go(func() {
 		defer func() { m.scheduled = false }()
-		m.host.Await(ctx, m.scaled(verdictDelay), func() bool { return false })
+		m.host.Await(ctx, m.scaleByClusterSize(verdictDelay), func() bool { return false })
 		if ctx.Err() != nil {
 			return
 		}
-		m.lastDigest = m.digest()
+		m.lastDigest = m.dcsFingerprint()
 		snap := m.store.Snapshot
 		dcsErr := m.store.ReadErr
 		m.evaluate(ctx, snap, dcsErr, m.pollAllMembers(ctx, m.store.Cluster))
 	})
 }
 
-func (m *verdictMonitor) scaled(d time.Duration) time.Duration {
+func (m *verdictMonitor) scaleByClusterSize(d time.Duration) time.Duration {
 	return d * time.Duration(1+len(m.store.Members)/verdictMembersPerStep)
 }
 
-// digest summarizes the parts of the DCS whose change is likely to change the verdict. It omits WAL positions, which
-// change all the time. A change that it misses is noticed after verdictInterval.
-func (m *verdictMonitor) digest() string {
+// dcsFingerprint summarizes the parts of the DCS whose change is likely to change the verdict. It omits WAL positions,
+// which change all the time. A change that it misses is noticed after verdictInterval.
+func (m *verdictMonitor) dcsFingerprint() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(m.report.Load().Problems), len(m.report.Load().FailedProbes))
 	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters} {
@@ -110,7 +110,7 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr error, statuses []api.PollResult) health.Verdict {
 	observation := api.Observation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
-	call, cancel := m.host.Within(ctx, m.scaled(judgeTimeout))
+	call, cancel := m.host.Within(ctx, m.scaleByClusterSize(judgeTimeout))
 	defer cancel()
 	// The health rules run without the host's lock and with panics recovered, so that they cannot delay or prevent a
 	// lease renewal.
@@ -132,7 +132,7 @@ func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr
 	if isUrgent := verdict.Severity == health.SeverityCritical || len(m.unreachable) > 0; mayChange || isUrgent {
 		interval = verdictRetryInterval
 	}
-	m.dueAt = m.host.Now() + m.scaled(interval)
+	m.dueAt = m.host.Now() + m.scaleByClusterSize(interval)
 	return verdict
 }
 

@@ -53,7 +53,7 @@ func (n *Node) AppendWAL(ctx context.Context, q api.WALTransfer) error {
 }
 
 func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
-	if err := n.checkWALSender(q); err != nil {
+	if err := n.checkMayAcceptWALFrom(q); err != nil {
 		return err
 	}
 	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
@@ -61,7 +61,7 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One of them may have
 	// completed while this call waited for the lock, so the sender is checked again.
 	defer n.postgres.LockUntilCanceled(cancel)()
-	if err := n.checkWALSender(q); err != nil {
+	if err := n.checkMayAcceptWALFrom(q); err != nil {
 		return err
 	}
 	defer n.server.RequestRefresh()
@@ -72,10 +72,10 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	return nil
 }
 
-// checkWALSender accepts WAL from the leader while the local server is set up to stream from it. It also accepts WAL
+// checkMayAcceptWALFrom accepts WAL from the leader while the local server is set up to stream from it. It also accepts WAL
 // from a standby, during an election: both must have stopped streaming from the lease holder, and the lease must not
 // have been acquired or renewed since.
-func (n *Node) checkWALSender(q api.WALTransfer) error {
+func (n *Node) checkMayAcceptWALFrom(q api.WALTransfer) error {
 	isLeader := q.Scope == n.cfg.Scope && q.Leader != "" && q.Leader == n.store.Leader.Name
 	stamp := n.revocation.DisconnectedFrom
 	inElection := stamp != lease.Stamp{} && stamp == n.peers.CurrentStamp()

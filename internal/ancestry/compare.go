@@ -19,7 +19,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 	if !local.History.Known() || !remote.History.Known() || local.End.LSN == 0 || local.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
 	}
-	if missesRestore(local, remote.History) || local.End.Timeline <= local.History.Tip && missesRestore(remote, local.History) {
+	if lacksLatestRestore(local, remote.History) || local.End.Timeline <= local.History.Tip && lacksLatestRestore(remote, local.History) {
 		return RelationRestored, wal.Position{}
 	}
 	if _, on := local.History.Begin(local.End.Timeline); !on {
@@ -49,14 +49,14 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 	return RelationBehind, local.End
 }
 
-// missesRestore reports whether b does not descend from the latest restore in h: it predates the restore or has
+// lacksLatestRestore reports whether b does not descend from the latest restore in h: it predates the restore or has
 // diverged from it.
 //
 // Such a member is re-cloned even if its WAL ends before the restore target. If the history file says "1 ended at
 // 0/5000000, 2 ended at 0/3000000", PostgreSQL trusts the first entry. A primary then sends a lagging standby its
 // remaining WAL of timeline 1 past 0/3000000, which the restore undid, and pg_rewind rewinds a former primary of
 // timeline 1 only to 0/5000000.
-func missesRestore(b Branch, h wal.History) bool {
+func lacksLatestRestore(b Branch, h wal.History) bool {
 	r := h.Restored
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {
 		return false // Either h has no restore, or b's WAL has reached it and b's history is not known yet.

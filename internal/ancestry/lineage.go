@@ -59,14 +59,14 @@ func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) c
 	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
 		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
 	}
-	n.Discarded = discardedBy(n, append(slices.Clip(local.Promotions), p))
+	n.Discarded = discardedPromotionIDs(n, append(slices.Clip(local.Promotions), p))
 	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false
 	return n
 }
 
-// discardedBy returns the IDs of the latest promotions in n that are not in kept, the promotions in the leader's WAL.
-// The result is the new value of LeaseMetadata.Discarded.
-func discardedBy(n cluster.LeaseMetadata, kept []cluster.Promotion) (ids []string) {
+// discardedPromotionIDs returns the IDs of the latest promotions in n that are not in kept, the promotions in the
+// leader's WAL. The result is the new value of LeaseMetadata.Discarded.
+func discardedPromotionIDs(n cluster.LeaseMetadata, kept []cluster.Promotion) (ids []string) {
 	candidates := slices.Clone(n.Discarded)
 	for _, p := range Lineage(n) {
 		candidates = append(candidates, p.ID)

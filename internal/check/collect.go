@@ -101,7 +101,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	}
 	wg.Wait()
 	repeatFailedComparisons(querying, source.Client, facts.Members, state.Leader.Name)
-	noteLateOperations(ctx, source.Client, facts.Members, state.Leader.Name)
+	repollPlannedOperations(ctx, source.Client, facts.Members, state.Leader.Name)
 	facts.At = time.Now()
 	return facts
 }
@@ -139,7 +139,7 @@ func readDCS(ctx context.Context, read func(context.Context) (dcs.Snapshot, erro
 // fetchCachedSnapshot returns a known member's copy of the DCS, or nil. If that copy is stale, its member may be the only
 // one that is cut off, so a current copy from another member is preferred. Each of the two steps takes at most timeout.
 func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Duration) *rest.DCSSnapshot {
-	known := fetchBestCopy(ctx, source, source.MemberURLs, timeout)
+	known := fetchFreshestDCSCopy(ctx, source, source.MemberURLs, timeout)
 	if known == nil || !known.Stale {
 		return known
 	}
@@ -147,15 +147,15 @@ func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Durati
 	for _, m := range cluster.FromSnapshot(known.Snapshot()).Members {
 		urls = append(urls, m.APIURL)
 	}
-	if other := fetchBestCopy(ctx, source, urls, timeout); other != nil && !other.Stale {
+	if other := fetchFreshestDCSCopy(ctx, source, urls, timeout); other != nil && !other.Stale {
 		return other
 	}
 	return known
 }
 
-// fetchBestCopy asks the members concurrently for their copies of the DCS. It returns the first current copy, or else
-// the first stale one, or nil.
-func fetchBestCopy(ctx context.Context, source Source, urls []string, timeout time.Duration) *rest.DCSSnapshot {
+// fetchFreshestDCSCopy asks the members concurrently for their copies of the DCS. It returns the first current copy, or
+// else the first stale one, or nil.
+func fetchFreshestDCSCopy(ctx context.Context, source Source, urls []string, timeout time.Duration) *rest.DCSSnapshot {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	copies := make([]*rest.DCSSnapshot, len(urls))

@@ -74,9 +74,9 @@ func repeatFailedComparisons(ctx context.Context, client *rest.Client, members [
 
 // lacksComparisonWith reports whether the member's comparison has failed although both servers run and provide a profile.
 func (m Member) lacksComparisonWith(leader Member) bool {
-	hasFailed := m.Comparison != nil && m.Comparison.Error != ""
+	hasFailedProbe := m.Comparison != nil && m.Comparison.Error != ""
 	bothRun := m.Status.HasPosition && leader.Status.HasPosition
-	return hasFailed && bothRun && leader.Comparison != nil
+	return hasFailedProbe && bothRun && leader.Comparison != nil
 }
 
 // withComparison adds the result of the requested comparison to the problems in the member's status. Those can include the
@@ -97,9 +97,9 @@ func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
 	return problems
 }
 
-// checkCompared reports a comparison that failed. That is only a note during a planned operation, if the leader runs Patroni,
-// or if a server is down, which has a finding of its own.
-func (e *evaluation) checkCompared(m Member) {
+// checkComparisonFailure reports a comparison that failed. That is only a note during a planned operation, if the
+// leader runs Patroni, or if a server is down, which has a finding of its own.
+func (e *evaluation) checkComparisonFailure(m Member) {
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	if m.Err != nil || m.Comparison == nil || m.Comparison.Error == "" {
 		return

@@ -8,16 +8,16 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// checkConsumers reports the logical slots of a primary that do not advance although there is WAL to read.
-func (e *evaluation) checkConsumers(m Member) {
+// checkSlotConsumers reports the logical slots of a primary that do not advance although there is WAL to read.
+func (e *evaluation) checkSlotConsumers(m Member) {
 	for _, slot := range m.Diagnostics.Slots {
 		if slot.DelaySeconds > 0 && slot.WALStatus != "lost" { // checkSlots reports an invalidated slot.
-			e.checkConsumer(m, slot)
+			e.checkSlotConsumer(m, slot)
 		}
 	}
 }
 
-func (e *evaluation) checkConsumer(m Member, slot rest.SlotUsage) {
+func (e *evaluation) checkSlotConsumer(m Member, slot rest.SlotUsage) {
 	delay := time.Duration(slot.DelaySeconds * float64(time.Second))
 	cause := fmt.Sprintf("logical slot %q has not advanced for %v although there is WAL to read", slot.Name,
 		delay.Round(time.Second))

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// checkDifferences compares each member with the leader or, if that did not respond, with the first member that did.
+// checkMemberDifferences compares each member with the leader or, if that did not respond, with the first member that did.
 // A difference is harmless until a failover exposes it. Facts that either member did not report are not compared.
-func (e *evaluation) checkDifferences() {
+func (e *evaluation) checkMemberDifferences() {
 	reference, ok := e.respondingMember(e.clusterState.Leader.Name)
 	for _, m := range e.Members {
 		switch {

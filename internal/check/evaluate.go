@@ -49,19 +49,19 @@ func Evaluate(facts Facts, options Options) Result {
 	for _, m := range facts.Members {
 		result.Members = append(result.Members, m.Name)
 		e.checkMember(m)
-		e.checkVerification(m)
+		e.checkDataVerification(m)
 	}
 	if len(facts.Snapshot.Items) > 0 {
 		e.checkMissingMembers()
-		e.checkVoters()
+		e.checkDCSVoters()
 		e.checkPause()
 		e.checkDynamicConfig()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkPreferredSite()
 		e.checkSiteNames()
-		e.checkDifferences()
-		if !e.checkCutover() {
+		e.checkMemberDifferences()
+		if !e.checkUpgradeCutover() {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
 		}
 		if result.Failover != nil && !e.isDCSOutage() {
@@ -73,14 +73,14 @@ func Evaluate(facts Facts, options Options) Result {
 	}
 	e.excusePlannedOperations()
 	e.checkProbes()
-	e.checkArchived()
+	e.checkAnyWALArchived()
 
 	for _, f := range e.findings {
 		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
 			result.Findings = append(result.Findings, f)
 		}
 	}
-	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return rank(b.Severity) - rank(a.Severity) })
+	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return severityRank(b.Severity) - severityRank(a.Severity) })
 	if len(result.Findings) > 0 {
 		result.Verdict = result.Findings[0].Severity
 	}
@@ -160,8 +160,8 @@ func (e *evaluation) checkMissingMembers() {
 	}
 }
 
-// checkVoters reports an embedded DCS that has lost a vote, or that has none to spare.
-func (e *evaluation) checkVoters() {
+// checkDCSVoters reports an embedded DCS that has lost a vote, or that has none to spare.
+func (e *evaluation) checkDCSVoters() {
 	voters := forecast.Voters(e.Snapshot)
 	for _, name := range voters.Unreachable {
 		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`"
@@ -217,9 +217,10 @@ func (e *evaluation) checkSyncStandbys() {
 	}
 }
 
-// checkCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is one. The
-// finding remains only if the cutover is overdue, which is an outage like any other; see excusePlannedOperations.
-func (e *evaluation) checkCutover() bool {
+// checkUpgradeCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is
+// one. The finding remains only if the cutover is overdue, which is an outage like any other; see
+// excusePlannedOperations.
+func (e *evaluation) checkUpgradeCutover() bool {
 	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
 	if !ok || !e.clusterState.InCutover() {
 		return false
@@ -267,7 +268,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
 		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
-	case !failover.Possible && e.hasTooFewVoters(): // checkVoters has reported it.
+	case !failover.Possible && e.hasTooFewVoters(): // checkDCSVoters has reported it.
 	case !failover.Possible:
 		remedy := addReplica
 		if len(e.findings) > 0 {
@@ -285,7 +286,7 @@ func (e *evaluation) checkAvailability() *Failover {
 			cmp.Or(forecast.LinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
 	}
 	for _, name := range failover.HeldStandbys {
-		e.reportHeldStandby(name)
+		e.reportReplayDelayedStandby(name)
 	}
 	return failover
 }
@@ -297,8 +298,9 @@ func (e *evaluation) checkDynamicConfig() {
 	}
 }
 
-// reportHeldStandby reports a standby that looks like a spare synchronous standby, but would be none after a failover.
-func (e *evaluation) reportHeldStandby(name string) {
+// reportReplayDelayedStandby reports a standby that looks like a spare synchronous standby, but would be none after a
+// failover.
+func (e *evaluation) reportReplayDelayedStandby(name string) {
 	m, _ := e.clusterState.Member(name)
 	cause := "its WAL replay is paused"
 	if !m.ReplayPaused {

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// checkForeignMember reports a member whose certificate is from an unknown CA although this host accepts those of other
+// checkUnknownCA reports a member whose certificate is from an unknown CA although this host accepts those of other
 // members, and returns whether it did. The settings of this host are then not the likely cause.
-func (e *evaluation) checkForeignMember(m Member) bool {
+func (e *evaluation) checkUnknownCA(m Member) bool {
 	isTrusted := func(other Member) bool { return other.Err == nil && strings.HasPrefix(other.APIURL, "https:") }
 	if !errors.As(m.Err, new(x509.UnknownAuthorityError)) || !slices.ContainsFunc(e.Members, isTrusted) {
 		return false

@@ -53,7 +53,7 @@ func (e *evaluation) checkMember(m Member) {
 }
 
 func (e *evaluation) reportNoStatus(m Member) {
-	if e.checkForeignMember(m) {
+	if e.checkUnknownCA(m) {
 		return
 	}
 	if errors.Is(m.Err, rest.ErrNoStatus) {

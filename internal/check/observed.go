@@ -27,7 +27,7 @@ const observedTimeout = 2 * time.Second
 func Judge(ctx context.Context, client DiagnosticsClient, o api.Observation) health.Verdict {
 	options := DefaultOptions()
 	options.omitSurvival = true
-	return verdictOf(Evaluate(collectObserved(ctx, client, o), options))
+	return verdictOf(Evaluate(collectDiagnostics(ctx, client, o), options))
 }
 
 func verdictOf(r Result) health.Verdict {
@@ -39,8 +39,8 @@ func verdictOf(r Result) health.Verdict {
 	return v
 }
 
-// collectObserved completes an observation with the diagnostics of the members that responded.
-func collectObserved(ctx context.Context, client DiagnosticsClient, o api.Observation) Facts {
+// collectDiagnostics completes an observation with the diagnostics of the members that responded.
+func collectDiagnostics(ctx context.Context, client DiagnosticsClient, o api.Observation) Facts {
 	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
 	defer cancel()
 	facts := Facts{Cluster: o.Scope, At: o.At, Snapshot: o.Snapshot, DCSErr: o.DCSErr, Members: make([]Member, len(o.Statuses))}

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// noteLateOperations polls the members again, because the facts were not collected at one instant. leader is the one that the
-// DCS named at the beginning.
-func noteLateOperations(ctx context.Context, client *rest.Client, members []Member, leader string) {
+// repollPlannedOperations polls the members again, because the facts were not collected at one instant. leader is the
+// one that the DCS named at the beginning.
+func repollPlannedOperations(ctx context.Context, client *rest.Client, members []Member, leader string) {
 	later := make([]Member, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
@@ -20,13 +20,13 @@ func noteLateOperations(ctx context.Context, client *rest.Client, members []Memb
 		}
 	}
 	wg.Wait()
-	extendOperations(members, later, leader)
+	markOverlappingOperations(members, later, leader)
 }
 
-// extendOperations marks a planned operation as in progress if it overlapped the collection of the facts, although the first
-// status of its member does not say so. It may have begun after that status, or ended before it but after the DCS or another
-// member was read. The facts can show its symptoms in both cases.
-func extendOperations(members, later []Member, leader string) {
+// markOverlappingOperations marks a planned operation as in progress if it overlapped the collection of the facts,
+// although the first status of its member does not say so. It may have begun after that status, or ended before it but
+// after the DCS or another member was read. The facts can show its symptoms in both cases.
+func markOverlappingOperations(members, later []Member, leader string) {
 	primaryChanged := false
 	for i, m := range members {
 		isPrimary := later[i].agentStatus().Writable
@@ -44,12 +44,12 @@ func extendOperations(members, later []Member, leader string) {
 	}
 }
 
-// isInterrupted reports whether a planned operation has taken the member, or the leader, out of service.
-func (e *evaluation) isInterrupted(member string) bool {
-	return slices.ContainsFunc(e.Members, func(m Member) bool { return m.interrupts(member) })
+// isInPlannedOutage reports whether a planned operation has taken the member, or the leader, out of service.
+func (e *evaluation) isInPlannedOutage(member string) bool {
+	return slices.ContainsFunc(e.Members, func(m Member) bool { return m.plannedOperationInterrupts(member) })
 }
 
-func (m Member) interrupts(member string) bool {
+func (m Member) plannedOperationInterrupts(member string) bool {
 	op := m.agentStatus().Planned
 	inProgress := op.Kind != "" && !op.Settling
 	return inProgress && (op.OfLeader || m.Name == member)
@@ -67,7 +67,7 @@ func (e *evaluation) excusePlannedOperations() {
 		before := len(e.findings)
 		e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool {
 			isUnrelated := f.Code == codeFailoverImpossible && hasOtherObstacle
-			return m.isSymptom(f) && !isUnrelated
+			return m.isCausedByPlannedOperation(f) && !isUnrelated
 		})
 		if !op.Settling || len(e.findings) < before {
 			e.addFinding(OK, codePlannedOperation, m.Name,
@@ -84,7 +84,7 @@ func (e *evaluation) hasUnplannedObstacle() bool {
 	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
 		problem.NotStreaming, codeReplicaLagging, problem.DiskFull, problem.DiskFailed}
 	for _, f := range e.findings {
-		explains := func(m Member) bool { return m.agentStatus().Planned.Kind != "" && m.isSymptom(f) }
+		explains := func(m Member) bool { return m.agentStatus().Planned.Kind != "" && m.isCausedByPlannedOperation(f) }
 		if slices.Contains(losses, f.Code) && !slices.ContainsFunc(e.Members, explains) {
 			return true
 		}
@@ -100,18 +100,18 @@ func (e *evaluation) canBecomeCandidate(m Member) bool {
 	if m.Name == e.clusterState.Leader.Name || isExcluded {
 		return false
 	}
-	return m.agentStatus().Ineligible == "" || e.isInterrupted(m.Name)
+	return m.agentStatus().Ineligible == "" || e.isInPlannedOutage(m.Name)
 }
 
-// isSymptom reports whether the member's planned operation is expected to cause the finding.
-func (m Member) isSymptom(f Finding) bool {
+// isCausedByPlannedOperation reports whether the member's planned operation is expected to cause the finding.
+func (m Member) isCausedByPlannedOperation(f Finding) bool {
 	switch f.Code {
 	case problem.NoLeader, codeLeaderNotWritable, codeUpgradeCutover, codePostgresVersionDiffers:
-		return m.interrupts(f.Member)
+		return m.plannedOperationInterrupts(f.Member)
 	case codeDiagnosticsUnavailable: // Only the warning is about PostgreSQL.
-		return f.Severity == Warning && m.interrupts(f.Member)
+		return f.Severity == Warning && m.plannedOperationInterrupts(f.Member)
 	case codePostgresUnavailable:
-		return f.Member == m.Name && m.interrupts(m.Name)
+		return f.Member == m.Name && m.plannedOperationInterrupts(m.Name)
 	case problem.NotStreaming, codeReplicaLagging, problem.CommitsBlocked, codeRouteBroken:
 		return f.Member == m.Name || m.agentStatus().Planned.OfLeader
 	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problem.NoSyncStandby,

@@ -28,7 +28,7 @@ func TestExtendOperations(t *testing.T) {
 		{"ended after the DCS was read", "", poll(settling, true), true},
 		{"ended after the new leader was polled", "new", poll(settling, false), true},
 	} {
-		extendOperations(test.first, poll(settling, true), test.leader)
-		require.Equal(t, test.overlapped, test.first[0].interrupts("new"), test.name)
+		markOverlappingOperations(test.first, poll(settling, true), test.leader)
+		require.Equal(t, test.overlapped, test.first[0].plannedOperationInterrupts("new"), test.name)
 	}
 }

@@ -22,10 +22,10 @@ type probeGroup struct {
 func (e *evaluation) checkProbes() {
 	var groups []probeGroup
 	for _, m := range e.Members {
-		e.checkProbed(m)
-		e.checkCompared(m)
+		e.checkProbesRan(m)
+		e.checkComparisonFailure(m)
 		for _, r := range m.Probes.Results {
-			if r.Outcome == postgres.ProbePassed || e.isExplained(m, r) {
+			if r.Outcome == postgres.ProbePassed || e.isProbeFailureExplained(m, r) {
 				continue
 			}
 			target := r.Target
@@ -35,8 +35,8 @@ func (e *evaluation) checkProbes() {
 				i = len(groups)
 				groups = append(groups, probeGroup{ProbeResult: r})
 			}
-			groups[i].members = appendNew(groups[i].members, m.Name)
-			groups[i].targets = appendNew(groups[i].targets, target)
+			groups[i].members = appendUnique(groups[i].members, m.Name)
+			groups[i].targets = appendUnique(groups[i].targets, target)
 		}
 	}
 	for _, g := range groups {
@@ -44,15 +44,15 @@ func (e *evaluation) checkProbes() {
 	}
 }
 
-func appendNew(list []string, item string) []string {
+func appendUnique(list []string, item string) []string {
 	if item == "" || slices.Contains(list, item) {
 		return list
 	}
 	return append(list, item)
 }
 
-// checkProbed reports a member that did not run its probes.
-func (e *evaluation) checkProbed(m Member) {
+// checkProbesRan reports a member that did not run its probes.
+func (e *evaluation) checkProbesRan(m Member) {
 	const cause = "its commits, logins and connections were not tested: "
 	switch {
 	case m.ProbesErr == nil:
@@ -63,8 +63,8 @@ func (e *evaluation) checkProbed(m Member) {
 	}
 }
 
-// isExplained reports whether another finding already covers a probe that did not pass.
-func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
+// isProbeFailureExplained reports whether another finding already covers a probe that did not pass.
+func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) bool {
 	target, responds := e.respondingMember(r.Target)
 	switch r.Kind {
 	case api.ProbeState:
@@ -80,22 +80,22 @@ func (e *evaluation) isExplained(m Member, r postgres.ProbeResult) bool {
 		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
 	case postgres.ProbeReplication, postgres.ProbeRewind:
 		isDown := !responds || !target.Status.HasPosition || target.refusesSessions()
-		return isDown || e.isInterrupted(r.Target)
+		return isDown || e.isInPlannedOutage(r.Target)
 	case postgres.ProbeStart:
-		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInterrupted(m.Name) ||
-			m.hasFailed(postgres.ProbeConfigFiles, api.ProbeState)
+		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInPlannedOutage(m.Name) ||
+			m.hasFailedProbe(postgres.ProbeConfigFiles, api.ProbeState)
 	case postgres.ProbePermissions:
-		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInterrupted(m.Name)
+		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInPlannedOutage(m.Name)
 	case postgres.ProbeWritable:
-		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInterrupted(m.Name)
+		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
 	}
 	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
 	isKnownDown := hasAlarm && !m.Status.HasPosition
-	return e.isInterrupted(m.Name) || isKnownDown && !m.agentStatus().Writable
+	return e.isInPlannedOutage(m.Name) || isKnownDown && !m.agentStatus().Writable
 }
 
-// hasFailed reports whether one of the member's probes of these kinds has failed.
-func (m Member) hasFailed(kinds ...postgres.ProbeKind) bool {
+// hasFailedProbe reports whether one of the member's probes of these kinds has failed.
+func (m Member) hasFailedProbe(kinds ...postgres.ProbeKind) bool {
 	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
 		return r.Outcome == postgres.ProbeFailed && slices.Contains(kinds, r.Kind)
 	})
@@ -191,7 +191,7 @@ func (e *evaluation) reportProbes(g probeGroup) {
 		severity = Warning
 		code = codeReplicationFailed
 		attempt = "a replication connection to " + targets
-		e.dropSameRefusal(g)
+		e.dropDuplicatePasswordFindings(g)
 	case postgres.ProbeRewind:
 		severity = Warning
 		code = codeRewindImpossible
@@ -222,7 +222,7 @@ func (e *evaluation) reportProbes(g probeGroup) {
 	if g.Outcome == postgres.ProbeSkipped {
 		severity = OK
 	}
-	if i := slices.IndexFunc(e.findings, blocksCommits); i >= 0 && code == codeCommitFailed {
+	if i := slices.IndexFunc(e.findings, reportsBlockedCommits); i >= 0 && code == codeCommitFailed {
 		e.findings[i].Cause += "; " + oneLine(cause) // That finding has the more specific remedy.
 		return
 	}
@@ -231,12 +231,13 @@ func (e *evaluation) reportProbes(g probeGroup) {
 	}
 }
 
-func blocksCommits(f Finding) bool {
+func reportsBlockedCommits(f Finding) bool {
 	return slices.Contains([]problem.Code{problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.SyncStandbyNamesUnmet}, f.Code)
 }
 
-// dropSameRefusal removes the members' own reports of a rejected replication password, which a probe has just reproduced.
-func (e *evaluation) dropSameRefusal(g probeGroup) {
+// dropDuplicatePasswordFindings removes the members' own reports of a rejected replication password, which a probe has
+// just reproduced.
+func (e *evaluation) dropDuplicatePasswordFindings(g probeGroup) {
 	const invalidPassword = "28P01"
 	if g.SQLState != invalidPassword {
 		return
@@ -252,8 +253,8 @@ func (e *evaluation) dropSameRefusal(g probeGroup) {
 	})
 }
 
-// checkArchived notes a primary that is not known to have archived any WAL.
-func (e *evaluation) checkArchived() {
+// checkAnyWALArchived notes a primary that is not known to have archived any WAL.
+func (e *evaluation) checkAnyWALArchived() {
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	switch inspection := leader.Diagnostics.Inspection; {
 	case inspection == nil, leader.Probes.Member == "", leader.Status.InRecovery:

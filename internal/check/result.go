@@ -22,7 +22,7 @@ const (
 	Critical = health.SeverityCritical
 )
 
-func rank(s Severity) int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
+func severityRank(s Severity) int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
 
 // The results of a check. Package health documents them.
 type (

@@ -76,8 +76,8 @@ func (m *Member) verify(ctx context.Context, client *rest.Client, q rest.VerifyR
 	}
 }
 
-// checkVerification reports what a deep check could not establish. A member reports its damage itself, as a problem.
-func (e *evaluation) checkVerification(m Member) {
+// checkDataVerification reports what a deep check could not establish. A member reports its damage itself, as a problem.
+func (e *evaluation) checkDataVerification(m Member) {
 	if e.Verifications == nil || e.hasProblem(m, problem.DataDamaged) {
 		return
 	}

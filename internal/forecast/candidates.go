@@ -35,11 +35,11 @@ func (w *simulation) evaluateCandidates() map[string]candidate {
 	return all
 }
 
-// otherCandidates returns the eligible streaming standbys other than next, if WAL is being written. Their positions were
-// observed at different times and keep advancing, so any of them may win the election. So may a standby with the same
-// WAL as next while next has a replay backlog, because it can finish its replay first. A delay or pause of next's
-// replay creates such a backlog with the next commit.
-func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
+// alternativeSuccessors returns the eligible streaming standbys other than next, if WAL is being written. Their
+// positions were observed at different times and keep advancing, so any of them may win the election. So may a standby
+// with the same WAL as next while next has a replay backlog, because it can finish its replay first. A delay or pause
+// of next's replay creates such a backlog with the next commit.
+func (w *simulation) alternativeSuccessors(next *simMember) (others []*simMember) {
 	receivesWAL := func(s *simMember) bool { return s.Status.Pgregent != nil && s.Status.Pgregent.ReceiveRate > 0 }
 	underLoad := slices.ContainsFunc(w.survivors, receivesWAL)
 	for _, s := range w.survivors {
@@ -48,7 +48,7 @@ func (w *simulation) otherCandidates(next *simMember) (others []*simMember) {
 		}
 		mayReceiveMore := underLoad && s.Status.ReplicationState == cluster.ReplicationStreaming
 		mayReplayFirst := s.peer.End == next.peer.End && replayBacklog(next.PollResult) > 0
-		competes := mayReceiveMore || mayReplayFirst || w.holdsBackReplay(next.Member)
+		competes := mayReceiveMore || mayReplayFirst || w.isReplayDelayedOrPaused(next.Member)
 		if competes && evaluateCandidate(w.observerView(s), w.policyConfig, s.Member).Eligible {
 			others = append(others, s)
 		}
@@ -85,7 +85,7 @@ type eligibilityFix struct {
 // possibleFixes returns the fixes that an operator can make, least invasive first. Reinitialization is not among
 // them: a member whose WAL has diverged rewinds or clones by itself, and reports a problem if it cannot.
 func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
-	name, end, voter := s.Member, w.mostAdvancedEnd(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
+	name, end, voter := s.Member, w.mostAdvancedWALEnd(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
 		voter = "make it a synchronous standby (remove its nosync tag)"
 	}
@@ -120,8 +120,8 @@ func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
 	}...)
 }
 
-// mostAdvancedEnd returns the end of the WAL of the failed leader, or else of the most advanced member other than name.
-func (w *simulation) mostAdvancedEnd(name string) (best wal.Position) {
+// mostAdvancedWALEnd returns the end of the WAL of the failed leader, or else of the most advanced member other than name.
+func (w *simulation) mostAdvancedWALEnd(name string) (best wal.Position) {
 	for _, a := range w.statuses {
 		p := a.Peer(cluster.Member{})
 		if a.Err == nil && a.Member != name && (a.Member == w.beforeFailure.Leader.Name || best.Compare(p.End) < 0) {

@@ -31,21 +31,23 @@ func (w *simulation) recordBrokenLinks() {
 
 func newLink(a, b string) link { return link{min(a, b), max(a, b)} }
 
-// linked reports whether two machines can reach each other, provided that both remain.
-func (w *simulation) linked(a, b string) bool { return !slices.Contains(w.brokenLinks, newLink(a, b)) }
+// canReachEachOther reports whether two machines can reach each other, provided that both remain.
+func (w *simulation) canReachEachOther(a, b string) bool {
+	return !slices.Contains(w.brokenLinks, newLink(a, b))
+}
 
 // reachableFrom returns the remaining members that the named one can reach, including itself.
 func (w *simulation) reachableFrom(name string) []*simMember {
-	return slices.DeleteFunc(slices.Clone(w.survivors), func(s *simMember) bool { return !w.linked(name, s.Member) })
+	return slices.DeleteFunc(slices.Clone(w.survivors), func(s *simMember) bool { return !w.canReachEachOther(name, s.Member) })
 }
 
-// recordSplitVotes accounts for broken links in an embedded DCS that has enough voters left. A raft leader must itself
+// recordDCSPartition accounts for broken links in an embedded DCS that has enough voters left. A raft leader must itself
 // reach a majority, and a member can use the DCS through any voter of that majority.
-func (w *simulation) recordSplitVotes(voters cluster.DCSVoters) {
+func (w *simulation) recordDCSPartition(voters cluster.DCSVoters) {
 	remaining := slices.DeleteFunc(slices.Clone(voters.Names), func(name string) bool { return slices.Contains(w.lostVoters, name) })
 	var largest []string
 	for _, leader := range remaining {
-		group := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return !w.linked(leader, name) })
+		group := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return !w.canReachEachOther(leader, name) })
 		if len(group) > len(largest) {
 			largest = group
 		}
@@ -58,7 +60,7 @@ func (w *simulation) recordSplitVotes(voters cluster.DCSVoters) {
 		return
 	}
 	for _, s := range w.survivors {
-		if !slices.ContainsFunc(largest, func(voter string) bool { return w.linked(s.Member, voter) }) {
+		if !slices.ContainsFunc(largest, func(voter string) bool { return w.canReachEachOther(s.Member, voter) }) {
 			s.dcsFailureReason = s.Member + " is cut off from the majority of the embedded DCS"
 		}
 	}

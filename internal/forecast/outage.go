@@ -41,9 +41,9 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	}
 }
 
-// leaveExpiredEpoch simulates that the synchronous standbys disconnect from a holder whose lease has expired. They must
-// do so before its lease is acquired, so that it can acknowledge no more commits (rule R15).
-func (w *simulation) leaveExpiredEpoch(v *policy.View) {
+// disconnectFromExpiredHolder simulates that the synchronous standbys disconnect from a holder whose lease has expired.
+// They must do so before its lease is acquired, so that it can acknowledge no more commits (rule R15).
+func (w *simulation) disconnectFromExpiredHolder(v *policy.View) {
 	if v.Now < v.Lease.TTL || !policy.QuorumMustDisconnect(*v, w.policyConfig) {
 		return
 	}
@@ -157,9 +157,9 @@ func (w *simulation) describeMissingGrants() string {
 		len(l.Members)-len(missing), strings.Join(missing, ", "))
 }
 
-// patroniSurvivesOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of every
-// member.
-func (w *simulation) patroniSurvivesOutage() bool {
+// patroniLeaderSurvivesDCSOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of
+// every member.
+func (w *simulation) patroniLeaderSurvivesDCSOutage() bool {
 	for name := range w.beforeFailure.Failsafe.Members {
 		if !slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name }) {
 			return false

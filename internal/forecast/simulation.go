@@ -34,7 +34,7 @@ type simulation struct {
 	// dcsFailureReason explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
 	dcsFailureReason string
 
-	// The next fields describe an embedded DCS. See recordLostVotes.
+	// The next fields describe an embedded DCS. See recordLostDCSVoters.
 	lostVoters         []string
 	missingVotes       int    // how many more votes a majority needs
 	lostMajorityReason string // empty while there is a majority
@@ -79,7 +79,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
 	w.recordBrokenLinks()
-	w.recordLostVotes(Voters(snap))
+	w.recordLostDCSVoters(Voters(snap))
 	w.recordDCSFailures()
 	return w
 }
@@ -174,7 +174,7 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 // becomesLeader reports whether a member holds or acquires the lease at the given time.
 func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
 	if s.peer.Patroni && w.beforeFailure.Leader.Name == s.Member {
-		return !w.dcsDown || w.patroniSurvivesOutage()
+		return !w.dcsDown || w.patroniLeaderSurvivesDCSOutage()
 	}
 	if at >= w.policyConfig.Dynamic.TTL {
 		s.lease.Observe(w.snap, at)
@@ -225,7 +225,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
-		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 && w.linked(s.Member, m.Name) {
+		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 && w.canReachEachOther(s.Member, m.Name) {
 			p = w.survivors[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
 		}
@@ -234,7 +234,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		}
 	}
 	w.revokeLeaseEarly(s, &v)
-	w.leaveExpiredEpoch(&v)
+	w.disconnectFromExpiredHolder(&v)
 	return v
 }
 
@@ -255,7 +255,7 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 	for _, m := range b.Members {
 		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
 			votes := !o.peer.Patroni && o.failsafeStatus().GivesVotes() && o.grantRemaining(at) == 0
-			isReached := o.Member == m && w.linked(s.Member, m)
+			isReached := o.Member == m && w.canReachEachOther(s.Member, m)
 			return isReached && votes
 		}) {
 			s.lease.AddVotes(b.Version, m)
@@ -386,7 +386,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 			try(restoreMemberRemedy(name)+andResume, w.failedMembers, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
 		}
 	}
-	if missing := w.missingDataHolders(last.Holder); len(all) == 0 && len(missing) > 0 {
+	if missing := w.unreachableCommitHolders(last.Holder); len(all) == 0 && len(missing) > 0 {
 		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
 	}
 	if w.policyConfig.Dynamic.FailsafeMode {

@@ -42,10 +42,10 @@ func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...stri
 		f.DCSAssumption = "no witness is in the lost site"
 	}
 	if !f.CommitsSurvive {
-		f.CommitsAdvice = w.adviseOnCommits()
+		f.CommitsAdvice = w.remedyForLostCommits()
 	}
 	if hasService := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !hasService || f.DCSMajorityLost {
-		f.WritesAdvice = w.adviseOnWrites(f)
+		f.WritesAdvice = w.remedyForLostWrites(f)
 	}
 	return f, nil
 }
@@ -87,7 +87,7 @@ func (w *simulation) commitsSurvive() bool {
 	return w.commitsWaitForStandbys() && !leader.AsyncCommit && voters > c.Sync.Quorum
 }
 
-func (w *simulation) adviseOnCommits() string {
+func (w *simulation) remedyForLostCommits() string {
 	d := w.policyConfig.Dynamic
 	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
 	remote := d.SynchronousCrossSite == dynconfig.CrossSiteRemoteOnly || d.SynchronousCrossSite == dynconfig.CrossSitePreferRemote
@@ -104,7 +104,7 @@ func (w *simulation) adviseOnCommits() string {
 	return "set site on every member, and add or repair replicas in the remaining sites"
 }
 
-func (w *simulation) adviseOnWrites(f health.SiteForecast) string {
+func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
 	d := w.policyConfig.Dynamic
 	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
 	relaxed := d.SynchronousCrossSite.Relaxed()

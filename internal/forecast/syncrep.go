@@ -34,9 +34,9 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes
 }
 
-// missingDataHolders returns the sorted names of the members that may have the latest commits and are already
+// unreachableCommitHolders returns the sorted names of the members that may have the latest commits and are already
 // unreachable. These are the last lease holder and the members of the sync key.
-func (w *simulation) missingDataHolders(lastHolder string) []string {
+func (w *simulation) unreachableCommitHolders(lastHolder string) []string {
 	key := w.beforeFailure.Sync
 	names := append([]string{lastHolder, key.Leader}, key.Standbys...)
 	names = slices.DeleteFunc(names, func(name string) bool {
@@ -95,13 +95,13 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		state = state.AfterPromotion(leader, d.SynchronousNodeCount)
 		state.Acks = state.Acks.Without(wanted.Excluded)
 	}
-	held := w.missedStandbys(wanted)
+	held := w.standbysExcludedByReplay(wanted)
 	isNewLeader := leader != w.beforeFailure.Leader.Name
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{heldStandbys: held, blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
-		if w.refusesStandby(leader) {
+		if w.refusesStandbyConnection(leader) {
 			h.remedies = append(h.remedies, "repair the replication connections to "+leader+", which `pgregent check` reports")
 		}
 		for _, name := range held {
@@ -125,11 +125,11 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 			remedies: []string{remedyRestoreDCS}}
 	case isNewLeader && len(wanted.Active) == 0: // A new leader gives standbys one loop_wait to connect.
 		stall := commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
-		if w.losesStandby(wanted.Excluded) {
+		if w.losesSyncStandby(wanted.Excluded) {
 			// The new leader waits for the failed standby until its member key expires.
 			stall.minOutage = d.TTL + standbyReplacementTime
 		}
-		if w.refusesStandby(leader) { // The new leader waits the full timeout for a standby that cannot connect to it.
+		if w.refusesStandbyConnection(leader) { // The new leader waits the full timeout for a standby that cannot connect to it.
 			stall.duration = syncrep.FirstStandbyTimeout + standbyReplacementTime
 		}
 		return stall
@@ -141,8 +141,8 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	return commitStall{heldStandbys: held}
 }
 
-// losesStandby reports whether a failed member has a key that shows it as a possible synchronous standby.
-func (w *simulation) losesStandby(excluded syncrep.Names) bool {
+// losesSyncStandby reports whether a failed member has a key that shows it as a possible synchronous standby.
+func (w *simulation) losesSyncStandby(excluded syncrep.Names) bool {
 	return slices.ContainsFunc(w.beforeFailure.Members, func(m cluster.Member) bool {
 		_, survives := w.afterFailure.Member(m.Name)
 		allowed := !m.Tags.NoSync() && !excluded.Has(m.Name)
@@ -150,16 +150,17 @@ func (w *simulation) losesStandby(excluded syncrep.Names) bool {
 	})
 }
 
-// refusesStandby reports whether a possible synchronous standby has failed to open a replication connection to the leader.
-func (w *simulation) refusesStandby(leader string) bool {
-	return slices.ContainsFunc(w.possibleStandbys(leader), func(s *simMember) bool {
+// refusesStandbyConnection reports whether a possible synchronous standby has failed to open a replication connection
+// to the leader.
+func (w *simulation) refusesStandbyConnection(leader string) bool {
+	return slices.ContainsFunc(w.possibleSyncStandbys(leader), func(s *simMember) bool {
 		_, failed := s.Probes.FailedReplication(leader)
 		return failed
 	})
 }
 
-// holdsBackReplay reports whether a member's replay is delayed or paused.
-func (w *simulation) holdsBackReplay(name string) bool {
+// isReplayDelayedOrPaused reports whether a member's replay is delayed or paused.
+func (w *simulation) isReplayDelayedOrPaused(name string) bool {
 	m, _ := w.beforeFailure.Member(name)
 	return policy.HoldsBackReplay(m)
 }
@@ -169,25 +170,25 @@ func (w *simulation) holdsBackReplay(name string) bool {
 func (w *simulation) cannotFollow(s *simMember, leader string) bool {
 	staysConnected := leader == w.beforeFailure.Leader.Name && s.Status.ReplicationState == cluster.ReplicationStreaming
 	_, isRefused := s.Probes.FailedReplication(leader)
-	return !staysConnected && (isRefused || w.holdsBackReplay(s.Member))
+	return !staysConnected && (isRefused || w.isReplayDelayedOrPaused(s.Member))
 }
 
-// missedStandbys returns the standbys that could be synchronous if their replay were not delayed or paused. It returns
-// nil if there are enough others.
-func (w *simulation) missedStandbys(wanted syncrep.Target) (names []string) {
+// standbysExcludedByReplay returns the standbys that could be synchronous if their replay were not delayed or paused.
+// It returns nil if there are enough others.
+func (w *simulation) standbysExcludedByReplay(wanted syncrep.Target) (names []string) {
 	if len(wanted.Active) >= wanted.Count {
 		return nil
 	}
-	for _, s := range w.possibleStandbys(wanted.Leader) {
-		if w.cannotFollow(s, wanted.Leader) && w.holdsBackReplay(s.Member) && !wanted.Excluded.Has(s.Member) {
+	for _, s := range w.possibleSyncStandbys(wanted.Leader) {
+		if w.cannotFollow(s, wanted.Leader) && w.isReplayDelayedOrPaused(s.Member) && !wanted.Excluded.Has(s.Member) {
 			names = append(names, s.Member)
 		}
 	}
 	return names
 }
 
-// possibleStandbys returns the running members that may be synchronous standbys of the leader.
-func (w *simulation) possibleStandbys(leader string) (standbys []*simMember) {
+// possibleSyncStandbys returns the running members that may be synchronous standbys of the leader.
+func (w *simulation) possibleSyncStandbys(leader string) (standbys []*simMember) {
 	for _, s := range w.reachableFrom(leader) {
 		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
 			standbys = append(standbys, s)
@@ -210,7 +211,7 @@ func (w *simulation) syncTarget(leader string, mode dynconfig.CrossSiteMode) syn
 	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
-	for _, s := range w.possibleStandbys(leader) {
+	for _, s := range w.possibleSyncStandbys(leader) {
 		if !w.cannotFollow(s, leader) {
 			standbys = append(standbys, syncrep.Standby{Name: s.Member, Site: s.peer.Site})
 		}

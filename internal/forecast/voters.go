@@ -20,8 +20,8 @@ func Voters(snap dcs.Snapshot) cluster.DCSVoters {
 	return cluster.ParseDCSVoters(item.Value)
 }
 
-// recordLostVotes makes the DCS fail if it is embedded and the remaining machines are not a majority of its voters.
-func (w *simulation) recordLostVotes(voters cluster.DCSVoters) {
+// recordLostDCSVoters makes the DCS fail if it is embedded and the remaining machines are not a majority of its voters.
+func (w *simulation) recordLostDCSVoters(voters cluster.DCSVoters) {
 	for _, name := range voters.Names {
 		unresponsive := slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err != nil })
 		machineLost := unresponsive || slices.Contains(w.failedMembers, name)
@@ -37,7 +37,7 @@ func (w *simulation) recordLostVotes(voters cluster.DCSVoters) {
 		w.lostMajorityReason = fmt.Sprintf("the embedded DCS needs %d of its %s, and has %d without %s",
 			voters.Majority(), formatCount(len(voters.Names), "vote"), remaining, strings.Join(w.lostVoters, " and "))
 	} else if voters.Embedded() {
-		w.recordSplitVotes(voters)
+		w.recordDCSPartition(voters)
 	}
 }
 
@@ -71,13 +71,13 @@ func (w *simulation) lostMajorityRemedies() []string {
 	const repair = "repair the embedded etcd on "
 	var remedies []string
 	if len(offline) >= w.missingVotes {
-		remedies = append(remedies, restoreMemberRemedy(formatChoice(w.missingVotes, offline)))
+		remedies = append(remedies, restoreMemberRemedy(formatAnyOf(w.missingVotes, offline)))
 	}
 	if stillMissing := w.missingVotes - len(failedEtcd); stillMissing <= 0 {
-		remedies = append(remedies, repair+formatChoice(w.missingVotes, failedEtcd))
+		remedies = append(remedies, repair+formatAnyOf(w.missingVotes, failedEtcd))
 	} else if len(failedEtcd) > 0 {
 		remedies = append(remedies,
-			repair+strings.Join(failedEtcd, " and ")+", and "+restoreMemberRemedy(formatChoice(stillMissing, offline)))
+			repair+strings.Join(failedEtcd, " and ")+", and "+restoreMemberRemedy(formatAnyOf(stillMissing, offline)))
 	}
 	if len(w.survivors) > 0 {
 		remedies = append(remedies, remedyRecoverMajority)
@@ -85,8 +85,8 @@ func (w *simulation) lostMajorityRemedies() []string {
 	return remedies
 }
 
-// formatChoice returns a phrase for any count of the names, such as "1 of a, b" or "a and b".
-func formatChoice(count int, names []string) string {
+// formatAnyOf returns a phrase for any count of the names, such as "1 of a, b" or "a and b".
+func formatAnyOf(count int, names []string) string {
 	if count < len(names) {
 		return fmt.Sprintf("%d of %s", count, strings.Join(names, ", "))
 	}

@@ -65,14 +65,14 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	wait := w.predictCommitStall(next.Member)
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
-		if slices.ContainsFunc(w.survivors, restoreHangs) {
+		if slices.ContainsFunc(w.survivors, restoreCommandHangs) {
 			// Any survivor may win, or be the standby that commits wait for.
 			f.Outage += hungRestoreDelay
 		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadySlots(now, next.PollResult)
 		f.ReplayBacklog = replayBacklog(next.PollResult)
-		for _, s := range w.otherCandidates(next) {
+		for _, s := range w.alternativeSuccessors(next) {
 			f.OtherCandidates = append(f.OtherCandidates, s.Member)
 			f.ReplayBacklog = max(f.ReplayBacklog, replayBacklog(s.PollResult))
 			_, lacks := w.mayLoseCommits(s)
@@ -127,7 +127,7 @@ func replayBacklog(a api.PollResult) int64 {
 	return int64(s.Received - s.Replayed)
 }
 
-func restoreHangs(s *simMember) bool {
+func restoreCommandHangs(s *simMember) bool {
 	return api.FindProblem(problem.RestoreCommandHangs, s.PollResult).Code != ""
 }
 

@@ -85,8 +85,8 @@ func (l *Lease) ListSettled() bool {
 	return len(l.pendingRenewals) == 0 && (l.desiredList == nil || l.record.FailsafeList().Equal(*l.desiredList))
 }
 
-// nextList returns the list that the next renewal writes.
-func (l *Lease) nextList() FailsafeList {
+// nextFailsafeList returns the list that the next renewal writes.
+func (l *Lease) nextFailsafeList() FailsafeList {
 	if l.desiredList == nil {
 		return l.record.FailsafeList()
 	}
@@ -100,10 +100,10 @@ func (l *Lease) trackPendingRenewal(r Record) {
 	}
 }
 
-// possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. After a
-// renewal with an unknown outcome, a candidate may be collecting votes in either the old or the new list, so the holder
-// needs a quorum of grants in both (rule R12).
-func (l *Lease) possibleLists() (lists []FailsafeList, ttl time.Duration) {
+// possibleFailsafeLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl.
+// After a renewal with an unknown outcome, a candidate may be collecting votes in either the old or the new list, so
+// the holder needs a quorum of grants in both (rule R12).
+func (l *Lease) possibleFailsafeLists() (lists []FailsafeList, ttl time.Duration) {
 	lists, ttl = []FailsafeList{l.record.FailsafeList()}, time.Duration(l.record.TTL)
 	for _, s := range l.pendingRenewals {
 		lists, ttl = append(lists, s.List), min(ttl, s.TTL)
@@ -169,7 +169,7 @@ func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	if !l.knowsPendingRenewals() {
 		return nil, ErrNotRenewed
 	}
-	lists, least := l.possibleLists()
+	lists, least := l.possibleFailsafeLists()
 	if len(l.mayRunPatroni) > 0 || slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.Unanimous }) {
 		least = min(least, patroniMinTTL)
 	}
@@ -274,7 +274,7 @@ func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
 	if !l.epochOpen || !l.holdsRecord() || !isCurrentRound {
 		return 0
 	}
-	lists, ttl := l.possibleLists()
+	lists, ttl := l.possibleFailsafeLists()
 	if !r.HasQuorum() || !r.hasQuorumIn(lists) || r.countMissing(l.mayRunPatroni) > 0 {
 		return 0
 	}

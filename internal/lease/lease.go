@@ -201,7 +201,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	if meta != nil {
 		r.Metadata = meta
 	}
-	next := l.nextList()
+	next := l.nextFailsafeList()
 	if len(next.Members) == 0 {
 		next.Members = nil // matches the decoded form
 	}

@@ -27,11 +27,11 @@ const maxIncarnations = 16
 func (r Record) Stamp() Stamp { return Stamp{r.Epoch, r.Counter} }
 
 // Revision returns the record's revision.
-func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), digest(r.Nonce)} }
+func (r Record) Revision() Revision { return Revision{r.Incarnations, r.Stamp(), shortHash(r.Nonce)} }
 
 // IsBlank reports whether r is the revision of a record that no holder has written. A member without a copy of the record
 // reports such a revision. The zero Revision, which an agent reports before it has loaded its copy, is not blank.
-func (r Revision) IsBlank() bool { return r.Guard == digest("") }
+func (r Revision) IsBlank() bool { return r.Guard == shortHash("") }
 
 // IsRestored reports whether the record was written back from a member's copy, and no holder has renewed or acquired it
 // since. Another member may have a newer one.
@@ -39,13 +39,13 @@ func (r Record) IsRestored() bool { return r.Epoch != 0 && r.RestoredAt == r.Sta
 
 // WithNewIncarnation returns r as the beginning of an incarnation. It supersedes every write of the earlier ones.
 func (r Record) WithNewIncarnation() Record {
-	id := digest(r.Nonce + r.Session + r.Stamp().String()) // The nonce is random.
+	id := shortHash(r.Nonce + r.Session + r.Stamp().String()) // The nonce is random.
 	kept := r.Incarnations[max(len(r.Incarnations)-maxIncarnations+1, 0):]
 	r.Incarnations = append(slices.Clip(kept), id)
 	return r
 }
 
-func digest(s string) string {
+func shortHash(s string) string {
 	sum := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(sum[:6])
 }

@@ -147,8 +147,8 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 			"request's version (%v) is not newer", v.state.Closed, q.Stamp))
 	case left > 0 && v.state.Grant.Nonce != q.Nonce:
 		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
-	case v.whyImplausible(q.Stamp) != "":
-		return v.refusal(0, v.whyImplausible(q.Stamp))
+	case v.whyStampImplausible(q.Stamp) != "":
+		return v.refusal(0, v.whyStampImplausible(q.Stamp))
 	case q.Stamp.Epoch < v.state.Known.Epoch:
 		return v.refusal(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.state.Known))
 	}
@@ -157,8 +157,8 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 	return VoterResponse{Yes: true}
 }
 
-// whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
-func (v *Voter) whyImplausible(s Stamp) string {
+// whyStampImplausible returns why s exceeds maxEpochJump, or "" if it does not.
+func (v *Voter) whyStampImplausible(s Stamp) string {
 	known := max(v.state.Known.Epoch, v.state.Closed.Epoch)
 	if s.Epoch > known && s.Epoch-known > maxEpochJump {
 		return fmt.Sprintf("epoch %d is implausibly far ahead of the last epoch that this member has seen (%d)", s.Epoch, known)
@@ -206,8 +206,8 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case q.TTL <= 0 || forgottenGrantLeft > 0:
 		return v.refusal(max(forgottenGrantLeft, 0), "this member has started recently, and an earlier grant may not have expired")
-	case v.whyImplausible(q.Stamp) != "":
-		return v.refusal(0, v.whyImplausible(q.Stamp))
+	case v.whyStampImplausible(q.Stamp) != "":
+		return v.refusal(0, v.whyStampImplausible(q.Stamp))
 	case q.Stamp.Compare(v.state.Known) < 0:
 		return v.refusal(0, fmt.Sprintf("this member has seen a newer lease record (version %v)", v.state.Known))
 	}

@@ -25,157 +25,158 @@ func NewPostgres(h Host, c postgres.Controller) *Postgres {
 	return &Postgres{host: h, controller: c, caps: c.Capabilities()}
 }
 
-func unsupportedError(capability string) error {
+func missingCapabilityError(capability string) error {
 	return fmt.Errorf("%w: the PostgreSQL controller lacks the %s capability", errors.ErrUnsupported, capability)
 }
 
-// Paths is the method of postgres.Controller.
+// Paths returns the controller's paths. It does not block, so it does not yield.
 func (p *Postgres) Paths() postgres.Paths { return p.controller.Paths() }
 
-// Observe is the method of postgres.Controller.
+// Observe yields the host while it calls [postgres.Controller.Observe].
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.controller.Observe(ctx) })
 	return s
 }
 
-// ObserveCached is the method of postgres.Controller.
+// ObserveCached yields the host while it calls [postgres.Controller.ObserveCached].
 func (p *Postgres) ObserveCached(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.controller.ObserveCached(ctx) })
 	return s
 }
 
-// WALEnd is the method of postgres.Controller.
+// WALEnd yields the host while it calls [postgres.Controller.WALEnd].
 func (p *Postgres) WALEnd(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.controller.WALEnd(ctx) })
 }
 
-// Identify is the method of postgres.Controller.
+// Identify yields the host while it calls [postgres.Controller.Identify].
 func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.controller.Identify(ctx, from) })
 }
 
-// Configure is the method of postgres.Controller.
+// Configure yields the host while it calls [postgres.Controller.Configure].
 func (p *Postgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	return Call(p.host, func() (postgres.ConfigureResult, error) { return p.controller.Configure(ctx, s, role, up) })
 }
 
-// Command is the method of postgres.Controller.
+// Command yields the host while it calls [postgres.Controller.Command].
 func (p *Postgres) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
 	return Call(p.host, func() (postgres.Command, error) { return p.controller.Command(ctx, role) })
 }
 
-// WaitAccepting is the method of postgres.Controller.
+// WaitAccepting yields the host while it calls [postgres.Controller.WaitAccepting].
 func (p *Postgres) WaitAccepting(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.controller.WaitAccepting(ctx) })
 }
 
-// Reload is the method of postgres.Controller.
+// Reload yields the host while it calls [postgres.Controller.Reload].
 func (p *Postgres) Reload(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.controller.Reload(ctx) })
 }
 
-// Promote is the method of postgres.Controller.
+// Promote yields the host while it calls [postgres.Controller.Promote].
 func (p *Postgres) Promote(ctx context.Context, id string) error {
 	return CallErr(p.host, func() error { return p.controller.Promote(ctx, id) })
 }
 
-// Checkpoint is the method of postgres.Controller.
+// Checkpoint yields the host while it calls [postgres.Controller.Checkpoint].
 func (p *Postgres) Checkpoint(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.controller.Checkpoint(ctx) })
 }
 
-// Initdb is the method of postgres.Bootstrapper.
+// Initdb yields the host while it calls [postgres.Bootstrapper.Initdb].
 func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
 	if p.caps.Bootstrap == nil {
-		return unsupportedError("Bootstrap")
+		return missingCapabilityError("Bootstrap")
 	}
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.Initdb(ctx, progress) })
 }
 
-// PrepareCluster is the method of postgres.Bootstrapper.
+// PrepareCluster yields the host while it calls [postgres.Bootstrapper.PrepareCluster].
 func (p *Postgres) PrepareCluster(ctx context.Context) error {
 	if p.caps.Bootstrap == nil {
-		return unsupportedError("Bootstrap")
+		return missingCapabilityError("Bootstrap")
 	}
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.PrepareCluster(ctx) })
 }
 
-// AbandonCluster is the method of postgres.Bootstrapper.
+// AbandonCluster yields the host while it calls [postgres.Bootstrapper.AbandonCluster].
 func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
 	if p.caps.Bootstrap == nil {
-		return "", unsupportedError("Bootstrap")
+		return "", missingCapabilityError("Bootstrap")
 	}
 	return Call(p.host, func() (string, error) { return p.caps.Bootstrap.AbandonCluster(ctx) })
 }
 
-// CheckClone is the method of postgres.Cloner.
+// CheckClone yields the host while it calls [postgres.Cloner.CheckClone].
 func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
 	if p.caps.Clone == nil {
-		return unsupportedError("Clone")
+		return missingCapabilityError("Clone")
 	}
 	return CallErr(p.host, func() error { return p.caps.Clone.CheckClone(ctx, from) })
 }
 
-// Clone is the method of postgres.Cloner.
+// Clone yields the host while it calls [postgres.Cloner.Clone].
 func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Clone == nil {
-		return unsupportedError("Clone")
+		return missingCapabilityError("Clone")
 	}
 	return CallErr(p.host, func() error { return p.caps.Clone.Clone(ctx, from, progress) })
 }
 
-// PreserveDivergedWAL is the method of postgres.Rewinder.
+// PreserveDivergedWAL yields the host while it calls [postgres.Rewinder.PreserveDivergedWAL].
 func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	if p.caps.Rewind == nil {
-		return postgres.DivergedWAL{}, unsupportedError("Rewind")
+		return postgres.DivergedWAL{}, missingCapabilityError("Rewind")
 	}
 	return Call(p.host, func() (postgres.DivergedWAL, error) {
 		return p.caps.Rewind.PreserveDivergedWAL(ctx, fork, end)
 	})
 }
 
-// Rewind is the method of postgres.Rewinder.
+// Rewind yields the host while it calls [postgres.Rewinder.Rewind].
 func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Rewind == nil {
-		return unsupportedError("Rewind")
+		return missingCapabilityError("Rewind")
 	}
 	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from, progress) })
 }
 
-// SyncSlots is the method of postgres.SlotManager.
+// SyncSlots yields the host while it calls [postgres.SlotManager.SyncSlots].
 func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	if p.caps.Slots == nil {
-		return nil, unsupportedError("Slots")
+		return nil, missingCapabilityError("Slots")
 	}
 	return Call(p.host, func() ([]string, error) { return p.caps.Slots.SyncSlots(ctx, w) })
 }
 
-// CopySlots is the method of postgres.SlotManager.
+// CopySlots yields the host while it calls [postgres.SlotManager.CopySlots].
 func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	if p.caps.Slots == nil {
-		return unsupportedError("Slots")
+		return missingCapabilityError("Slots")
 	}
 	return CallErr(p.host, func() error { return p.caps.Slots.CopySlots(ctx, w, names) })
 }
 
-// SetSyncStandbys is the method of postgres.SyncReplicator.
+// SetSyncStandbys yields the host while it calls [postgres.SyncReplicator.SetSyncStandbys].
 func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	if p.caps.SyncReplication == nil {
-		return 0, unsupportedError("SyncReplication")
+		return 0, missingCapabilityError("SyncReplication")
 	}
 	return Call(p.host, func() (wal.LSN, error) { return p.caps.SyncReplication.SetSyncStandbys(ctx, names) })
 }
 
-// StopReceiving is the method of postgres.SyncReplicator.
+// StopReceiving yields the host while it calls [postgres.SyncReplicator.StopReceiving].
 func (p *Postgres) StopReceiving(ctx context.Context) error {
 	if p.caps.SyncReplication == nil {
-		return unsupportedError("SyncReplication")
+		return missingCapabilityError("SyncReplication")
 	}
 	return CallErr(p.host, func() error { return p.caps.SyncReplication.StopReceiving(ctx) })
 }
 
-// UnblockReplay is the method of postgres.SyncReplicator. It does nothing if that capability is missing.
+// UnblockReplay yields the host while it calls [postgres.SyncReplicator.UnblockReplay].
+// It does nothing if that capability is missing.
 func (p *Postgres) UnblockReplay(ctx context.Context) {
 	if p.caps.SyncReplication == nil {
 		return
@@ -183,15 +184,16 @@ func (p *Postgres) UnblockReplay(ctx context.Context) {
 	p.host.Call(func() { p.caps.SyncReplication.UnblockReplay(ctx) })
 }
 
-// Archive is the method of postgres.Archiver.
+// Archive yields the host while it calls [postgres.Archiver.Archive].
 func (p *Postgres) Archive(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
 	if p.caps.Archive == nil {
-		return nil, unsupportedError("Archive")
+		return nil, missingCapabilityError("Archive")
 	}
 	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, history) })
 }
 
-// WALEndFromTail is the method of postgres.WALTailReader. It calls WALEnd if that capability is missing.
+// WALEndFromTail yields the host while it calls [postgres.WALTailReader.WALEndFromTail].
+// It calls WALEnd if that capability is missing.
 func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	if p.caps.WALTail == nil {
 		return p.WALEnd(ctx)
@@ -199,31 +201,32 @@ func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
 }
 
-// Profile is the method of postgres.Profiler.
+// Profile yields the host while it calls [postgres.Profiler.Profile].
 func (p *Postgres) Profile(ctx context.Context) (postgres.Profile, error) {
 	if p.caps.Profile == nil {
-		return postgres.Profile{}, unsupportedError("Profile")
+		return postgres.Profile{}, missingCapabilityError("Profile")
 	}
 	return Call(p.host, func() (postgres.Profile, error) { return p.caps.Profile.Profile(ctx) })
 }
 
-// ReadWAL is the method of postgres.WALTransferer.
+// ReadWAL yields the host while it calls [postgres.WALTransferer.ReadWAL].
 func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error) {
 	if p.caps.TransferWAL == nil {
-		return nil, unsupportedError("TransferWAL")
+		return nil, missingCapabilityError("TransferWAL")
 	}
 	return Call(p.host, func() ([]byte, error) { return p.caps.TransferWAL.ReadWAL(ctx, from, to) })
 }
 
-// AppendWAL is the method of postgres.WALTransferer.
+// AppendWAL yields the host while it calls [postgres.WALTransferer.AppendWAL].
 func (p *Postgres) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) error {
 	if p.caps.TransferWAL == nil {
-		return unsupportedError("TransferWAL")
+		return missingCapabilityError("TransferWAL")
 	}
 	return CallErr(p.host, func() error { return p.caps.TransferWAL.AppendWAL(ctx, from, to, data) })
 }
 
-// FlushEnd is the method of postgres.WALInspector. It returns end.LSN if that capability is missing.
+// FlushEnd yields the host while it calls [postgres.WALInspector.FlushEnd].
+// It returns end.LSN if that capability is missing.
 func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	if p.caps.InspectWAL == nil {
 		return end.LSN, nil
@@ -231,15 +234,16 @@ func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, err
 	return Call(p.host, func() (wal.LSN, error) { return p.caps.InspectWAL.FlushEnd(ctx, end) })
 }
 
-// CheckWAL is the method of postgres.WALInspector.
+// CheckWAL yields the host while it calls [postgres.WALInspector.CheckWAL].
 func (p *Postgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
 	if p.caps.InspectWAL == nil {
-		return unsupportedError("InspectWAL")
+		return missingCapabilityError("InspectWAL")
 	}
 	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWAL(ctx, from, at) })
 }
 
-// ExpediteShutdown is the method of postgres.ShutdownExpediter. It does nothing if that capability is missing.
+// ExpediteShutdown yields the host while it calls [postgres.ShutdownExpediter.ExpediteShutdown].
+// It does nothing if that capability is missing.
 func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
 	if p.caps.Shutdown == nil {
 		return nil
@@ -251,10 +255,10 @@ func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown)
 // CanAwaitExit reports whether the controller has the WatchExits capability.
 func (p *Postgres) CanAwaitExit() bool { return p.caps.WatchExits != nil }
 
-// AwaitExit is the method of postgres.ExitWatcher.
+// AwaitExit yields the host while it calls [postgres.ExitWatcher.AwaitExit].
 func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 	if p.caps.WatchExits == nil {
-		return unsupportedError("WatchExits")
+		return missingCapabilityError("WatchExits")
 	}
 	return CallErr(p.host, func() error { return p.caps.WatchExits.AwaitExit(ctx, seen) })
 }
@@ -262,31 +266,32 @@ func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 // CanSetStandbySignal reports whether the controller has the StandbySignal capability.
 func (p *Postgres) CanSetStandbySignal() bool { return p.caps.StandbySignal != nil }
 
-// SetStandbySignal is the method of postgres.StandbySignaler.
+// SetStandbySignal yields the host while it calls [postgres.StandbySignaler.SetStandbySignal].
 func (p *Postgres) SetStandbySignal(ctx context.Context, present bool) error {
 	if p.caps.StandbySignal == nil {
-		return unsupportedError("StandbySignal")
+		return missingCapabilityError("StandbySignal")
 	}
 	return CallErr(p.host, func() error { return p.caps.StandbySignal.SetStandbySignal(ctx, present) })
 }
 
-// HotPages is the method of postgres.Prewarmer.
+// HotPages yields the host while it calls [postgres.Prewarmer.HotPages].
 func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
 	if p.caps.Prewarm == nil {
-		return nil, unsupportedError("Prewarm")
+		return nil, missingCapabilityError("Prewarm")
 	}
 	return Call(p.host, func() ([]byte, error) { return p.caps.Prewarm.HotPages(ctx) })
 }
 
-// LoadPages is the method of postgres.Prewarmer.
+// LoadPages yields the host while it calls [postgres.Prewarmer.LoadPages].
 func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
 	if p.caps.Prewarm == nil {
-		return postgres.Warmth{}, unsupportedError("Prewarm")
+		return postgres.Warmth{}, missingCapabilityError("Prewarm")
 	}
 	return Call(p.host, func() (postgres.Warmth, error) { return p.caps.Prewarm.LoadPages(ctx, hotPages, options) })
 }
 
-// CleanUpPrewarm is the method of postgres.Prewarmer. It does nothing if that capability is missing.
+// CleanUpPrewarm yields the host while it calls [postgres.Prewarmer.CleanUpPrewarm].
+// It does nothing if that capability is missing.
 func (p *Postgres) CleanUpPrewarm(ctx context.Context) error {
 	if p.caps.Prewarm == nil {
 		return nil

@@ -10,7 +10,7 @@ import (
 // callUpgrader calls f with the Upgrade capability, and yields meanwhile.
 func (p *Postgres) callUpgrader(f func(postgres.Upgrader) error) error {
 	if p.caps.Upgrade == nil {
-		return unsupportedError("Upgrade")
+		return missingCapabilityError("Upgrade")
 	}
 	return CallErr(p.host, func() error { return f(p.caps.Upgrade) })
 }

@@ -120,7 +120,7 @@ func (p *planner) run() {
 		// The quorum in the sync key already relies on this many standbys having every commit.
 		p.confirmedStandbys = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum)
 	}
-	for _, phase := range []func(){p.finishInterruptedChange, p.finishCountChange,
+	for _, phase := range []func(){p.finishInterruptedChange, p.finishAckCountChange,
 		p.removeInactiveStandbys, p.addActiveStandbys, p.adjustAckCount} {
 		if phase(); p.err != nil {
 			return
@@ -177,8 +177,8 @@ func (p *planner) finishAddingVoters() {
 	}
 }
 
-// finishCountChange completes an interrupted change of Acks.Count, which leaves the quorum larger than necessary.
-func (p *planner) finishCountChange() {
+// finishAckCountChange completes an interrupted change of Acks.Count, which leaves the quorum larger than necessary.
+func (p *planner) finishAckCountChange() {
 	all := len(p.Acks.Members)
 	switch margin := p.Votes.Quorum + min(p.Acks.Count, p.confirmedStandbys) - all; {
 	case margin > 0 && p.Acks.Count > p.Count:

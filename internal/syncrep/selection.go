@@ -27,7 +27,7 @@ type Placement struct {
 // Allows reports whether a member of the given site may be a synchronous standby.
 func (p Placement) Allows(site string) bool {
 	restricted := p.Mode == dynconfig.CrossSiteLocalOnly || p.Mode == dynconfig.CrossSiteRemoteOnly
-	return !restricted || !p.applies() || p.prefers(site)
+	return !restricted || !p.restrictsSites() || p.prefers(site)
 }
 
 // Excluded returns the members that must not be synchronous standbys because of their site.
@@ -55,7 +55,9 @@ func (p Placement) Select(standbys []Standby, count int, all bool) Names {
 	return NewNames(names...)
 }
 
-func (p Placement) applies() bool { return p.Mode != dynconfig.CrossSiteAny && p.LeaderSite != "" }
+func (p Placement) restrictsSites() bool {
+	return p.Mode != dynconfig.CrossSiteAny && p.LeaderSite != ""
+}
 
 // prefers reports whether the mode asks for members of the given site. It never asks for members without a site.
 func (p Placement) prefers(site string) bool {
@@ -73,12 +75,12 @@ func (p Placement) prefers(site string) bool {
 func (p Placement) IsFallback(s Standby) bool {
 	hasFallback := p.Mode == dynconfig.CrossSitePreferLocal || p.Mode == dynconfig.CrossSitePreferRemote
 	isPreferred := !s.Stalled && p.prefers(s.Site)
-	return hasFallback && p.applies() && !isPreferred
+	return hasFallback && p.restrictsSites() && !isPreferred
 }
 
 // order returns the allowed standbys in the order in which they are chosen.
 func (p Placement) order(standbys []Standby) []Standby {
-	if !p.applies() {
+	if !p.restrictsSites() {
 		return standbys
 	}
 	// In balanced mode, a round takes one standby from each remote site and then one from the leader's site.

@@ -94,7 +94,7 @@ func NextStep(s State, w Target) Step {
 	case w.Strict && len(w.Active) == 0:
 		return s.blockCommitsStep(w.Leader, w.Excluded)
 	case w.All:
-		return s.nextRequiringAll(w)
+		return s.nextStepWhenAllAck(w)
 	}
 	steps, err := Plan(s, w) // an error concerns only what follows the returned steps
 	if len(steps) == 0 && err != nil {
@@ -137,9 +137,9 @@ func (s State) blockCommitsStep(leader string, excluded Names) Step {
 	return Step{Kind: StepAcks, Acks: next}
 }
 
-// nextRequiringAll implements NextStep for the mode in which every synchronous standby acknowledges every commit, so
+// nextStepWhenAllAck implements NextStep for the mode in which every synchronous standby acknowledges every commit, so
 // that any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
-func (s State) nextRequiringAll(w Target) Step {
+func (s State) nextStepWhenAllAck(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
 		if !all || !keep.SubsetOf(s.Acks.Members) {

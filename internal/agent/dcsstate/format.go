@@ -17,7 +17,7 @@ import (
 // it is fenced at its deadline. Only failsafe grants can extend that, and members that have voted for a successor give
 // none.
 func checkFormat(snap dcs.Snapshot) error {
-	if _, err := storedRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
+	if _, err := parseLeaseRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
 		return err
 	}
 	if item, ok := snap.Item(cluster.KeyUpgrade); ok {

@@ -17,18 +17,18 @@ import (
 // configuration. Each member saves a copy of these keys. If its copy is newer than the DCS, it writes the copy back
 // before it uses anything that it has read (rule R16), so all other rules can assume that the DCS never goes backwards.
 
-func storedRecord(snap dcs.Snapshot) (lease.Record, error) {
+func parseLeaseRecord(snap dcs.Snapshot) (lease.Record, error) {
 	item, _ := snap.Item(lease.KeyLease)
 	return lease.ParseRecord(item.Value)
 }
 
 func replaceRecordTxn(snap dcs.Snapshot, record lease.Record) (dcs.Txn, error) {
 	value, err := record.Encode()
-	return dcs.Txn{If: []dcs.Cond{unchanged(snap, lease.KeyLease)}, Then: []dcs.Op{dcs.Put(lease.KeyLease, value)}}, err
+	return dcs.Txn{If: []dcs.Cond{keyUnchangedCond(snap, lease.KeyLease)}, Then: []dcs.Op{dcs.Put(lease.KeyLease, value)}}, err
 }
 
-// unchanged returns the condition that a key is as in snap.
-func unchanged(snap dcs.Snapshot, key string) dcs.Cond {
+// keyUnchangedCond returns the condition that a key is as in snap.
+func keyUnchangedCond(snap dcs.Snapshot, key string) dcs.Cond {
 	item, _ := snap.Item(key)
 	return dcs.Cond{Key: key, Version: item.Version}
 }
@@ -45,7 +45,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 	if hasRecord := t.Lease.Epoch != 0 && !t.Lease.Void; !hasRecord || t.isFromAnotherScope() {
 		return false
 	}
-	if record, err := storedRecord(snap); err == nil {
+	if record, err := parseLeaseRecord(snap); err == nil {
 		return t.Lease.Revision().Supersedes(record.Revision())
 	}
 	switch c := cluster.FromSnapshot(snap); {
@@ -63,11 +63,11 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 	record.RestoredAt = record.Stamp()
 	txn, err := replaceRecordTxn(snap, record)
 	ops := t.missingKeyOps(snap)
-	if stored, err := storedRecord(snap); err == nil {
+	if stored, err := parseLeaseRecord(snap); err == nil {
 		ops = append(ops, t.outdatedKeyOps(snap, stored)...)
 	}
 	for _, op := range ops {
-		txn.If = append(txn.If, unchanged(snap, op.Key))
+		txn.If = append(txn.If, keyUnchangedCond(snap, op.Key))
 		txn.Then = append(txn.Then, op)
 	}
 	return txn, err
@@ -79,16 +79,16 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 	for _, key := range trackedKeys {
 		isMissing := t.Keys[key] != "" && keyValue(snap, key) == ""
-		if isMissing && !t.isRequest(key) {
+		if isMissing && !t.isWithdrawableRequest(key) {
 			ops = append(ops, dcs.Put(key, []byte(t.Keys[key])))
 		}
 	}
 	return ops
 }
 
-// isRequest reports whether the saved value of key is a request that an operator can withdraw: a failover, or an
-// upgrade that is not committed yet.
-func (t *Tracker) isRequest(key string) bool {
+// isWithdrawableRequest reports whether the saved value of key is a request that an operator can withdraw: a failover,
+// or an upgrade that is not committed yet.
+func (t *Tracker) isWithdrawableRequest(key string) bool {
 	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.Snapshot()).Upgrade.Cancelable()
 }
 
@@ -99,7 +99,7 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 	c := cluster.FromSnapshot(snap)
 	for _, key := range trackedKeys {
 		switch known, found := t.Keys[key], keyValue(snap, key); {
-		case found == "", found == known, t.isRequest(key):
+		case found == "", found == known, t.isWithdrawableRequest(key):
 		case known != "":
 			ops = append(ops, dcs.Put(key, []byte(known)))
 		case key != cluster.KeyConfig: // Any configuration is better than none.
@@ -121,7 +121,7 @@ func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []
 		refusal := cluster.Failover{Refused: cause + "; repeat the request if it is still needed"}
 		ops = append(ops, dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(refusal)))
 	}
-	if c.Upgrade.Cancelable() && t.isRequest(cluster.KeyUpgrade) {
+	if c.Upgrade.Cancelable() && t.isWithdrawableRequest(cluster.KeyUpgrade) {
 		ops = append(ops, dcs.Put(cluster.KeyUpgrade, cluster.EncodeOperation(c.Upgrade.Fail(cause))))
 	}
 	if c.MemberRemoval.Present {

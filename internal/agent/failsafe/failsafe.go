@@ -168,7 +168,7 @@ func (f *Mode) UpdateFromDCS() {
 	if inEffect {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
-		f.forgetUnreachableStamp(r)
+		f.forgetStampAheadOfRecord(r)
 		f.recordLeader()
 	}
 	v.failsafeEnabled.Store(inEffect)
@@ -190,10 +190,10 @@ func (f *Mode) UpdateFromDCS() {
 	}
 }
 
-// forgetUnreachableStamp makes the voter forget a stamp that is ahead of the lease record. Such a stamp was forged, or
+// forgetStampAheadOfRecord makes the voter forget a stamp that is ahead of the lease record. Such a stamp was forged, or
 // dates from before a restore of the DCS, and the voter would keep refusing the real holder because of it. It is
 // forgotten only after a holder has written the record again, which makes any acquisition fail that relies on the vote.
-func (f *Mode) forgetUnreachableStamp(record lease.Record) {
+func (f *Mode) forgetStampAheadOfRecord(record lease.Record) {
 	newest := f.Voter().Snapshot().NewestStamp()
 	switch isUsable := record.Epoch != 0 && !record.IsRestored(); {
 	case !isUsable || newest.Compare(record.Stamp()) <= 0:
@@ -373,7 +373,7 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 		return
 	}
 	f.hadQuorum = true
-	f.recordResponses(r)
+	f.saveRoundState(r)
 	f.counters["failsafe_rounds_total"]++
 	if f.lease.HasNoDeadline() {
 		return
@@ -387,8 +387,8 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	f.onDeadlineExtended(f.host.Date().Add(deadline - f.host.Now()))
 }
 
-// recordResponses saves the state of a round for View.
-func (f *Mode) recordResponses(r *lease.GrantRound) {
+// saveRoundState saves the state of a round for View.
+func (f *Mode) saveRoundState(r *lease.GrantRound) {
 	f.grantedBy = r.GrantedMembers()
 	f.notGrantedBy = r.NotGrantedMembers()
 	f.grantsNeeded = len(f.grantedBy) + r.Shortfall()
@@ -399,7 +399,7 @@ func (f *Mode) endRound(r *lease.GrantRound) {
 		return
 	}
 	f.roundActive = false
-	f.recordResponses(r)
+	f.saveRoundState(r)
 	if !r.HasQuorum() {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++

@@ -41,9 +41,9 @@ func (f *Mode) recordLeader() {
 	maps.DeleteFunc(a.leaders, func(_ grantee, at time.Duration) bool { return now-at > retention })
 }
 
-// isStranger reports whether the holder of the outstanding grant is neither the leader nor a recent one. That is known
-// only once the DCS has been read after the grant, or has failed to respond.
-func (f *Mode) isStranger(g grantee) bool {
+// isGranteeUnknown reports whether the holder of the outstanding grant is neither the leader nor a recent one. That is
+// known only once the DCS has been read after the grant, or has failed to respond.
+func (f *Mode) isGranteeUnknown(g grantee) bool {
 	a := &f.audit
 	if _, wasLeader := a.leaders[g]; wasLeader {
 		a.stranger = grantee{}
@@ -74,7 +74,7 @@ func (f *Mode) ReportUnexpectedGrant() {
 		holder.nonce = ""
 	}
 	var faults []string
-	if f.isStranger(holder) {
+	if f.isGranteeUnknown(holder) {
 		faults = append(faults, "was not requested by the current leader or a recent one")
 	}
 	if remaining > f.requestFilter().state.Load().MaxTTL+ttlTolerance {

@@ -22,7 +22,7 @@ func TestGrantIsJudgedOnlyAfterTheNextRead(t *testing.T) {
 	f.store.ReadSentAt = f.host.Now() - time.Second
 	b := grantee{name: "b", nonce: "n"}
 
-	require.False(t, f.isStranger(b))
+	require.False(t, f.isGranteeUnknown(b))
 	f.store.ReadSentAt = f.host.Now()
-	require.True(t, f.isStranger(b))
+	require.True(t, f.isGranteeUnknown(b))
 }

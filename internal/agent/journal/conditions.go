@@ -23,8 +23,8 @@ const (
 	maxAbsentMembers   = 100              // some members never return
 )
 
-// recordConditions records the start and end of a pause, DCS outages, and absences of members.
-func (r *recorder) recordConditions(m Cycle) {
+// recordFailoverObstacles records the start and end of a pause, DCS outages, and absences of members.
+func (r *recorder) recordFailoverObstacles(m Cycle) {
 	now := m.wallTime.Round(time.Millisecond)
 	switch on := m.Dynamic.Pause; {
 	case on && r.pausedSince.IsZero():
@@ -39,7 +39,7 @@ func (r *recorder) recordConditions(m Cycle) {
 		r.PatroniLastSeenAt = now
 	}
 	if !m.Store.Failed {
-		r.recordMembers(m.Cluster.Members, now)
+		r.recordMemberPresence(m.Cluster.Members, now)
 	}
 }
 
@@ -69,8 +69,8 @@ func (r *recorder) endDCSOutage(at time.Time) {
 	r.dcsDownSince = time.Time{}
 }
 
-// recordMembers tracks which members are present and records those that return.
-func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
+// recordMemberPresence tracks which members are present and records those that return.
+func (r *recorder) recordMemberPresence(members []cluster.Member, now time.Time) {
 	if slices.EqualFunc(r.presentMembers, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
 		return
 	}

@@ -175,7 +175,7 @@ func (j *fileRing) EventsSince(from time.Time, newest int) events.Lines {
 		parts = append(parts, parseEntries(lines))
 	}
 	slices.Reverse(parts)
-	all := slices.DeleteFunc(markGaps(slices.Concat(parts...)), func(e logEntry) bool { return !wanted(e) })
+	all := slices.DeleteFunc(replaceCorruptWithGaps(slices.Concat(parts...)), func(e logEntry) bool { return !wanted(e) })
 	slices.SortStableFunc(all, func(a, b logEntry) int { return a.At.Compare(b.At) })
 	if newest > 0 {
 		all = all[max(0, len(all)-newest):]
@@ -196,9 +196,9 @@ func countEntries(all []logEntry, of func(logEntry) bool) (n int) {
 	return n
 }
 
-// markGaps replaces each run of corrupt entries with a gap event that spans the time between the intact entries around
-// it.
-func markGaps(all []logEntry) (out []logEntry) {
+// replaceCorruptWithGaps replaces each run of corrupt entries with a gap event that spans the time between the intact
+// entries around it.
+func replaceCorruptWithGaps(all []logEntry) (out []logEntry) {
 	last := time.Time{}
 	for i, one := range all {
 		switch {

@@ -88,7 +88,7 @@ func (m Cycle) wasFenceDue(at time.Duration) bool {
 // eventsForCycle returns the events of one HA cycle.
 func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	r.cycleEvents = nil
-	r.recordConditions(m)
+	r.recordFailoverObstacles(m)
 	r.pendingTransitions = append(r.pendingTransitions, m.writeTransitions...)
 	for len(r.pendingTransitions) > 0 {
 		c := r.pendingTransitions[0]
@@ -121,7 +121,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 		r.decisionCount, r.stopCause = 0, nil
 	}
 	for _, a := range m.Decision.Actions {
-		r.trackAction(m, a)
+		r.rememberActionDetails(m, a)
 	}
 	if !m.Dynamic.StandbyCluster && !m.Lease.Open {
 		r.recordOtherLeader(m)
@@ -129,7 +129,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	r.recordDecision(m)
 	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
 		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.Operation, Reason: op.Kind,
-			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: phasesOf(op)})
+			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: roundedPhases(op)})
 	}
 	return r.cycleEvents
 }
@@ -151,7 +151,7 @@ func roundSeconds(s events.Seconds) events.Seconds {
 	return events.Seconds(time.Duration(s).Round(time.Millisecond))
 }
 
-func phasesOf(op *api.Operation) []events.Phase {
+func roundedPhases(op *api.Operation) []events.Phase {
 	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxRecordedDecisions)])
 	for i := range phases {
 		phases[i].Took = roundSeconds(phases[i].Took)
@@ -238,8 +238,8 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 	r.emit(e)
 }
 
-// trackAction remembers the details of an action that later events need.
-func (r *recorder) trackAction(m Cycle, a policy.Action) {
+// rememberActionDetails remembers the details of an action that later events need.
+func (r *recorder) rememberActionDetails(m Cycle, a policy.Action) {
 	order := &events.Event{Reason: string(m.Decision.Reason), Detail: m.Decision.Detail}
 	switch a := a.(type) {
 	case policy.Acquire:
@@ -355,7 +355,7 @@ func (r *recorder) recordPromotions(m Cycle) {
 		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
 			r.LastHistoryEntryAt = at
 			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: events.Promoted,
-				Other: l.NewLeader, Timeline: timelineAfter(m, l)})
+				Other: l.NewLeader, Timeline: timelineStartedBy(m, l)})
 		}
 	}
 }
@@ -372,7 +372,7 @@ func promotedAt(m Cycle, e events.Event) time.Time {
 	}
 	last := lines[len(lines)-1]
 	at, err := time.Parse(time.RFC3339Nano, last.At)
-	if err != nil || last.NewLeader != e.Other || timelineAfter(m, last) != e.Timeline {
+	if err != nil || last.NewLeader != e.Other || timelineStartedBy(m, last) != e.Timeline {
 		return time.Time{}
 	}
 	return at
@@ -391,9 +391,9 @@ func (r *recorder) recordDecision(m Cycle) {
 	r.lastReason = d.Reason
 }
 
-// timelineAfter returns the timeline that began with an entry of the history key. The entry does not name it, and a
+// timelineStartedBy returns the timeline that began with an entry of the history key. The entry does not name it, and a
 // promotion can skip numbers.
-func timelineAfter(m Cycle, ended cluster.HistoryEntry) wal.Timeline {
+func timelineStartedBy(m Cycle, ended cluster.HistoryEntry) wal.Timeline {
 	for _, p := range ancestry.Lineage(m.Lease.Metadata) {
 		if p.LSN == ended.LSN && p.Timeline > ended.Timeline {
 			return p.Timeline

@@ -62,9 +62,9 @@ func TestDCSOutageExcludesStall(t *testing.T) {
 			for _, second := range c.failedAt {
 				m := cycleAt(second)
 				m.Store.Failed = true
-				r.recordConditions(m)
+				r.recordFailoverObstacles(m)
 			}
-			r.recordConditions(cycleAt(c.succeededAt))
+			r.recordFailoverObstacles(cycleAt(c.succeededAt))
 			var got [][2]int64
 			for _, e := range r.cycleEvents {
 				got = append(got, [2]int64{e.Since.Unix(), e.At.Unix()})

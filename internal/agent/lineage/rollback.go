@@ -166,7 +166,7 @@ func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 		r.lineage.markAheadOfPrimary(timeline)
 		r.problems.SetFromExplanation(problem.AheadOfPrimary, d.Detail)
 		r.problems.Clear(problem.WALRolledBack)
-	case keepsProblems(d.Reason):
+	case skippedWALCheck(d.Reason):
 	default:
 		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
@@ -178,9 +178,9 @@ func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 	}
 }
 
-// keepsProblems reports whether a decision was made without a check of the WAL. Clearing the problems then would make them
-// disappear and return while their cause persists.
-func keepsProblems(reason policy.Reason) bool {
+// skippedWALCheck reports whether a decision was made without a check of the WAL. Clearing the problems then would make
+// them disappear and return while their cause persists.
+func skippedWALCheck(reason policy.Reason) bool {
 	switch reason {
 	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
 		return true

@@ -220,7 +220,7 @@ func (p *Poller) CurrentStamp() lease.Stamp {
 		return stamp
 	}
 	for _, a := range p.responses {
-		if p.compareRecord(a) == policy.RecordRenewed && a.status.Pgregent.LeaseRevision.Stamp.Compare(stamp) > 0 {
+		if p.compareLeaseRecord(a) == policy.RecordRenewed && a.status.Pgregent.LeaseRevision.Stamp.Compare(stamp) > 0 {
 			stamp = a.status.Pgregent.LeaseRevision.Stamp
 		}
 	}
@@ -236,8 +236,8 @@ func (p *Poller) hasDisconnected(a response) bool {
 	return false
 }
 
-// compareRecord compares the lease record in a response with the one that this member has last read.
-func (p *Poller) compareRecord(a response) policy.KnownRecord {
+// compareLeaseRecord compares the lease record in a response with the one that this member has last read.
+func (p *Poller) compareLeaseRecord(a response) policy.KnownRecord {
 	record, _, ok, _ := p.lease.Record()
 	if hasStatus := a.err == nil && a.status.Pgregent != nil; !ok || !hasStatus {
 		return policy.RecordOlder
@@ -253,8 +253,8 @@ func (p *Poller) compareRecord(a response) policy.KnownRecord {
 	return policy.RecordLaterLeader
 }
 
-// mayHaveCopy reports whether a member that has responded may remember a lease record, although the DCS has none.
-func (p *Poller) mayHaveCopy(a response) bool {
+// peerMayRememberLease reports whether a member that has responded may remember a lease record, although the DCS has none.
+func (p *Poller) peerMayRememberLease(a response) bool {
 	_, _, hasRecord, _ := p.lease.Record()
 	hasStatus := a.err == nil && a.status.Pgregent != nil
 	return hasStatus && !hasRecord && !a.status.Pgregent.LeaseRevision.IsBlank()
@@ -276,8 +276,8 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
 			one.Disconnected = one.Reachable && p.hasDisconnected(a)
-			one.Record = p.compareRecord(a)
-			one.MayHaveCopy = p.mayHaveCopy(a)
+			one.Record = p.compareLeaseRecord(a)
+			one.MayHaveCopy = p.peerMayRememberLease(a)
 		}
 		peers = append(peers, one)
 	}

@@ -163,7 +163,7 @@ func (r *Revocation) sendHeartbeat(ctx context.Context, leader string, of *heart
 		defer cancel()
 		err := check(call)
 		of.connectionRefused = errors.Is(err, syscall.ECONNREFUSED)
-		if r.monitoredLeader != leader || !isResponse(err) {
+		if r.monitoredLeader != leader || !errorProvesReachable(err) {
 			return
 		}
 		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
@@ -172,9 +172,9 @@ func (r *Revocation) sendHeartbeat(ctx context.Context, leader string, of *heart
 	})
 }
 
-// isResponse reports whether err shows that the other side responded. A server that is out of connections still accepts
-// commits, so that counts. One that is starting or shutting down (57P03) does not.
-func isResponse(err error) bool {
+// errorProvesReachable reports whether err shows that the other side responded. A server that is out of connections
+// still accepts commits, so that counts. One that is starting or shutting down (57P03) does not.
+func errorProvesReachable(err error) bool {
 	var sqlErr interface{ SQLState() string }
 	return err == nil || errors.Is(err, api.ErrNoStatus) || errors.Is(err, postgres.ErrMajor) ||
 		errors.As(err, &sqlErr) && sqlErr.SQLState() != "57P03"

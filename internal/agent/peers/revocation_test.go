@@ -14,9 +14,9 @@ import (
 // failover.
 func TestRefusalCountsAsResponse(t *testing.T) {
 	sqlError := func(code string) error { return fmt.Errorf("local: identify a: %w", &pgconn.PgError{Code: code}) }
-	require.True(t, isResponse(nil))
-	require.True(t, isResponse(sqlError("53300")), "max_wal_senders are in use")
-	require.False(t, isResponse(sqlError("57P03")), "a server that is starting up does not count as responding")
-	require.False(t, isResponse(fmt.Errorf("dial: %w", syscall.ECONNREFUSED)))
-	require.False(t, isResponse(context.DeadlineExceeded))
+	require.True(t, errorProvesReachable(nil))
+	require.True(t, errorProvesReachable(sqlError("53300")), "max_wal_senders are in use")
+	require.False(t, errorProvesReachable(sqlError("57P03")), "a server that is starting up does not count as responding")
+	require.False(t, errorProvesReachable(fmt.Errorf("dial: %w", syscall.ECONNREFUSED)))
+	require.False(t, errorProvesReachable(context.DeadlineExceeded))
 }

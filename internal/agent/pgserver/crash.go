@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// trackPrimary remembers what the policy needs to know about a primary once it has crashed.
-func (s *Server) trackPrimary(seen postgres.Status) {
+// rememberPrimaryState remembers what the policy needs to know about a primary once it has crashed.
+func (s *Server) rememberPrimaryState(seen postgres.Status) {
 	switch {
 	case !seen.Responding:
 	case seen.Role == postgres.RolePrimary:

@@ -30,7 +30,7 @@ func (s *Server) IsWatched() bool { return s.watch.cancel != nil }
 // SetLoopIdle records whether the last HA cycle found nothing to do or to wait for.
 func (s *Server) SetLoopIdle(idle bool) {
 	s.watch.loopIsIdle = idle
-	if !s.isSteady(s.observer.lastStatus) {
+	if !s.expectsNoNewStandby(s.observer.lastStatus) {
 		s.ResumePolling()
 	}
 }
@@ -46,7 +46,7 @@ func (s *Server) ResumePolling() {
 
 // updateWatch starts or ends the watch after an observation.
 func (s *Server) updateWatch(ctx context.Context, previous, seen postgres.Status) {
-	if affectsDecision(previous, seen) || !haveSameProcesses(previous, seen) || !s.isSteady(seen) {
+	if affectsDecision(previous, seen) || !haveSameProcesses(previous, seen) || !s.expectsNoNewStandby(seen) {
 		s.ResumePolling()
 		return
 	}
@@ -67,9 +67,9 @@ func (s *Server) updateWatch(ctx context.Context, previous, seen postgres.Status
 	})
 }
 
-// isSteady reports whether no replication connection is expected to be opened. Waiting for a process to exit would not
-// notice one, so the observer must poll otherwise.
-func (s *Server) isSteady(seen postgres.Status) bool {
+// expectsNoNewStandby reports whether no replication connection is expected to be opened. Waiting for a process to exit
+// would not notice one, so the observer must poll otherwise.
+func (s *Server) expectsNoNewStandby(seen postgres.Status) bool {
 	switch {
 	case !s.watch.loopIsIdle || !seen.Responding:
 		return false

@@ -299,7 +299,7 @@ func (s *Server) Run(ctx context.Context) {
 			return
 		}
 		s.writeTracker.RecordObservation(begun, seen)
-		s.trackPrimary(seen)
+		s.rememberPrimaryState(seen)
 		s.receiveRate.recordObservation(begun, seen)
 		s.loopStall.recordObservation(s.host.Now(), seen)
 		s.reportRecoveryProgress(seen)

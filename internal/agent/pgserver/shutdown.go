@@ -66,14 +66,14 @@ func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.Shutdown, 
 	if timeout == 0 {
 		s.host.Go(func() {
 			defer cancel()
-			s.awaitStall(shutdown, &progressed)
+			s.awaitShutdownStall(shutdown, &progressed)
 		})
 	}
 	return shutdown, cancel
 }
 
-// awaitStall returns when progressed has not been set for shutdownStallTimeout, or when ctx ends.
-func (s *Server) awaitStall(ctx context.Context, progressed *atomic.Bool) {
+// awaitShutdownStall returns when progressed has not been set for shutdownStallTimeout, or when ctx ends.
+func (s *Server) awaitShutdownStall(ctx context.Context, progressed *atomic.Bool) {
 	progressAt := s.host.Now()
 	for s.host.Now()-progressAt < shutdownStallTimeout && sched.Sleep(ctx, s.host, time.Second) {
 		if progressed.Swap(false) {

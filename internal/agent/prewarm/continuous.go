@@ -49,9 +49,9 @@ func (s *Sender) Reconcile(ctx context.Context, isLeader bool) {
 	case s.running || s.warmingCandidates > 0 || s.host.Now() < s.nextRoundAt:
 	case !s.cleanedUp:
 		s.cleanedUp = true
-		s.startInBackground(ctx, cleanupTimeout, func() bool { return true }, s.cleanUp)
-	case s.isContinuous() && len(s.successors()) > 0:
-		s.startInBackground(ctx, roundTimeout, s.isContinuous, s.runRound)
+		s.startInBackground(ctx, cleanupTimeout, func() bool { return true }, s.dropLeftoverFunctions)
+	case s.prewarmsContinuously() && len(s.promotableStandbys()) > 0:
+		s.startInBackground(ctx, roundTimeout, s.prewarmsContinuously, s.runRound)
 	}
 }
 
@@ -62,12 +62,12 @@ func (s *Sender) Cancel() {
 	}
 }
 
-func (s *Sender) isContinuous() bool {
+func (s *Sender) prewarmsContinuously() bool {
 	return s.isEnabled() && s.config.Prewarm == dynconfig.PrewarmContinuous && !s.config.Pause
 }
 
 func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {
-	ctx, cancel := withinWhile(ctx, s.host, timeout, holds)
+	ctx, cancel := withTimeoutWhile(ctx, s.host, timeout, holds)
 	s.running, s.cancel = true, cancel
 	s.host.Go(func() {
 		work(ctx)
@@ -76,7 +76,7 @@ func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, h
 	})
 }
 
-func (s *Sender) cleanUp(ctx context.Context) {
+func (s *Sender) dropLeftoverFunctions(ctx context.Context) {
 	err := s.postgres.CleanUpPrewarm(ctx)
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
@@ -86,9 +86,9 @@ func (s *Sender) cleanUp(ctx context.Context) {
 	}
 }
 
-// successors returns the streaming standbys that a failover can promote. Which of them has the most WAL at that moment
-// cannot be predicted, and the primary's cost does not depend on their number.
-func (s *Sender) successors() (members []cluster.Member) {
+// promotableStandbys returns the streaming standbys that a failover can promote. Which of them has the most WAL at that
+// moment cannot be predicted, and the primary's cost does not depend on their number.
+func (s *Sender) promotableStandbys() (members []cluster.Member) {
 	for _, m := range s.store.Members {
 		mayLackCommits := s.config.SynchronousMode != "" && !s.store.Sync.IsVoter(m.Name)
 		if s.server.IsStreamingTo(m.Name) && !m.Tags.NoFailover() && !mayLackCommits {
@@ -107,7 +107,7 @@ func (s *Sender) runRound(ctx context.Context) {
 		interval = minRoundInterval
 	}
 	pending := 0
-	for _, m := range s.successors() {
+	for _, m := range s.promotableStandbys() {
 		switch {
 		case m.Pgregent == "":
 			s.logRoundResult(ctx, m.Name, errPatroni)

@@ -74,7 +74,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	}
 	l.Cancel()
 	seconds := min(q.Seconds, maxRequestDuration.Seconds())
-	ctx, cancel := withinWhile(ctx, l.host, time.Duration(seconds*float64(time.Second)), func() bool {
+	ctx, cancel := withTimeoutWhile(ctx, l.host, time.Duration(seconds*float64(time.Second)), func() bool {
 		return l.isStandbyOf(q.Leader) && !l.inbox.Closed()
 	})
 	defer cancel()
@@ -120,8 +120,8 @@ func (l *Loader) Warmth() *health.Warmth {
 	return &m.Warmth
 }
 
-// withinWhile is like Host.Within, but the context also ends as soon as holds returns false.
-func withinWhile(ctx context.Context, host sched.Host, timeout time.Duration, holds func() bool) (context.Context, context.CancelFunc) {
+// withTimeoutWhile is like Host.Within, but the context also ends as soon as holds returns false.
+func withTimeoutWhile(ctx context.Context, host sched.Host, timeout time.Duration, holds func() bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := host.Within(ctx, timeout)
 	host.Go(func() {
 		if host.Await(ctx, sched.NoTimeout, func() bool { return !holds() }) {

@@ -69,24 +69,24 @@ func (s *Sender) WarmCandidate(ctx context.Context, candidate cluster.Member, ti
 	s.warmingCandidates++
 	defer func() { s.warmingCandidates-- }()
 	began := s.host.Now()
-	ctx, cancel := withinWhile(ctx, s.host, timeout, proceed)
+	ctx, cancel := withTimeoutWhile(ctx, s.host, timeout, proceed)
 	defer cancel()
-	warmth, err := s.warm(ctx, candidate, began+timeout)
+	warmth, err := s.prewarmMember(ctx, candidate, began+timeout)
 	took := (s.host.Now() - began).Round(time.Millisecond)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		s.log.Info("switchover continues without prewarming", "candidate", candidate.Name, "cause", err)
 	case err != nil:
 		s.log.Warn("failed to prewarm the candidate; switchover continues", "candidate", candidate.Name,
-			"duration", took, "error", explainEnd(ctx, err))
+			"duration", took, "error", explainContextError(ctx, err))
 	case warmth.HotPages > 0:
 		s.log.Info("prewarmed the candidate", "candidate", candidate.Name, "hot_pages", warmth.HotPages,
 			"resident_pages", warmth.ResidentPages, "duration", took)
 	}
 }
 
-// explainEnd replaces an error that only repeats that the context of a switchover's prewarming has ended.
-func explainEnd(ctx context.Context, err error) error {
+// explainContextError replaces an error that only repeats that the context of a switchover's prewarming has ended.
+func explainContextError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return errors.New("prewarm_timeout expired")
@@ -101,8 +101,8 @@ func (s *Sender) isEnabled() bool {
 	return s.config.Prewarm != dynconfig.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
 }
 
-// warm lists the hot pages and has one member load them at full speed. The result is zero if there are none.
-func (s *Sender) warm(ctx context.Context, m cluster.Member, deadline time.Duration) (postgres.Warmth, error) {
+// prewarmMember lists the hot pages and has one member load them at full speed. The result is zero if there are none.
+func (s *Sender) prewarmMember(ctx context.Context, m cluster.Member, deadline time.Duration) (postgres.Warmth, error) {
 	if m.Pgregent == "" {
 		return postgres.Warmth{}, errPatroni
 	}

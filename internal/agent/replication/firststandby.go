@@ -17,9 +17,9 @@ import (
 // two non-empty values leaves the flag unchanged. So that no commit after a promotion is asynchronous, the setting is
 // never empty on a standby, and a new primary does not empty it while its first standby is expected to connect.
 
-// replicaNames is the value of synchronous_standby_names that reconcileReplica has set, and the run of the standby on
-// which it did.
-type replicaNames struct {
+// replicaStandbyNames is the value of synchronous_standby_names that reconcileReplica has set, and the run of the
+// standby on which it did.
+type replicaStandbyNames struct {
 	postmasterStart int64
 	value           string
 }
@@ -31,7 +31,7 @@ func (c *Sync) reconcileReplica(ctx context.Context) {
 	if !s.Responding || s.Role != postgres.RoleReplica {
 		return
 	}
-	want := replicaNames{postmasterStart: s.PostmasterStart.UnixMicro()}
+	want := replicaStandbyNames{postmasterStart: s.PostmasterStart.UnixMicro()}
 	if c.config.SynchronousMode != "" {
 		want.value = syncrep.StrictPlaceholder
 	} else if c.store.Sync.Leader != "" {
@@ -39,13 +39,13 @@ func (c *Sync) reconcileReplica(ctx context.Context) {
 	}
 	// The value is set only once for each run of the server. If it still differs afterwards, it comes from the
 	// configuration.
-	if (s.SyncNames == "") == (want.value == "") || c.replicaNames == want {
+	if (s.SyncNames == "") == (want.value == "") || c.replicaStandbyNames == want {
 		return
 	}
 	c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
 		_, err := c.postgres.SetSyncStandbys(ctx, want.value)
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.replicaNames = want
+			c.replicaStandbyNames = want
 			c.inbox.WakeLoop() // The slots and settings had to wait for this call.
 		}
 		return err
@@ -55,16 +55,17 @@ func (c *Sync) reconcileReplica(ctx context.Context) {
 // OnLeaseAcquired records the member that has handed the lease over in a switchover, or "" if there is none.
 func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switchoverFrom }
 
-// awaitsStandby reports whether commits keep waiting although no standby streams, even if the mode is not strict.
-func (c *Sync) awaitsStandby() bool {
+// keepsWaitingForStandby reports whether commits keep waiting although no standby streams, even if the mode is not strict.
+func (c *Sync) keepsWaitingForStandby() bool {
 	absentFor := c.host.Now() - c.standbyLastSeenAt
-	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isOnTheWay)
+	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isExpectedToStream)
 	return absentFor < c.config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout
 }
 
-// isOnTheWay reports whether a member can be expected to stream from this primary without a crash recovery, a rewind, a
-// clone, or the end of a delay or pause of its replay. Waiting for those would lengthen the outage of a failover.
-func (c *Sync) isOnTheWay(m cluster.Member) bool {
+// isExpectedToStream reports whether a member can be expected to stream from this primary without a crash recovery, a
+// rewind, a clone, or the end of a delay or pause of its replay. Waiting for those would lengthen the outage of a
+// failover.
+func (c *Sync) isExpectedToStream(m cluster.Member) bool {
 	if !c.mayBecomeSynchronous(m) {
 		return false
 	}

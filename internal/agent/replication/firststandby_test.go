@@ -20,9 +20,9 @@ func TestStandbyThatCannotWriteIsNotAwaited(t *testing.T) {
 	full, hung := healthy, healthy
 	full.DiskFull, hung.DiskFailed = true, true
 
-	require.True(t, c.isOnTheWay(healthy))
-	require.False(t, c.isOnTheWay(full))
-	require.False(t, c.isOnTheWay(hung))
+	require.True(t, c.isExpectedToStream(healthy))
+	require.False(t, c.isExpectedToStream(full))
+	require.False(t, c.isExpectedToStream(hung))
 }
 
 // A standby cannot follow a new timeline until it has replayed its WAL. One that merely has a backlog is still awaited,
@@ -35,7 +35,7 @@ func TestStandbyThatHoldsBackReplayIsNotAwaited(t *testing.T) {
 	delayed.ApplyDelay = time.Hour
 	paused.ReplayPaused = true
 
-	require.True(t, c.isOnTheWay(behind))
-	require.False(t, c.isOnTheWay(delayed))
-	require.False(t, c.isOnTheWay(paused))
+	require.True(t, c.isExpectedToStream(behind))
+	require.False(t, c.isExpectedToStream(delayed))
+	require.False(t, c.isExpectedToStream(paused))
 }

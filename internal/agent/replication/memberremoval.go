@@ -25,22 +25,22 @@ func (s *Slots) memberRemovalRequest() (request cluster.MemberRemoval, slot stri
 	return request, slotname.ForMember(request.Member), request.Active()
 }
 
-// hasOwner reports whether a slot belongs to a member that is present.
-func (s *Slots) hasOwner(slot string) bool {
+// slotOwnerIsPresent reports whether a slot belongs to a member that is present.
+func (s *Slots) slotOwnerIsPresent(slot string) bool {
 	return slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
 }
 
-// slotToRemove returns the slot whose retention an operator has ended, or "". A request waits during a pause.
-func (s *Slots) slotToRemove() string {
-	if _, slot, ok := s.memberRemovalRequest(); ok && !s.config.Pause && !s.hasOwner(slot) {
+// slotRequestedForRemoval returns the slot whose retention an operator has ended, or "". A request waits during a pause.
+func (s *Slots) slotRequestedForRemoval() string {
+	if _, slot, ok := s.memberRemovalRequest(); ok && !s.config.Pause && !s.slotOwnerIsPresent(slot) {
 		return slot
 	}
 	return ""
 }
 
-// slotToDrop is like slotToRemove, but returns "" until the status key no longer lists the slot.
+// slotToDrop is like slotRequestedForRemoval, but returns "" until the status key no longer lists the slot.
 func (s *Slots) slotToDrop() string {
-	if slot := s.slotToRemove(); !slices.Contains(s.store.Status.RetainSlots, slot) {
+	if slot := s.slotRequestedForRemoval(); !slices.Contains(s.store.Status.RetainSlots, slot) {
 		return slot
 	}
 	return ""
@@ -54,7 +54,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 		return
 	}
 	_, isLeader := s.lease.LatestEpoch()
-	returned := s.hasOwner(slot)
+	returned := s.slotOwnerIsPresent(slot)
 	done := slot == s.slotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
 	if !isLeader || !returned && !done {
 		return

@@ -97,7 +97,7 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	now := r.host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
 	blocked := disconnected && s.HasReplayBacklog()
-	if !blocked || slices.ContainsFunc(r.store.Members, r.canTakeItsPlace) {
+	if !blocked || slices.ContainsFunc(r.store.Members, r.canReplaceAsSyncStandby) {
 		r.dispensableAt = now
 	}
 	if !blocked {
@@ -150,8 +150,8 @@ func (r *Replay) commitsMayWait() bool {
 	return r.host.Now()-r.dispensableAt >= onlyStandbyGrace
 }
 
-// canTakeItsPlace reports whether another member can be the leader's synchronous standby.
-func (r *Replay) canTakeItsPlace(m cluster.Member) bool {
+// canReplaceAsSyncStandby reports whether another member can be the leader's synchronous standby.
+func (r *Replay) canReplaceAsSyncStandby(m cluster.Member) bool {
 	isOtherStandby := m.Name != r.self.Name && m.Name != r.store.Leader.Name
 	allowed := !m.Tags.NoSync() && !m.Tags.NoStream()
 	streams := m.ReplicationState == cluster.ReplicationStreaming

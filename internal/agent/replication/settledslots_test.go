@@ -41,6 +41,6 @@ func TestSettledSlots(t *testing.T) {
 	} {
 		s := &Slots{server: &pgserver.Server{Status: postgres.Status{Slots: c.now}},
 			lastObserved: c.before, lastDesired: wanted(5), failures: c.failures}
-		require.Equal(t, c.settled, s.isSettled(wanted(c.wantedAt)), name)
+		require.Equal(t, c.settled, s.slotsAreUpToDate(wanted(c.wantedAt)), name)
 	}
 }

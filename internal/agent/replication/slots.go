@@ -153,7 +153,7 @@ func (s *Slots) retainedMemberSlots() []string {
 			delete(s.memberLastSeenAt, slotname.ForMember(m.Name))
 		}
 	}
-	delete(s.memberLastSeenAt, s.slotToRemove())
+	delete(s.memberLastSeenAt, s.slotRequestedForRemoval())
 	var names []string
 	for name, seen := range s.memberLastSeenAt {
 		if slot, permanent := s.config.Slots[name]; now-seen < s.config.MemberSlotsTTL &&
@@ -232,7 +232,7 @@ func (s *Slots) hasRoomForArchiveSlot(w postgres.DesiredSlots) bool {
 // last call failed.
 func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 	since := s.host.Now() - s.lastSyncAt
-	if s.retryNeeded || since >= slotSyncInterval && !s.isSettled(w) {
+	if s.retryNeeded || since >= slotSyncInterval && !s.slotsAreUpToDate(w) {
 		return true
 	}
 	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
@@ -241,10 +241,10 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
 }
 
-// isSettled reports whether another SyncSlots would do nothing: the last one had the same input and changed nothing.
+// slotsAreUpToDate reports whether another SyncSlots would do nothing: the last one had the same input and changed nothing.
 // Logical slots and slots that are to be dropped also depend on the time and on other servers, so they never settle.
 // Neither does a slot that is behind its target, because a replica can advance it only as far as it has replayed.
-func (s *Slots) isSettled(w postgres.DesiredSlots) bool {
+func (s *Slots) slotsAreUpToDate(w postgres.DesiredSlots) bool {
 	seen := s.server.Slots
 	needsChecks := func(slot postgres.Slot) bool {
 		target, wanted := w.Wanted[slot.Name]

@@ -39,9 +39,9 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
-	justUpgraded   bool // pg_upgrade has just created the primary; see MarkUpgraded
-	replicaNames   replicaNames
-	switchoverFrom string // the leader before a switchover; empty once a standby has connected
+	justUpgraded        bool // pg_upgrade has just created the primary; see MarkUpgraded
+	replicaStandbyNames replicaStandbyNames
+	switchoverFrom      string // the leader before a switchover; empty once a standby has connected
 
 	syncState
 }
@@ -204,7 +204,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		// suspected impostor could keep acknowledging commits.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.awaitsStandby() {
+	if len(wanted.Active) == 0 && !wanted.Strict && c.keepsWaitingForStandby() {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
@@ -264,7 +264,7 @@ func (c *Sync) CommitsWait() bool {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	standbysAbsent := len(w.Active) == 0 && !c.awaitsStandby()
+	standbysAbsent := len(w.Active) == 0 && !c.keepsWaitingForStandby()
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
@@ -416,7 +416,7 @@ func (c *Sync) targetState() syncrep.Target {
 			caughtUp = append(caughtUp, s.name)
 		}
 	}
-	w.Active, w.Excluded = c.placement(c.self.Site).Select(standbys, w.Count, w.All), c.excludedMembers()
+	w.Active, w.Excluded = c.placement(c.self.Site).Select(standbys, w.Count, w.All), c.membersExcludedBySite()
 	w.Ready = syncrep.NewNames(slices.DeleteFunc(caughtUp, func(name string) bool { return !w.Active.Has(name) })...)
 	return w
 }
@@ -426,9 +426,9 @@ func (c *Sync) placement(leaderSite string) syncrep.Placement {
 	return syncrep.Placement{Mode: c.config.SynchronousCrossSite, LeaderSite: leaderSite}
 }
 
-// excludedMembers returns the members, present or not, whose site rules them out as synchronous standbys of this node.
-// A standby can keep streaming after its key has expired.
-func (c *Sync) excludedMembers() syncrep.Names {
+// membersExcludedBySite returns the members, present or not, whose site rules them out as synchronous standbys of this
+// node. A standby can keep streaming after its key has expired.
+func (c *Sync) membersExcludedBySite() syncrep.Names {
 	var members []cluster.Member
 	for name, site := range c.store.LastSites {
 		members = append(members, cluster.Member{Name: name, Site: site})
@@ -539,7 +539,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	var acks syncrep.Acks
 	if key.Leader != "" {
 		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
-		excluded := c.excludedMembers()
+		excluded := c.membersExcludedBySite()
 		acks = acks.Without(excluded)
 		// After a switchover within a site, the only remaining voter is the former leader, which synchronous_cross_site
 		// excludes. In strict mode, commits must block until a standby in an allowed site streams.

@@ -90,7 +90,7 @@ func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 		store:          store,
 		options:        options,
 		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
-		BootstrapError: describeInvalid(dynconfig.ValidateChange(nil, options.Bootstrap)),
+		BootstrapError: describeInvalidConfig(dynconfig.ValidateChange(nil, options.Bootstrap)),
 		Settings:       pgsettings.Merge(options.Local, nil),
 	}
 }
@@ -120,12 +120,12 @@ func (c *Config) Load() {
 		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 		return
 	}
-	c.applyDynamic(c.usableDynamic(cluster.Config{Raw: raw, Dynamic: dynconfig.Parse(raw)}))
+	c.applyDynamic(c.usableDynamicConfig(cluster.Config{Raw: raw, Dynamic: dynconfig.Parse(raw)}))
 	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicConfigFileName)
 }
 
-// usableDynamic returns the valid and permitted part of a configuration.
-func (c *Config) usableDynamic(stored cluster.Config) dynconfig.Dynamic {
+// usableDynamicConfig returns the valid and permitted part of a configuration.
+func (c *Config) usableDynamicConfig(stored cluster.Config) dynconfig.Dynamic {
 	if len(stored.Dynamic.Unusable) == 0 {
 		c.rawDynamic = stored.Raw
 		return c.withoutForbiddenSettings(stored.Dynamic)
@@ -183,7 +183,7 @@ func (c *Config) ApplyFromDCS() bool {
 	if !stored.Present || stored.Err != nil {
 		return false // As in Patroni, the current configuration stays in effect.
 	}
-	now := c.usableDynamic(stored)
+	now := c.usableDynamicConfig(stored)
 	// The first configuration from the DCS is applied even if it equals the file's, because until then PostgreSQL had
 	// only the local settings.
 	if c.dynamicApplied && reflect.DeepEqual(now, c.Dynamic) {
@@ -209,7 +209,7 @@ func (c *Config) reportProblems() {
 		text = "the dynamic configuration in the DCS cannot be parsed, so the last valid one stays in effect"
 		remedy = "replace it with `pgregent edit-config --replace FILE`"
 	case len(stored.Dynamic.Unusable) > 0:
-		text = "invalid dynamic configuration: " + describeInvalid(stored.Dynamic.Unusable)
+		text = "invalid dynamic configuration: " + describeInvalidConfig(stored.Dynamic.Unusable)
 		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
 	c.problems.Set(problem.DynamicConfigInvalid, text, remedy)
@@ -220,7 +220,7 @@ func (c *Config) reportProblems() {
 	c.problems.Set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
-func describeInvalid(faults []dynconfig.InvalidValue) string {
+func describeInvalidConfig(faults []dynconfig.InvalidValue) string {
 	var all []string
 	for _, f := range faults {
 		all = append(all, f.Text)

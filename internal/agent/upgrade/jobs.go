@@ -70,15 +70,15 @@ func (m *Member) CancelJob() {
 }
 
 func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
-	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), abridge(check.Warnings)
+	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), truncateSentences(check.Warnings)
 	if err != nil {
-		j.Failed = shorten(err.Error())
+		j.Failed = truncateSentence(err.Error())
 		j.Failures++
 		check.Blockers = append(check.Blockers, j.Failed)
 		m.log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
 	}
 	if j.Kind == policy.JobPreflight && j.ID == m.preflight.ID {
-		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: abridge(check.Blockers),
+		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: truncateSentences(check.Blockers),
 			Warnings: j.Warnings, PredictedOutage: check.Outage, DataChecksums: check.DataChecksums}
 		if len(check.Blockers) > 0 {
 			m.preflight.State = cluster.MemberBlocked
@@ -96,16 +96,16 @@ const (
 	maxSentenceLength = 1000
 )
 
-func shorten(sentence string) string {
+func truncateSentence(sentence string) string {
 	return fmt.Sprintf("%.*s", maxSentenceLength, component.OneLine(sentence))
 }
 
-func abridge(sentences []string) (short []string) {
+func truncateSentences(sentences []string) (short []string) {
 	for i, s := range sentences {
 		if i == maxSentences {
 			return append(short, fmt.Sprintf("%d more are not shown", len(sentences)-i))
 		}
-		short = append(short, shorten(s))
+		short = append(short, truncateSentence(s))
 	}
 	return short
 }
@@ -122,14 +122,14 @@ func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check pos
 		return check, nil
 	}
 	if u.Leader != m.self.Name {
-		if err := m.checkStreamAccess(ctx, u); err != nil {
+		if err := m.checkCatalogStreamAccess(ctx, u); err != nil {
 			return check, err
 		}
 	}
 	check, err = m.postgres.CheckUpgrade(ctx, Target(u))
 	if err == nil && u.DryRun && u.Leader == m.self.Name {
 		// A real upgrade waits for the standbys in JobCheckpoint, which a dry run does not reach.
-		err = sched.WithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error { return m.awaitStandbys(ctx, u) })
+		err = sched.WithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error { return m.awaitStandbysCaughtUp(ctx, u) })
 	}
 	if err != nil || len(check.Blockers) > 0 || u.DryRun {
 		return check, err
@@ -137,14 +137,15 @@ func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check pos
 	return check, m.postgres.PrepareUpgrade(ctx, u.ID, Target(u))
 }
 
-// streamAccessTimeout limits the request of checkStreamAccess.
+// streamAccessTimeout limits the request of checkCatalogStreamAccess.
 const streamAccessTimeout = 10 * time.Second
 
 // statusOK is the HTTP status code of an authorized request.
 const statusOK = 200
 
-// checkStreamAccess verifies that the leader would send its catalogs to this member, which would otherwise be cloned.
-func (m *Member) checkStreamAccess(ctx context.Context, u cluster.Upgrade) error {
+// checkCatalogStreamAccess verifies that the leader would send its catalogs to this member, which would otherwise be
+// cloned.
+func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade) error {
 	leader, _ := m.store.Member(u.Leader)
 	url, err := api.EndpointURL(leader.APIURL, api.UpgradeStreamPath)
 	if err != nil {
@@ -173,19 +174,19 @@ func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit t
 	if u.Leader != m.self.Name {
 		return m.postgres.Checkpoint(ctx)
 	}
-	if err := m.awaitStandbys(ctx, u); err != nil {
+	if err := m.awaitStandbysCaughtUp(ctx, u); err != nil {
 		return err
 	}
-	if err := m.server.CheckpointUntilShort(ctx, limit, ignoreStep); err != nil {
+	if err := m.server.CheckpointUntilShort(ctx, limit, discardProgress); err != nil {
 		return fmt.Errorf("the checkpoint before the cutover failed, so the primary keeps running: %w", err)
 	}
 	return nil
 }
 
-func ignoreStep(string) {}
+func discardProgress(string) {}
 
-// awaitStandbys waits until the primary's direct standbys have received and replayed its WAL.
-func (m *Member) awaitStandbys(ctx context.Context, u cluster.Upgrade) error {
+// awaitStandbysCaughtUp waits until the primary's direct standbys have received and replayed its WAL.
+func (m *Member) awaitStandbysCaughtUp(ctx context.Context, u cluster.Upgrade) error {
 	for _, name := range u.Members {
 		standby, _ := m.store.Member(name)
 		cascades := m.store.Upstream(name, standby.Tags) != ""
@@ -195,7 +196,7 @@ func (m *Member) awaitStandbys(ctx context.Context, u cluster.Upgrade) error {
 		if err := m.server.AwaitCandidateFlush(ctx, name); err != nil {
 			return err
 		}
-		if err := m.server.AwaitCandidateCatchUp(ctx, name, ignoreStep); err != nil {
+		if err := m.server.AwaitCandidateCatchUp(ctx, name, discardProgress); err != nil {
 			return err
 		}
 	}
