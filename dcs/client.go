@@ -130,7 +130,7 @@ func (c *Client) Read(ctx context.Context) (Snapshot, error) {
 func (c *Client) Commit(ctx context.Context, txn Txn) (Result, error) {
 	subj := callSubject{txn: &txn}
 	if err := c.Limits().Check(txn); err != nil {
-		c.stats.countRejected(CallCommit)
+		c.stats.countRejectedLocally(CallCommit)
 		return Result{}, wrapCallError(CallCommit, subj, err)
 	}
 	return runCall(ctx, c, CallCommit, subj, func(ctx context.Context) (Result, error) {

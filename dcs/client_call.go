@@ -52,7 +52,7 @@ func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject,
 	onLateResult func(R)) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil { // nothing was sent, and nothing will be
-		c.stats.countRejected(call)
+		c.stats.countRejectedLocally(call)
 		return none, wrapCallError(call, subj, err)
 	}
 	if c.timeout > 0 {
@@ -117,7 +117,7 @@ func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, erro
 // treating an applied write as rejected can create a second primary.
 func classifyError(ctx context.Context, call Call, err error) error {
 	switch {
-	case err == nil || !call.mutates() || isClassified(err):
+	case err == nil || !call.mutates() || hasClassifiedOutcome(err):
 		return err
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
@@ -126,8 +126,8 @@ func classifyError(ctx context.Context, call Call, err error) error {
 	}
 }
 
-// isClassified reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot change.
-func isClassified(err error) bool {
+// hasClassifiedOutcome reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot change.
+func hasClassifiedOutcome(err error) bool {
 	for _, kind := range [...]error{ErrUnknown, ErrConflict, ErrSessionLost, ErrTooLarge, ErrMalformed, ErrClosed} {
 		if errors.Is(err, kind) {
 			return true

@@ -116,8 +116,8 @@ func outcomeOf(err error) Outcome {
 	}
 }
 
-// countRejected counts a call that never reached the backend.
-func (c *counters) countRejected(call Call) {
+// countRejectedLocally counts a call that never reached the backend.
+func (c *counters) countRejectedLocally(call Call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stats.Calls[call].Outcomes[OutcomeFailed]++

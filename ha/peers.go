@@ -46,28 +46,28 @@ func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, er
 	return p.credentials.Load().client.Status(ctx, apiURL)
 }
 
-// ObservedDiagnostics is the method of rest.Client.
+// ObservedDiagnostics fetches the diagnostics that a member's HA loop has already observed.
 func (p *peerCaller) ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error) {
 	return p.credentials.Load().client.ObservedDiagnostics(ctx, apiURL)
 }
 
-// WatchHeartbeats is the method of rest.Client.
+// WatchHeartbeats receives a member's heartbeats until ctx is done or the stream ends.
 func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
 }
 
-// Comparison is the method of rest.Client.
+// Comparison fetches the profile of a member's server and how it differs from the leader's.
 func (p *peerCaller) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
 	return p.credentials.Load().client.Comparison(ctx, apiURL)
 }
 
-// ReplicationProbes is the method of rest.Client.
+// ReplicationProbes has a member test its replication connections, and returns the results.
 func (p *peerCaller) ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error) {
 	return p.credentials.Load().client.ReplicationProbes(ctx, apiURL)
 }
 
-// OpenUpgradeStream is the method of rest.Client.
+// OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from a member.
 func (p *peerCaller) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
 	return p.credentials.Load().client.OpenUpgradeStream(ctx, apiURL, id)
 }

@@ -109,8 +109,8 @@ func (s *connectingStore) run(ctx context.Context, open openFunc, log *slog.Logg
 	}
 }
 
-// redirect makes the following attempts use open. It returns false, and does nothing, if the backend is already open.
-func (s *connectingStore) redirect(open openFunc) bool {
+// setOpenFunc makes the following attempts use open. It returns false, and does nothing, if the backend is already open.
+func (s *connectingStore) setOpenFunc(open openFunc) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.client != nil {
@@ -120,7 +120,7 @@ func (s *connectingStore) redirect(open openFunc) bool {
 	return true
 }
 
-// finishAttempt publishes the result of an attempt. If redirect has superseded the attempt, it returns the new function
+// finishAttempt publishes the result of an attempt. If setOpenFunc has superseded the attempt, it returns the new function
 // instead.
 func (s *connectingStore) finishAttempt(client *dcs.Client, err error) openFunc {
 	s.mu.Lock()
@@ -168,7 +168,7 @@ func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) 
 	case s.lastErr != nil:
 		return nil, s.lastErr
 	}
-	return nil, fmt.Errorf("not connected yet: %w", context.Cause(ctx))
+	return nil, fmt.Errorf("not connected to the DCS yet: %w", context.Cause(ctx))
 }
 
 // checkConfiguration waits up to firstAttemptWait for the first attempt, and returns its error if the configuration is

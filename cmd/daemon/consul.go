@@ -25,11 +25,11 @@ func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.
 	if err != nil {
 		return nil, err
 	}
-	return openConsulWith(ctx, c, k, prefix, log)
+	return openConsulWithConfig(ctx, c, k, prefix, log)
 }
 
-// openConsulWith is like openConsul, but connects with k instead of the settings in c.
-func openConsulWith(ctx context.Context, c *config.Config, k consul.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
+// openConsulWithConfig is like openConsul, but connects with k instead of the settings in c.
+func openConsulWithConfig(ctx context.Context, c *config.Config, k consul.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
 	section := c.Section("consul")
 	k.Prefix, k.Logger, k.SessionName = prefix, log, c.Scope+"-"+c.Name
 	store, err := consul.Open(ctx, k)
@@ -174,9 +174,9 @@ func (c *catalogStore) run(ctx context.Context) {
 		case <-c.wake:
 		case <-retry:
 		case <-restore.C:
-			c.restoreEntry(ctx)
+			c.restoreCatalogEntry(ctx)
 		}
-		if v := c.pendingEntry.Load(); v != nil && c.writeEntry(context.WithoutCancel(ctx), *v, timeout) == nil {
+		if v := c.pendingEntry.Load(); v != nil && c.writeCatalogEntry(context.WithoutCancel(ctx), *v, timeout) == nil {
 			c.pendingEntry.CompareAndSwap(v, nil)
 		} else if v != nil {
 			retry = time.After(catalogBackoff)
@@ -184,7 +184,7 @@ func (c *catalogStore) run(ctx context.Context) {
 	}
 }
 
-func (c *catalogStore) writeEntry(ctx context.Context, v consul.Service, timeout time.Duration) error {
+func (c *catalogStore) writeCatalogEntry(ctx context.Context, v consul.Service, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if c.contentsUnknown.Swap(false) {
@@ -198,7 +198,7 @@ func (c *catalogStore) writeEntry(ctx context.Context, v consul.Service, timeout
 	return err
 }
 
-func (c *catalogStore) restoreEntry(ctx context.Context) {
+func (c *catalogStore) restoreCatalogEntry(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
 	defer cancel()
 	if err := c.registrar.Restore(ctx); err != nil { // The HA loop reports an unreachable Consul.

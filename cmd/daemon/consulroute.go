@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
-// consulRoutes returns a callback that tests the member's Consul service, if it registers one. The callback has nothing
-// to apply, because catalogStore maintains the service.
-func (d *daemon) consulRoutes() []callbacks.Callback {
+// consulRouteChecker returns a callback that tests the member's Consul service, if it registers one. The callback has
+// nothing to apply, because catalogStore maintains the service.
+func (d *daemon) consulRouteChecker() []callbacks.Callback {
 	if d.config.DCSSectionName() != "consul" || !pyvalue.ParseBool(d.config.Section("consul")["register_service"]) {
 		return nil
 	}

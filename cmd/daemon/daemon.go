@@ -82,12 +82,12 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	defer stop()
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
-	defer d.catchSignals()()
-	if err := d.checkBinding(); err != nil {
+	defer d.catchReloadAndDetachSignals()()
+	if err := d.checkMachineBinding(); err != nil {
 		return d.logFatal(err)
 	}
 	d.renewBeforeStart(ctx)
-	d.announce(ctx, out)
+	d.announceWhenReady(ctx, out)
 	run := d.run
 	if c.Embedded != nil {
 		run = d.runWithEmbeddedEtcd
@@ -272,7 +272,7 @@ func (d *daemon) buildCallbacks() ([]callbacks.Callback, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(all, custom, d.consulRoutes()), nil
+	return slices.Concat(all, custom, d.consulRouteChecker()), nil
 }
 
 func proxyURL(c *config.Config) string {
@@ -299,9 +299,9 @@ func guardCommand(c *config.Config) []string {
 	return nil
 }
 
-// catchSignals keeps a request to reload or detach until the daemon can act on it. Otherwise SIGHUP would terminate a
-// daemon that is starting, and SIGUSR2 would be lost.
-func (d *daemon) catchSignals() (stop func()) {
+// catchReloadAndDetachSignals keeps a request to reload or detach until the daemon can act on it. Otherwise SIGHUP
+// would terminate a daemon that is starting, and SIGUSR2 would be lost.
+func (d *daemon) catchReloadAndDetachSignals() (stop func()) {
 	d.reloadSignals = make(chan os.Signal, 1)
 	d.detachSignals = make(chan os.Signal, 1)
 	signal.Notify(d.reloadSignals, syscall.SIGHUP)

@@ -95,7 +95,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
-		root.AddCommand(buildCommands(root)...)
+		root.AddCommand(packagingCommands(root)...)
 		root.Version = o.version()
 		organizeHelp(root)
 	}

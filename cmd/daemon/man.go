@@ -10,8 +10,10 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// buildCommands returns the commands that are needed only to build packages.
-func buildCommands(root *cobra.Command) []*cobra.Command { return []*cobra.Command{manCommand(root)} }
+// packagingCommands returns the commands that are needed only to build packages.
+func packagingCommands(root *cobra.Command) []*cobra.Command {
+	return []*cobra.Command{manCommand(root)}
+}
 
 // manCommand returns the command that "make man" runs to write the man pages. It is behind a build tag because its
 // Markdown parser would add about 250 kB to the binary.
@@ -25,7 +27,7 @@ func manCommand(root *cobra.Command) *cobra.Command {
 			root.DisableAutoGenTag = true
 			if err := doc.GenManTree(root, &doc.GenManHeader{Title: "PGREGENT", Section: "1",
 				Source: "pgregent " + root.Version, Manual: "pgregent"}, args[0]); err != nil {
-				return fmt.Errorf("man: %w", err)
+				return fmt.Errorf("write the man pages: %w", err)
 			}
 			return nil
 		},

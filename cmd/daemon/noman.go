@@ -4,5 +4,5 @@ package daemon
 
 import "github.com/spf13/cobra"
 
-// buildCommands returns no commands without the man build tag. See man.go.
-func buildCommands(*cobra.Command) []*cobra.Command { return nil }
+// packagingCommands returns no commands without the man build tag. See man.go.
+func packagingCommands(*cobra.Command) []*cobra.Command { return nil }

@@ -44,9 +44,9 @@ func (d *daemon) newRenewer() *pki.Renewer {
 	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
 }
 
-// checkBinding refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and the REST API, through
-// which the copy would vote, acknowledge commits and give grants under the member's name.
-func (d *daemon) checkBinding() error {
+// checkMachineBinding refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and the REST
+// API, through which the copy would vote, acknowledge commits and give grants under the member's name.
+func (d *daemon) checkMachineBinding() error {
 	c := d.config
 	if c.PKI.Dir == "" {
 		return nil
@@ -94,11 +94,11 @@ func (d *daemon) joinHandler() http.Handler {
 	if _, err := os.Stat(dir.CAKey()); dir == "" || err != nil {
 		return nil
 	}
-	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Admit: d.admit, Log: d.log})
+	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Admit: d.admitToEmbeddedDCS, Log: d.log})
 }
 
-// admit gives a new member access to the embedded DCS.
-func (d *daemon) admit(ctx context.Context, id pki.Identity) error {
+// admitToEmbeddedDCS gives a new member access to the embedded DCS.
+func (d *daemon) admitToEmbeddedDCS(ctx context.Context, id pki.Identity) error {
 	c := d.config.Embedded
 	if c == nil {
 		return errors.New("this member is moving to another DCS; join when that is complete")

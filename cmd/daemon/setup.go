@@ -121,8 +121,8 @@ func addMemberFlags(f *pflag.FlagSet, o *setup.Options) {
 	f.BoolVar(&o.NoStart, "no-start", false, "write the files but do not start the member")
 }
 
-// announce prints the result of the init or join command that this daemon has replaced, once the member is ready.
-func (d *daemon) announce(ctx context.Context, out io.Writer) {
+// announceWhenReady prints the result of the init or join command that this daemon has replaced, once the member is ready.
+func (d *daemon) announceWhenReady(ctx context.Context, out io.Writer) {
 	announcement := setup.Announcement(os.Getenv(setup.AnnounceEnv))
 	if announcement == "" {
 		return

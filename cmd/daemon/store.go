@@ -92,7 +92,7 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	if d.store == nil || reflect.DeepEqual(next, d.storeSettings) {
 		return nil
 	}
-	if d.store.redirect(d.storeOpener(next)) {
+	if d.store.setOpenFunc(d.storeOpener(next)) {
 		d.storeSettings = next
 		return nil
 	}
@@ -123,7 +123,7 @@ func (d *daemon) storeOpener(settings any) openFunc {
 			s.Prefix, s.Logger = prefix, d.log
 			store, err = etcd.Open(ctx, s)
 		case consul.Config:
-			store, err = openConsulWith(ctx, d.config, s, prefix, d.log)
+			store, err = openConsulWithConfig(ctx, d.config, s, prefix, d.log)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", d.config.DCSSectionName(), err)

@@ -57,7 +57,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	if _, err := s.Read(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), hedged.ClassifyOpenError(err))
+		return nil, fmt.Errorf("consul: cannot open the DCS at %s: %w", strings.Join(config.Addresses, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }

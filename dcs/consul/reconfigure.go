@@ -32,7 +32,7 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	ctx, cancel := context.WithTimeout(ctx, reconfigureTimeout)
 	defer cancel()
 	if _, err := probe.Read(ctx); err != nil {
-		return fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), err)
+		return fmt.Errorf("consul: cannot connect to %s with the new settings: %w", strings.Join(config.Addresses, ", "), err)
 	}
 	return s.pool.applyCredentials(config)
 }

@@ -18,7 +18,7 @@ var ErrNotChecked = errors.New("Consul has not run the service's health check ye
 // CheckPrimary returns nil if Consul's agent offers the member as the primary: its entry has that tag, and no health
 // check of the entry or of the node is critical. The error includes the output of a critical check.
 func (r *Registrar) CheckPrimary(ctx context.Context, scope, member string) error {
-	entry, err := r.readEntry(ctx, scope, member)
+	entry, err := r.readServiceEntry(ctx, scope, member)
 	switch {
 	case err != nil:
 		return err
@@ -48,7 +48,7 @@ func (r *Registrar) Restore(ctx context.Context) error {
 	if v == nil || v.Stopped {
 		return nil
 	}
-	if entry, err := r.readEntry(ctx, v.Scope, v.Member); err != nil || entry != nil {
+	if entry, err := r.readServiceEntry(ctx, v.Scope, v.Member); err != nil || entry != nil {
 		return err
 	}
 	registration, err := v.registration()
@@ -58,9 +58,9 @@ func (r *Registrar) Restore(ctx context.Context) error {
 	return r.register(ctx, registration)
 }
 
-// readEntry returns a member's entry with its health checks, or nil if there is none. It asks the agent, because the
+// readServiceEntry returns a member's entry with its health checks, or nil if there is none. It asks the agent, because the
 // catalog silently omits entries if the token may not read their node.
-func (r *Registrar) readEntry(ctx context.Context, scope, member string) (*api.AgentServiceChecksInfo, error) {
+func (r *Registrar) readServiceEntry(ctx context.Context, scope, member string) (*api.AgentServiceChecksInfo, error) {
 	entries, err := hedgedCall(ctx, r.store, hedged.Idempotent,
 		func(ctx context.Context, cl *api.Client) ([]api.AgentServiceChecksInfo, error) {
 			_, entries, err := cl.Agent().AgentHealthServiceByNameOpts(serviceName(scope), new(api.QueryOptions).WithContext(ctx))

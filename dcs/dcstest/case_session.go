@@ -150,13 +150,13 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, while
 				begun-respondedAt, ses.TTL(),
 				s.Limits().MaxExpiryDelay)
 		}
-		e.advanceClock(expiryStep(e.elapsed(), earliest, latest, ses.TTL()))
+		e.advanceClock(expiryPollInterval(e.elapsed(), earliest, latest, ses.TTL()))
 	}
 }
 
-// expiryStep returns how long to wait before checking again whether a session has expired. The checks land exactly on
-// the earliest and the latest allowed time, which a manual clock would otherwise skip.
-func expiryStep(now, earliest, latest, ttl time.Duration) time.Duration {
+// expiryPollInterval returns how long to wait before checking again whether a session has expired. The checks land
+// exactly on the earliest and the latest allowed time, which a manual clock would otherwise skip.
+func expiryPollInterval(now, earliest, latest, ttl time.Duration) time.Duration {
 	step := ttl / 20
 	for _, mark := range []time.Duration{earliest - time.Millisecond, earliest, latest, latest + time.Nanosecond} {
 		if now < mark && mark-now < step {

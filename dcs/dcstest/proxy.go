@@ -165,7 +165,7 @@ func (p *Proxy) Close() {
 func (p *Proxy) listen() error {
 	l, err := new(net.ListenConfig).Listen(p.baseContext(), "tcp", p.addr)
 	if err != nil {
-		return fmt.Errorf("listen: %w", err)
+		return fmt.Errorf("open the proxy's port: %w", err)
 	}
 	p.listener, p.addr = l, l.Addr().String()
 	p.goroutines.Add(1)

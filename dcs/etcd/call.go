@@ -21,11 +21,11 @@ func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 		Timeout: s.config.Timeout}
 	r, err := hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
-		result, fresh, err := attemptAt(ctx, e, sent, do)
+		result, fresh, err := attemptAtEndpoint(ctx, e, sent, do)
 		if m == hedged.ReadOnly && errors.Is(rpctypes.Error(err), rpctypes.ErrLeaderChanged) {
 			// etcd aborts pending reads after an election, so repeat the read at the same endpoint. That endpoint knows
 			// the new etcd leader, whereas the next one may be the failed leader, where the read would hang.
-			result, fresh, err = attemptAt(ctx, e, sent, do)
+			result, fresh, err = attemptAtEndpoint(ctx, e, sent, do)
 		}
 		v, why := classifyError(err, sent.Load())
 		if v == hedged.Misconfigured && !fresh && !sent.Load() {
@@ -39,9 +39,9 @@ func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 	return r, err
 }
 
-// attemptAt makes one attempt, with a token if needed. If the token is rejected, the request was not applied, so it is
-// repeated once with a new token. fresh reports whether the attempt created the connection.
-func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
+// attemptAtEndpoint makes one attempt, with a token if needed. If the token is rejected, the request was not applied,
+// so it is repeated once with a new token. fresh reports whether the attempt created the connection.
+func attemptAtEndpoint[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	do func(context.Context, *endpoint, *clientv3.Client) (R, error)) (result R, fresh bool, err error) {
 	cl, fresh, err := e.connect()
 	if err != nil {
@@ -61,7 +61,7 @@ func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 		sent.Store(false)
 		err = e.verifyConnection(ctx, cl)
 		if err == nil {
-			result, err = do(trackSent(ctx, sent), e, cl)
+			result, err = do(withRequestSentFlag(ctx, sent), e, cl)
 		}
 		if again || !t.hasUser() || !isTokenRejected(err) {
 			return result, fresh, err

@@ -56,7 +56,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s := newStore(config)
 	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), hedged.ClassifyOpenError(err))
+		return nil, fmt.Errorf("etcd: cannot open the DCS at %s: %w", strings.Join(config.Endpoints, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }

@@ -103,7 +103,7 @@ func (p *pool) setDiscoveredEndpoints(urls []string) {
 			delete(p.staleResponses, e)
 		}
 		if drop && e.client != nil {
-			closeLater(p.config.Timeout, e.client)
+			closeConnectionsAfterDelay(p.config.Timeout, e.client)
 			e.client = nil
 		}
 		return drop
@@ -148,7 +148,7 @@ func (e *endpoint) connect() (cl *clientv3.Client, fresh bool, err error) {
 	e.client = cl
 	if !slices.Contains(e.pool.endpoints, e) { // the endpoint was removed while the call was in flight
 		e.client = nil
-		closeLater(e.pool.config.Timeout, cl)
+		closeConnectionsAfterDelay(e.pool.config.Timeout, cl)
 	}
 	return cl, true, nil
 }

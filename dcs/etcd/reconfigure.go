@@ -43,7 +43,7 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	ctx, cancel := context.WithTimeout(ctx, reconfigureTimeout)
 	defer cancel()
 	if err := probe.checkConnection(ctx); err != nil {
-		return fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), err)
+		return fmt.Errorf("etcd: cannot connect to %s with the new settings: %w", strings.Join(config.Endpoints, ", "), err)
 	}
 	s.pool.mu.Lock()
 	oldID := s.pool.clusterID
@@ -121,11 +121,11 @@ func (p *pool) reconfigure(c Config) {
 	p.config = c
 	clear(p.wrongClusterIDs)
 	clear(p.staleResponses)
-	closeLater(c.Timeout, old...)
+	closeConnectionsAfterDelay(c.Timeout, old...)
 }
 
-// closeLater closes connections after a delay, because calls may still be using them.
-func closeLater(timeout time.Duration, all ...*clientv3.Client) {
+// closeConnectionsAfterDelay closes connections after a delay, because calls may still be using them.
+func closeConnectionsAfterDelay(timeout time.Duration, all ...*clientv3.Client) {
 	time.AfterFunc(timeout, func() {
 		for _, cl := range all {
 			_ = cl.Close() // it only reports the canceled context

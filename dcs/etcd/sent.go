@@ -12,8 +12,8 @@ import (
 // received it, whatever the error.
 type sentKey struct{}
 
-// trackSent returns a context that sets sent when its request is written.
-func trackSent(ctx context.Context, sent *atomic.Bool) context.Context {
+// withRequestSentFlag returns a context that sets sent when its request is written.
+func withRequestSentFlag(ctx context.Context, sent *atomic.Bool) context.Context {
 	return context.WithValue(ctx, sentKey{}, sent)
 }
 

@@ -50,7 +50,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	}
 	go func() {
 		defer close(w.ch)
-		s.watches.Maintain(ctx, w, w.runAt)
+		s.watches.Maintain(ctx, w, w.runAtEndpoint)
 		<-ctx.Done() // the channel stays open until then, even after Store.Close
 	}()
 	return w.ch, nil
@@ -58,8 +58,8 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 
 var errWatchSetupTimeout = errors.New("timed out establishing the watch")
 
-// runAt runs the watch at one endpoint until it fails, and reports whether it was established.
-func (w *watch) runAt(ctx context.Context, e *endpoint) (established bool, err error) {
+// runAtEndpoint runs the watch at one endpoint until it fails, and reports whether it was established.
+func (w *watch) runAtEndpoint(ctx context.Context, e *endpoint) (established bool, err error) {
 	defer w.seenRevision.Store(0)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

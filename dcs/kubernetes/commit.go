@@ -30,7 +30,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	defer acquireWriteSlot(ctx, s.txnSlot)()
 	for c := s.cachedViewFor(txn); ; c = nil {
 		if c == nil {
-			c, err = s.viewFor(ctx, txn)
+			c, err = s.viewForTxn(ctx, txn)
 		}
 		if err == nil {
 			err = c.checkTxn(txn)
@@ -178,13 +178,13 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 	after := c
 	if len(rest) > 0 {
 		var err error
-		if after, err = s.commitRoot(ctx, c, rest, versions); err != nil {
+		if after, err = s.commitInLeaderObject(ctx, c, rest, versions); err != nil {
 			return nil, err
 		}
 	}
 	for i, o := range pods {
-		joins := s.beginJoin(after, o)
-		pod, err := s.writeMember(ctx, after, o, versions)
+		joins := s.beginMemberKeyCreation(after, o)
+		pod, err := s.writeMemberKey(ctx, after, o, versions)
 		if err != nil {
 			if len(rest) > 0 || i > 0 { // partially applied
 				err = fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
@@ -194,7 +194,7 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 		s.recordHeartbeat(o.Session, sent)
 		after = after.withPod(pod)
 		if joins {
-			if after, err = s.finishJoin(ctx, after, o.Key); err != nil {
+			if after, err = s.finishMemberKeyCreation(ctx, after, o.Key); err != nil {
 				return nil, err
 			}
 		}
@@ -204,12 +204,12 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 	return versions, nil
 }
 
-// commitRoot commits ops with one write of the object that holds the leader key (the root object), provided that this
-// object is still as in the view c. No key of ops may be stored in a Pod. commitRoot adds the new versions to versions
-// and returns the resulting view.
-func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
+// commitInLeaderObject commits ops with one write of the object that holds the leader key (the root object), provided
+// that this object is still as in the view c. No key of ops may be stored in a Pod. commitInLeaderObject adds the new
+// versions to versions and returns the resulting view.
+func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
 	sent := s.clock.Now()
-	next, change := s.planRootUpdate(c, ops, versions)
+	next, change := s.planLeaderObjectUpdate(c, ops, versions)
 	c, err := s.prepareObjects(ctx, c, next)
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (s *Store) commitRoot(ctx context.Context, c *clusterView, ops []dcs.Op, ve
 // finishCommit copies the changes of a transaction that has just committed from the transaction log to the objects in
 // which Patroni expects them. The transaction stays committed even if this fails.
 func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView, error) {
-	c, err := s.applyPending(ctx, c)
+	c, err := s.applyPendingWrites(ctx, c)
 	if errors.Is(err, errObjectModified) { // another Store has written the changes or is doing so
 		c, err = s.refreshView(ctx)
 	}
@@ -245,9 +245,9 @@ func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView,
 	return c, nil
 }
 
-// planRootUpdate returns the transaction log after ops, and the changes to the other annotations of the object that
+// planLeaderObjectUpdate returns the transaction log after ops, and the changes to the other annotations of the object that
 // holds the log.
-func (s *Store) planRootUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
+func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
 	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string)}
 	for key, e := range c.txnLog.Keys {
 		switch p, ok := knownLocations[key]; {
@@ -303,7 +303,7 @@ func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*s
 	if o.Key == annotationLeader {
 		setLeaderAnnotations(c.objects[rootSuffix].Metadata.Annotations, o, ttl, set)
 	}
-	after := withChanges(c.annotations(p.objectSuffix), set)
+	after := withAnnotationChanges(c.annotations(p.objectSuffix), set)
 	e.Sum = p.checksum(after)
 	if value, ok := p.decode(after); ok && bytes.Equal(value, o.Value) {
 		e.Value = nil
@@ -343,7 +343,7 @@ func (s *Store) renewLeader(c *clusterView, next txnLog, change map[string]*stri
 	if *ttl != c.objects[rootSuffix].Metadata.Annotations[annotationTTL] {
 		change[annotationTTL] = ttl
 	}
-	e.Sum = knownLocations[annotationLeader].checksum(withChanges(c.objects[rootSuffix].Metadata.Annotations, change))
+	e.Sum = knownLocations[annotationLeader].checksum(withAnnotationChanges(c.objects[rootSuffix].Metadata.Annotations, change))
 	next.Keys[annotationLeader] = e
 }
 
@@ -354,9 +354,9 @@ func (s *Store) ownSession(id string) *session {
 	return s.ownSessions[id]
 }
 
-// writeMember puts or deletes a member key in its Pod, provided that it has not changed since it was read. An abandoned
+// writeMemberKey puts or deletes a member key in its Pod, provided that it has not changed since it was read. An abandoned
 // request may arrive late and must not restore an old state.
-func (s *Store) writeMember(ctx context.Context, c *clusterView, o dcs.Op, versions map[string]uint64) (object, error) {
+func (s *Store) writeMemberKey(ctx context.Context, c *clusterView, o dcs.Op, versions map[string]uint64) (object, error) {
 	name, _ := c.podOfKey(o.Key)
 	was := c.pods[name].Metadata.Annotations
 	path := "/metadata/annotations/"

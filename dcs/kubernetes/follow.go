@@ -186,7 +186,7 @@ func (f *informer) setView(c *clusterView) {
 // notifyChanged notifies the watches whose keys have changed, and returns the time until it must run again.
 func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent time.Duration) (next time.Duration, err error) {
 	f.store.mu.Lock()
-	f.store.advanceHighWater(c)
+	f.store.advanceHighWaterMark(c)
 	f.store.mu.Unlock()
 	expired, next := f.store.expiredSessions(c)
 	if len(expired) > 0 {

@@ -19,8 +19,8 @@ import (
 // If the second does not see the key, it has read the root before the first wrote the Pod. Its write then either fails,
 // or precedes the first one's write of the root, and so the return of the Commit that creates the key.
 
-// viewFor returns a view in which the conditions of txn can be checked.
-func (s *Store) viewFor(ctx context.Context, txn dcs.Txn) (*clusterView, error) {
+// viewForTxn returns a view in which the conditions of txn can be checked.
+func (s *Store) viewForTxn(ctx context.Context, txn dcs.Txn) (*clusterView, error) {
 	needsAbsent := slices.ContainsFunc(txn.If, func(c dcs.Cond) bool { return isMemberKey(c.Key) && c.Version == dcs.Absent })
 	c, err := s.refreshView(ctx)
 	// The condition that a member's key is absent needs a list of Pods that is newer than the object with the leader
@@ -35,9 +35,10 @@ func (s *Store) viewFor(ctx context.Context, txn dcs.Txn) (*clusterView, error) 
 	return c, err
 }
 
-// beginJoin reports whether the write op to a Pod must be followed by finishJoin. That is the case if op may create the
-// member's key, or if an earlier Commit created the key and failed before its finishJoin succeeded.
-func (s *Store) beginJoin(c *clusterView, op dcs.Op) bool {
+// beginMemberKeyCreation reports whether the write op to a Pod must be followed by finishMemberKeyCreation. That is the
+// case if op may create the member's key, or if an earlier Commit created the key and failed before its
+// finishMemberKeyCreation succeeded.
+func (s *Store) beginMemberKeyCreation(c *clusterView, op dcs.Op) bool {
 	if op.Delete {
 		return false
 	}
@@ -48,10 +49,11 @@ func (s *Store) beginJoin(c *clusterView, op dcs.Op) bool {
 	return pending
 }
 
-// finishJoin runs after a member's key was created in its Pod. It changes the resourceVersion of the object that holds
-// the leader key, so that a concurrent transaction that saw the member as absent fails. It returns the resulting view.
-func (s *Store) finishJoin(ctx context.Context, c *clusterView, key string) (*clusterView, error) {
-	after, err := s.touchRoot(ctx, c)
+// finishMemberKeyCreation runs after a member's key was created in its Pod. It changes the resourceVersion of the
+// object that holds the leader key, so that a concurrent transaction that saw the member as absent fails. It returns
+// the resulting view.
+func (s *Store) finishMemberKeyCreation(ctx context.Context, c *clusterView, key string) (*clusterView, error) {
+	after, err := s.touchLeaderObject(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the member key was written, but the leader object was not: %w", dcs.ErrUnknown, err)
 	}
@@ -59,12 +61,12 @@ func (s *Store) finishJoin(ctx context.Context, c *clusterView, key string) (*cl
 	return after, nil
 }
 
-// touchRoot changes the resourceVersion of the object that holds the leader key, if that object exists. If it does not,
-// there is no leader lease either, and so no previous leader whose absence a transaction could rely on.
-func (s *Store) touchRoot(ctx context.Context, c *clusterView) (*clusterView, error) {
+// touchLeaderObject changes the resourceVersion of the object that holds the leader key, if that object exists. If it
+// does not, there is no leader lease either, and so no previous leader whose absence a transaction could rely on.
+func (s *Store) touchLeaderObject(ctx context.Context, c *clusterView) (*clusterView, error) {
 	for {
 		if c.objects[rootSuffix].Metadata.Version != "" {
-			after, err := s.commitRoot(ctx, c, nil, map[string]uint64{})
+			after, err := s.commitInLeaderObject(ctx, c, nil, map[string]uint64{})
 			if !errors.Is(err, errObjectModified) {
 				return after, err
 			}

@@ -147,8 +147,8 @@ func hashAnnotation(h interface{ Write([]byte) (int, error) }, annotations map[s
 	_, _ = fmt.Fprintf(h, "%v %d %s ", ok, len(text), text)
 }
 
-// withChanges returns a copy of annotations with change applied. A nil entry deletes.
-func withChanges(annotations map[string]string, change map[string]*string) map[string]string {
+// withAnnotationChanges returns a copy of annotations with change applied. A nil entry deletes.
+func withAnnotationChanges(annotations map[string]string, change map[string]*string) map[string]string {
 	all := maps.Clone(annotations)
 	if all == nil {
 		all = make(map[string]string)

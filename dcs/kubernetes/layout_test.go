@@ -340,7 +340,7 @@ func halfWritten(w *world) {
 	}
 	ops := []dcs.Op{dcs.Put("lease", []byte("2")), dcs.Put("sync", []byte(`{"leader":"demo-1"}`)),
 		dcs.Put("config", []byte("{}"))}
-	next, change := w.store.planRootUpdate(c, ops, make(map[string]uint64))
+	next, change := w.store.planLeaderObjectUpdate(c, ops, make(map[string]uint64))
 	change[txnLogAnnotation] = new(next.encode())
 	if _, err := w.store.writeObject(w.Context(), rootSuffix, c.objects[rootSuffix], change, nil); err != nil {
 		w.Fatal(err)
@@ -391,7 +391,7 @@ func lateMember(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("members/demo-0", []byte("1"))}})
 	old := w.store.cachedView
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("members/demo-0", []byte("2"))}})
-	_, err := w.store.writeMember(w.Context(), old, dcs.Put("members/demo-0", []byte("late")), make(map[string]uint64))
+	_, err := w.store.writeMemberKey(w.Context(), old, dcs.Put("members/demo-0", []byte("late")), make(map[string]uint64))
 	if !errors.Is(err, errObjectModified) {
 		w.Errorf("a late write: %v", err)
 	}

@@ -20,7 +20,7 @@ const maxAnnotationBytes = 256 << 10
 func (s *Store) prepareObjects(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
 	for _, name := range sortedKeys(next.Ahead) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
-		for annotation, text := range withChanges(was.Metadata.Annotations, next.Ahead[name]) {
+		for annotation, text := range withAnnotationChanges(was.Metadata.Annotations, next.Ahead[name]) {
 			if annotation != txnLogAnnotation {
 				size += len(annotation) + len(text)
 			}
@@ -81,8 +81,8 @@ func (s *Store) restoreLabels(ctx context.Context, name string) error {
 	return err
 }
 
-// recoverUnlabeled checks whether objects that disappeared from the list have only lost their labels.
-func (s *Store) recoverUnlabeled(ctx context.Context, c *clusterView) error {
+// recoverUnlabeledObjects checks whether objects that disappeared from the list have only lost their labels.
+func (s *Store) recoverUnlabeledObjects(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
 	last := s.cachedView
 	s.mu.Unlock()

@@ -9,8 +9,8 @@ type highWaterMark struct {
 	rootVersion int64
 }
 
-// advanceHighWater records the view's last transaction if it is the newest seen so far. s.mu must be held.
-func (s *Store) advanceHighWater(c *clusterView) {
+// advanceHighWaterMark records the view's last transaction if it is the newest seen so far. s.mu must be held.
+func (s *Store) advanceHighWaterMark(c *clusterView) {
 	if c.txnLog.Last > s.highWater.lastTxn {
 		s.highWater = highWaterMark{c.txnLog.Last, c.objects[rootSuffix].resourceVersion()}
 	}
@@ -43,11 +43,11 @@ func (s *Store) isRolledBack(c *clusterView) bool {
 	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[rootSuffix].resourceVersion() > s.highWater.rootVersion
 }
 
-// clearRolledBackRoot clears the object that holds the leader key after it was replaced by an older copy. The leader
+// clearRolledBackLeaderObject clears the object that holds the leader key after it was replaced by an older copy. The leader
 // lease in that copy is stale: the member that it names would release it, and another member would acquire it while the
 // current leader still accepts writes. If there is no lease at all, candidates instead wait for the longest possible
 // lease duration.
-func (s *Store) clearRolledBackRoot(ctx context.Context, c *clusterView) error {
+func (s *Store) clearRolledBackLeaderObject(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
 	next := txnLog{Last: s.highWater.lastTxn + 1} // never reuse a version
 	s.mu.Unlock()

@@ -40,7 +40,7 @@ type Store struct {
 	// Time of the last conflict with another Store's transaction; 0 if never.
 	lastConflictAt time.Duration
 
-	// joiningMembers holds the member keys that were created in a Pod and for which finishJoin has not succeeded yet.
+	// joiningMembers holds the member keys that were created in a Pod and for which finishMemberKeyCreation has not succeeded yet.
 	joiningMembers sync.Map
 
 	txnSlot     chan struct{} // held during a transaction
@@ -82,7 +82,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	}
 	if err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("kubernetes: cannot use %s: %w", strings.Join(c.Addresses, ", "), hedged.ClassifyOpenError(err))
+		return nil, fmt.Errorf("kubernetes: cannot open the DCS through the API server at %s: %w", strings.Join(c.Addresses, ", "), hedged.ClassifyOpenError(err))
 	}
 	return s, nil
 }
@@ -141,11 +141,11 @@ func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 		if parseResourceVersion(c.objectsVersion) < known { // a later request returned an older version
 			s.resetAfterRestore(ctx)
 		}
-		if err = s.recoverUnlabeled(ctx, c); err == nil && s.isRolledBack(c) {
-			err = s.clearRolledBackRoot(ctx, c)
+		if err = s.recoverUnlabeledObjects(ctx, c); err == nil && s.isRolledBack(c) {
+			err = s.clearRolledBackLeaderObject(ctx, c)
 		}
 		if err == nil {
-			c, err = s.applyPending(ctx, c)
+			c, err = s.applyPendingWrites(ctx, c)
 		}
 		if err == nil {
 			c, err = s.expireSessions(ctx, c)
@@ -167,7 +167,7 @@ func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 func (s *Store) cacheView(c *clusterView) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.advanceHighWater(c)
+	s.advanceHighWaterMark(c)
 	if last := s.cachedView; last != nil {
 		if parseResourceVersion(last.objectsVersion) > parseResourceVersion(c.objectsVersion) {
 			last, c = c, last
@@ -256,7 +256,7 @@ func (s *Store) writeObject(ctx context.Context, name string, was object, change
 	}{Subsets: subsets}
 	next.Metadata.Name = s.objectName(name)
 	if was.Metadata.Version == "" {
-		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), withChanges(nil, change)
+		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), withAnnotationChanges(nil, change)
 		if name != rootSuffix && s.config.UseEndpoints {
 			// Without this, the Kubernetes controllers delete Endpoints that have no Service when they start.
 			next.Metadata.Annotations["control-plane.alpha.kubernetes.io/leader"] = ""
@@ -292,9 +292,9 @@ func mergePatch(change map[string]*string, was object, subsets any) any {
 	return all
 }
 
-// applyPending writes committed changes to the objects that lack them. Any Store does this, because the one that
+// applyPendingWrites writes committed changes to the objects that lack them. Any Store does this, because the one that
 // committed them may have died.
-func (s *Store) applyPending(ctx context.Context, c *clusterView) (*clusterView, error) {
+func (s *Store) applyPendingWrites(ctx context.Context, c *clusterView) (*clusterView, error) {
 	for _, name := range c.objectsWithPendingChanges() {
 		change := map[string]*string{txnLogAnnotation: new(strconv.FormatUint(c.txnLog.At, 10))}
 		for annotation, text := range c.txnLog.Ahead[name] {

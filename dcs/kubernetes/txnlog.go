@@ -28,7 +28,7 @@ type txnLog struct {
 	Keys map[string]txnLogEntry `json:"-"`
 
 	// Ahead holds the annotation changes that transaction At committed for other objects. They are in effect whether or
-	// not they have been written there. An object has them once its appliedTxn is At or higher.
+	// not they have been written there. An object has them once its lastAppliedTxn is At or higher.
 	Ahead map[string]map[string]*string `json:"ahead,omitempty"`
 	At    uint64                        `json:"at,omitempty"`
 
@@ -149,8 +149,8 @@ func (b txnLog) nextTxnNumber() uint64 {
 // transaction numbers, which count microseconds and fit in 52 bits for a century.
 func foreignVersionOf(sum uint64) uint64 { return 1<<52 | sum>>12 }
 
-// appliedTxn returns the last transaction whose pending writes the object has received.
-func appliedTxn(o object) uint64 {
+// lastAppliedTxn returns the last transaction whose pending writes the object has received.
+func lastAppliedTxn(o object) uint64 {
 	n, _ := strconv.ParseUint(o.Metadata.Annotations[txnLogAnnotation], 10, 64)
 	return n
 }

@@ -26,8 +26,8 @@ type clusterView struct {
 // yet written to the object.
 func (c *clusterView) annotations(name string) map[string]string {
 	o := c.objects[name]
-	if change, ok := c.txnLog.Ahead[name]; ok && appliedTxn(o) < c.txnLog.At {
-		return withChanges(o.Metadata.Annotations, change)
+	if change, ok := c.txnLog.Ahead[name]; ok && lastAppliedTxn(o) < c.txnLog.At {
+		return withAnnotationChanges(o.Metadata.Annotations, change)
 	}
 	return o.Metadata.Annotations
 }
@@ -35,7 +35,7 @@ func (c *clusterView) annotations(name string) map[string]string {
 // objectsWithPendingChanges returns the objects to which committed changes have not been written yet.
 func (c *clusterView) objectsWithPendingChanges() (names []string) {
 	for _, name := range sortedKeys(c.txnLog.Ahead) {
-		if appliedTxn(c.objects[name]) < c.txnLog.At {
+		if lastAppliedTxn(c.objects[name]) < c.txnLog.At {
 			names = append(names, name)
 		}
 	}
@@ -117,7 +117,7 @@ func (c *clusterView) deriveItems(gone func(annotations map[string]string) bool)
 	}
 	for name, pod := range c.pods {
 		if text, ok := pod.Metadata.Annotations[annotationStatus]; ok {
-			c.readMember(name, text, pod, put)
+			c.readMemberKey(name, text, pod, put)
 		}
 	}
 }
@@ -149,8 +149,8 @@ func memberChecksum(text string) uint64 {
 	return h.Sum64()
 }
 
-// readMember reads a member key from its Pod.
-func (c *clusterView) readMember(name, text string, pod object, put func(string, []byte, uint64, string)) {
+// readMemberKey reads a member key from its Pod.
+func (c *clusterView) readMemberKey(name, text string, pod object, put func(string, []byte, uint64, string)) {
 	sum := memberChecksum(text)
 	b, err := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 	e := b.Keys[name]

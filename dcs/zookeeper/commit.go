@@ -95,7 +95,7 @@ func (s *Store) prepareCommit(txn dcs.Txn) (*pendingCommit, error) {
 		}
 		w.session = n
 	}
-	w.skipRead = onlyCreates(txn)
+	w.skipRead = onlyCreatesKeys(txn)
 	if bytes > maxBytes {
 		return nil, fmt.Errorf("%w: the values total %d bytes, the limit is %d", dcs.ErrTooLarge, bytes, maxBytes)
 	}
@@ -215,7 +215,7 @@ func (w *pendingCommit) commitMulti(ctx context.Context, l *zkClient, prefix *zn
 // isRejection reports whether the servers rejected a multi without applying it. Any other error, such as an unreadable
 // response, is an unknown outcome.
 func isRejection(err error) bool {
-	return isAny(err, zk.ErrNoNode, zk.ErrNodeExists, zk.ErrBadVersion, zk.ErrNotEmpty, zk.ErrNoAuth, zk.ErrInvalidACL,
+	return matchesAnyError(err, zk.ErrNoNode, zk.ErrNodeExists, zk.ErrBadVersion, zk.ErrNotEmpty, zk.ErrNoAuth, zk.ErrInvalidACL,
 		zk.ErrAuthFailed, zk.ErrBadArguments, zk.ErrNoChildrenForEphemerals, zk.ErrSessionExpired)
 }
 
@@ -228,7 +228,7 @@ func (w *pendingCommit) sendMulti(ctx context.Context, l *zkClient, ops []any) (
 	return do(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
 		responses, err := c.Multi(ops...)
 		if err == nil && len(responses) != len(ops) {
-			err = fmt.Errorf("%d responses to %d operations", len(responses), len(ops))
+			err = fmt.Errorf("the server returned %d results for a transaction of %d operations", len(responses), len(ops))
 		}
 		return responses, err
 	})

@@ -81,7 +81,7 @@ func (e Exhibitor) fetchServers(ctx context.Context, url string) ([]string, erro
 		Port    int      `json:"port"`
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, exhibitorMaxBytes)).Decode(&response); err != nil {
-		return nil, fmt.Errorf("%s: invalid response: %w", url, err)
+		return nil, fmt.Errorf("cannot decode the server list from Exhibitor at %s: %w", url, err)
 	}
 	if len(response.Servers) == 0 || response.Port < 1 || response.Port > 65535 {
 		return nil, fmt.Errorf("%s returned an invalid server list: %d servers, port %d", url, len(response.Servers), response.Port)

@@ -346,10 +346,10 @@ func isCanceled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.
 
 // isNoResponse reports whether a request got no response, so that its outcome is unknown.
 func isNoResponse(err error) bool {
-	return isAny(err, zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved, errTimeout, errConnClosed)
+	return matchesAnyError(err, zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved, errTimeout, errConnClosed)
 }
 
-// isAny reports whether err matches one of kinds.
-func isAny(err error, kinds ...error) bool {
+// matchesAnyError reports whether err matches one of kinds.
+func matchesAnyError(err error, kinds ...error) bool {
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }

@@ -41,9 +41,9 @@ func (w *pendingCommit) planMulti(prefix *znode, nodes map[string]*znode) (ops [
 	return p.ops, p.puts, nil
 }
 
-// onlyCreates reports whether a transaction only puts keys that it requires to be absent. It needs no prior read,
+// onlyCreatesKeys reports whether a transaction only puts keys that it requires to be absent. It needs no prior read,
 // because a create fails if the node exists.
-func onlyCreates(txn dcs.Txn) bool {
+func onlyCreatesKeys(txn dcs.Txn) bool {
 	absent := make(map[string]bool)
 	for _, c := range txn.If {
 		absent[c.Key] = c.Version == dcs.Absent

@@ -169,7 +169,7 @@ func (s *Store) walkTree(ctx context.Context, l *zkClient) (all []*znode, err er
 		}
 		level = slices.Concat(names...)
 	}
-	s.rememberNodes(all)
+	s.rememberNodesForPrefetch(all)
 	return all, nil
 }
 
@@ -267,7 +267,7 @@ func (s *Store) prefetch(ctx context.Context, l *zkClient) (map[string]prefetche
 	return known, err
 }
 
-func (s *Store) rememberNodes(all []*znode) {
+func (s *Store) rememberNodesForPrefetch(all []*znode) {
 	seen := map[string]bool{}
 	for _, n := range all {
 		seen[n.path] = n.stat.NumChildren > 0

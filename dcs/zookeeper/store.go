@@ -86,10 +86,10 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s.goroutines.Go(s.watchHub.run)
 	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
-		if !isAny(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
+		if !matchesAnyError(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
 			err = hedged.Unavailable(err)
 		}
-		return nil, fmt.Errorf("zookeeper: cannot use %s: %w", strings.Join(s.Hosts(), ", "), err)
+		return nil, fmt.Errorf("zookeeper: cannot open the DCS at %s: %w", strings.Join(s.Hosts(), ", "), err)
 	}
 	return s, nil
 }

@@ -186,7 +186,7 @@ func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) erro
 		return errConnClosed
 	}
 	for p := range paths {
-		if err := h.armData(l, p); err != nil {
+		if err := h.armDataWatch(l, p); err != nil {
 			return err
 		}
 	}
@@ -195,7 +195,7 @@ func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) erro
 	}
 	for level := []string{h.store.prefix}; len(level) > 0; {
 		children, err := mapConcurrently(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
-			return h.armNode(l, p)
+			return h.armNodeWatches(l, p)
 		})
 		if err != nil {
 			return err
@@ -208,11 +208,11 @@ func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) erro
 	return nil
 }
 
-// armNode watches a node and its children, and returns their paths. For the prefix itself, it watches only the children
-// or, if it does not exist, its creation.
-func (h *watchHub) armNode(l *zkClient, path string) ([]string, error) {
+// armNodeWatches watches a node and its children, and returns their paths. For the prefix itself, it watches only the
+// children or, if it does not exist, its creation.
+func (h *watchHub) armNodeWatches(l *zkClient, path string) ([]string, error) {
 	if path != h.store.prefix {
-		if err := h.armData(l, path); err != nil {
+		if err := h.armDataWatch(l, path); err != nil {
 			return nil, err
 		}
 	}
@@ -235,7 +235,7 @@ func (h *watchHub) armNode(l *zkClient, path string) ([]string, error) {
 		if path != h.store.prefix {
 			return nil, nil // the data watch reports the deletion
 		}
-		return nil, h.armData(l, path)
+		return nil, h.armDataWatch(l, path)
 	}
 	if err != nil {
 		h.markUnarmed(path, watchedChild)
@@ -256,8 +256,8 @@ func (h *watchHub) markUnarmed(path string, what int) {
 	h.armedWatches[path] &^= what
 }
 
-// armData watches the value, creation and deletion of a node.
-func (h *watchHub) armData(l *zkClient, path string) error {
+// armDataWatch watches the value, creation and deletion of a node.
+func (h *watchHub) armDataWatch(l *zkClient, path string) error {
 	h.mu.Lock()
 	set := h.armedWatches[path]&watchedData != 0
 	h.armedWatches[path] |= watchedData // before the request, because the watch may fire before the response is processed

@@ -132,7 +132,7 @@ func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
 	if err != nil {
 		return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", err)
 	}
-	return c.learn(read), nil
+	return c.rememberMembers(read), nil
 }
 
 // firstSuccess asks one member after the other, without waiting long for any of them. It returns the first successful
@@ -201,8 +201,8 @@ func (c *Client) memberURLs() ([]string, error) {
 	return urls, nil
 }
 
-// learn remembers the cluster's name and members from a read, and returns its snapshot.
-func (c *Client) learn(read rest.DCSSnapshot) dcs.Snapshot {
+// rememberMembers remembers the cluster's name and members from a read, and returns its snapshot.
+func (c *Client) rememberMembers(read rest.DCSSnapshot) dcs.Snapshot {
 	s := ops.NewState(read.Snapshot())
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 // ErrNoResponse is wrapped, along with a class, by the error of a request to which no member has responded.
 var ErrNoResponse = errors.New("no member responded")
 
-// callAny sends a request that any member can serve to one after the other, until one responds. It returns the body of a
-// successful response. It reports each member that does not respond as a warning.
-func (c *Client) callAny(ctx context.Context, members []cluster.Member, method, path string, body any,
+// callAnyMember sends a request that any member can serve to one after the other, until one responds. It returns the
+// body of a successful response. It reports each member that does not respond as a warning.
+func (c *Client) callAnyMember(ctx context.Context, members []cluster.Member, method, path string, body any,
 	progress ProgressFunc) (string, error) {
 	class, cause := ErrUnavailable, "no member has an api_url in the DCS"
 	for _, m := range members {

@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
-// awaitEffect reads the DCS at the given interval until check returns true or an error. It is for a change that has already
+// pollDCSUntil reads the DCS at the given interval until check returns true or an error. It is for a change that has already
 // been made, so a failed read or the end of ctx yields ErrOutcomeUnknown.
-func (c *Client) awaitEffect(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
+func (c *Client) pollDCSUntil(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {

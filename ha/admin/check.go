@@ -53,7 +53,7 @@ type DeepCheck struct {
 // The error wraps [ErrInvalid] for invalid options, [ErrUnauthorized] if the client has no direct access to the DCS and
 // the members reject its credentials, and [ErrUnavailable] if ctx was canceled.
 func (c *Client) Check(ctx context.Context, o CheckOptions) (health.CheckResult, error) {
-	facts, err := c.collect(ctx, o)
+	facts, err := c.collectCheckFacts(ctx, o)
 	if err != nil {
 		return health.CheckResult{}, err
 	}
@@ -83,12 +83,12 @@ func (o CheckOptions) evaluate(facts check.Facts) health.CheckResult {
 	return check.Evaluate(facts, options)
 }
 
-// collect gathers the facts for a check.
-func (c *Client) collect(ctx context.Context, o CheckOptions) (check.Facts, error) {
+// collectCheckFacts gathers the facts for a check.
+func (c *Client) collectCheckFacts(ctx context.Context, o CheckOptions) (check.Facts, error) {
 	if err := o.validate(); err != nil {
 		return check.Facts{}, err
 	}
-	facts, err := c.collectOnce(ctx, o)
+	facts, err := c.collectCheckFactsOnce(ctx, o)
 	if err != nil || o.Deep == nil {
 		return facts, err
 	}
@@ -98,12 +98,12 @@ func (c *Client) collect(ctx context.Context, o CheckOptions) (check.Facts, erro
 	leader := cluster.FromSnapshot(facts.Snapshot).Leader.Name
 	verifications := check.VerifyData(verifying, c.rest, facts.Members, leader, o.Deep.MaxRate)
 
-	facts, err = c.collectOnce(ctx, o) // The first facts may be hours old.
+	facts, err = c.collectCheckFactsOnce(ctx, o) // The first facts may be hours old.
 	facts.Verifications = verifications
 	return facts, err
 }
 
-func (c *Client) collectOnce(ctx context.Context, o CheckOptions) (check.Facts, error) {
+func (c *Client) collectCheckFactsOnce(ctx context.Context, o CheckOptions) (check.Facts, error) {
 	urls, err := c.memberURLs()
 	if err != nil {
 		return check.Facts{}, newError(ErrUnavailable, "%w", err)
@@ -111,7 +111,7 @@ func (c *Client) collectOnce(ctx context.Context, o CheckOptions) (check.Facts, 
 	source := check.Source{Cluster: c.Name(), Client: c.rest, MemberURLs: urls, Expected: o.ExpectedMembers,
 		ReadDCS: c.readThroughMembers}
 	if c.hasDCS() {
-		source.ReadDCS = c.readDirectly
+		source.ReadDCS = c.readDCSDirectly
 	}
 	timeout := cmp.Or(o.Timeout, DefaultCheckTimeout)
 	if deadline, ok := ctx.Deadline(); ok {
@@ -130,8 +130,8 @@ func (c *Client) collectOnce(ctx context.Context, o CheckOptions) (check.Facts, 
 	return facts, nil
 }
 
-// readDirectly reads the DCS and returns the backend's error as it is.
-func (c *Client) readDirectly(ctx context.Context) (dcs.Snapshot, error) {
+// readDCSDirectly reads the DCS and returns the backend's error as it is.
+func (c *Client) readDCSDirectly(ctx context.Context) (dcs.Snapshot, error) {
 	store, err := c.openDCS(ctx)
 	if err != nil {
 		return dcs.Snapshot{}, err

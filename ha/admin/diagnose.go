@@ -44,7 +44,7 @@ type Document struct {
 // Diagnose is like [Client.Check], and also returns the data behind the check and the members' recent decisions and
 // events. It waits at most 30 seconds longer for those.
 func (c *Client) Diagnose(ctx context.Context, o CheckOptions) (Diagnostics, error) {
-	facts, err := c.collect(ctx, o)
+	facts, err := c.collectCheckFacts(ctx, o)
 	if err != nil {
 		return Diagnostics{}, err
 	}
@@ -100,7 +100,7 @@ func (c *Client) fetchDocument(ctx context.Context, apiURL, path string) Documen
 	}
 	var body json.RawMessage
 	if err := json.Unmarshal([]byte(text), &body); err != nil {
-		return Document{Err: fmt.Errorf("status %d: %w", code, err)}
+		return Document{Err: fmt.Errorf("the response (HTTP status %d) is not JSON: %w", code, err)}
 	}
 	return Document{JSON: body}
 }

@@ -70,9 +70,9 @@ func (c *Client) ChangeConfig(ctx context.Context, change ConfigChange) error {
 	case c.hasDCS():
 		_, err = ops.ChangeConfig(ctx, access{c}, request)
 	case change.Replace != nil:
-		_, err = c.callAny(ctx, members, http.MethodPut, "/config", change.Replace, nil)
+		_, err = c.callAnyMember(ctx, members, http.MethodPut, "/config", change.Replace, nil)
 	default:
-		_, err = c.callAny(ctx, members, http.MethodPatch, "/config", change.Patch, nil)
+		_, err = c.callAnyMember(ctx, members, http.MethodPatch, "/config", change.Patch, nil)
 	}
 	return err
 }

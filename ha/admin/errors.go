@@ -86,8 +86,8 @@ func classOfDCSResponse(r response) error {
 	return classOfStatus(r.code)
 }
 
-// uncertainIf replaces the class of err by ErrOutcomeUnknown if an earlier attempt may have taken effect.
-func uncertainIf(isUncertain bool, err error) error {
+// markOutcomeUnknownIf replaces the class of err by ErrOutcomeUnknown if an earlier attempt may have taken effect.
+func markOutcomeUnknownIf(isUncertain bool, err error) error {
 	if err == nil || !isUncertain {
 		return err
 	}

@@ -61,7 +61,7 @@ func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, er
 		}
 		return nil, newError(class, "cannot read the status of %s: %w", r.Member, r.Err)
 	}
-	c.addProbes(ctx, members, results)
+	c.addProbeResults(ctx, members, results)
 	if err := ctx.Err(); err != nil { // The members would count as lost.
 		return nil, newError(ErrUnavailable, "%w", err)
 	}
@@ -69,8 +69,8 @@ func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, er
 	return &Forecaster{snapshot: status.Snapshot, members: results, dcsLost: dcsLost}, nil
 }
 
-// addProbes adds the members' probes to the results of a poll. Without them, a forecast relies on a member's status.
-func (c *Client) addProbes(ctx context.Context, members []cluster.Member, results []api.PollResult) {
+// addProbeResults adds the members' probes to the results of a poll. Without them, a forecast relies on a member's status.
+func (c *Client) addProbeResults(ctx context.Context, members []cluster.Member, results []api.PollResult) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -136,8 +136,8 @@ func describeSession(s postgres.Session) string {
 	return fmt.Sprintf("PID %d, user %q, application %q, client %s", s.PID, s.User, s.ApplicationName, cmp.Or(s.ClientAddr, "local"))
 }
 
-// interruptAll returns the plan of an operation that does the same to each of the members.
-func interruptAll(members []cluster.Member, how interruption) map[string]interruption {
+// planInterruptionOfAll returns the plan of an operation that does the same to each of the members.
+func planInterruptionOfAll(members []cluster.Member, how interruption) map[string]interruption {
 	plan := map[string]interruption{}
 	for _, m := range members {
 		plan[m.Name] = how

@@ -120,11 +120,11 @@ func (c *Client) cachedStatus(ctx context.Context) (Status, error) {
 		if err != nil {
 			return Status{}, err
 		}
-		return c.statusOfCopy(cached, url)
+		return c.statusFromCachedSnapshot(cached, url)
 	})
 }
 
-func (c *Client) statusOfCopy(cached rest.DCSSnapshot, url string) (Status, error) {
+func (c *Client) statusFromCachedSnapshot(cached rest.DCSSnapshot, url string) (Status, error) {
 	name := c.Name()
 	switch {
 	case cached.By == "":

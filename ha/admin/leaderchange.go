@@ -121,7 +121,7 @@ func firstQuoted(text string) string {
 // received it nevertheless.
 func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, request leaderRequest, mayBeDelivered bool) (LeaderChange, error) {
 	if err := ops.ValidateLeaderChange(request.kind, request.Failover, before.Config.Pause, time.Now()); err != nil {
-		return LeaderChange{}, uncertainIf(mayBeDelivered, err) // No member has checked it.
+		return LeaderChange{}, markOutcomeUnknownIf(mayBeDelivered, err) // No member has checked it.
 	}
 	request.progress.report(Progress{Message: fmt.Sprintf("Could not %s using Patroni api, falling back to DCS", request.kind), Warning: true})
 	err := c.writeFailover(ctx, request.Failover, before.Failover.Version)
@@ -131,7 +131,7 @@ func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, r
 	if mayBeStored && awaitsOutcome {
 		return c.awaitLeaderChange(ctx, before, request, before.Config.TTL+leaderChangeTimeout)
 	}
-	return LeaderChange{}, uncertainIf(mayBeDelivered, err)
+	return LeaderChange{}, markOutcomeUnknownIf(mayBeDelivered, err)
 }
 
 var errConcurrentRequest = newError(ErrRejected, "another switchover or failover request was made concurrently; nothing was changed")

@@ -33,7 +33,7 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	members := s.KnownMembers(s.Config.FailsafeMode)
 	results := c.rest.Poll(ctx, members)
 	if o.History {
-		c.addEvents(ctx, members, results)
+		c.addEventLogs(ctx, members, results)
 	}
 	now := time.Now()
 	overview := forecast.NewOverview(status.Cluster, s.Snapshot, results, now)
@@ -56,8 +56,8 @@ func (c *Client) overviewOfMember(ctx context.Context, url string, o OverviewOpt
 	return overview, nil
 }
 
-// addEvents adds the members' event logs to the results of a poll. The overview lists those that are missing.
-func (c *Client) addEvents(ctx context.Context, members []cluster.Member, results []api.PollResult) {
+// addEventLogs adds the members' event logs to the results of a poll. The overview lists those that are missing.
+func (c *Client) addEventLogs(ctx context.Context, members []cluster.Member, results []api.PollResult) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -79,7 +79,7 @@ func (c *Client) setPaused(ctx context.Context, paused bool, o PauseOptions) err
 	}
 	s, plan, err := c.planPause(ctx, paused)
 	if err == nil && len(plan.Steps) > 0 {
-		_, err = c.callAny(ctx, leaderFirst(s.Cluster), http.MethodPatch, "/config", ops.PausePatch(paused), o.Progress)
+		_, err = c.callAnyMember(ctx, leaderFirst(s.Cluster), http.MethodPatch, "/config", ops.PausePatch(paused), o.Progress)
 	}
 	if err != nil || !o.Wait {
 		return err
@@ -93,7 +93,7 @@ const pausePollInterval = 250 * time.Millisecond
 // awaitPause waits until the members that before lists have published the requested state, or have left.
 func (c *Client) awaitPause(ctx context.Context, before ops.State, paused bool, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout + time.Second)
-	return c.awaitEffect(ctx, pausePollInterval, func(s ops.State) (bool, error) {
+	return c.pollDCSUntil(ctx, pausePollInterval, func(s ops.State) (bool, error) {
 		var missing []string
 		for _, m := range s.Members {
 			if known, _ := before.Member(m.Name); known.APIURL != "" && m.Pause != paused {

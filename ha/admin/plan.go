@@ -37,7 +37,7 @@ func (f ProgressFunc) report(p Progress) {
 // reportStep reports a step that concerns the whole cluster.
 func (f ProgressFunc) reportStep(message string) { f.report(Progress{Message: message}) }
 
-// inaccessible returns the warning about a member that has not responded to a request.
-func inaccessible(m cluster.Member, err error) Progress {
+// unreachableMemberWarning returns the warning about a member that has not responded to a request.
+func unreachableMemberWarning(m cluster.Member, err error) Progress {
 	return Progress{Member: m.Name, Message: fmt.Sprintf("Member %s is not accessible: %v", m.Name, err), Warning: true, Err: err}
 }

@@ -69,7 +69,7 @@ func (c *Client) Reinitialize(ctx context.Context, member string, o Reinitialize
 // or clones another member if it has none. The error wraps [ErrNothingToCancel] if no reinitialization is in progress.
 // Patroni members do not support it.
 func (c *Client) CancelReinitialize(ctx context.Context, member string) error {
-	return c.cancelOnMember(ctx, member, "/reinitialize")
+	return c.cancelRequestOnMember(ctx, member, "/reinitialize")
 }
 
 // Reinitialization is the progress of a member that is being reinitialized.
@@ -106,7 +106,7 @@ func (c *Client) WaitForReinitialize(ctx context.Context, members []string, repo
 		s, remaining, err = c.readMembers(ctx, members...)
 	}
 	if err != nil {
-		return uncertainIf(true, err)
+		return markOutcomeUnknownIf(true, err)
 	}
 	respondedAt := map[string]time.Time{}
 	for _, name := range members {

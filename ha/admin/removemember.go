@@ -25,7 +25,7 @@ type RemoveMemberResult struct {
 // PlanRemoveMember returns the plan of [Client.RemoveMember]. If the member has just stopped, it waits for up to twice the
 // ttl until the member's key has expired.
 func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (Plan, error) {
-	removal, err := c.newRemoval(ctx, name, o)
+	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return Plan{}, err
 	}
@@ -40,7 +40,7 @@ func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemb
 // It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
 // because the member would keep its vote. Use Member.RemoveMember of package embeddeddcs there.
 func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
-	removal, err := c.newRemoval(ctx, name, o)
+	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return RemoveMemberResult{}, err
 	}
@@ -48,7 +48,7 @@ func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOp
 	return RemoveMemberResult(result), err
 }
 
-func (c *Client) newRemoval(ctx context.Context, name string, o RemoveMemberOptions) (ops.MemberRemoval, error) {
+func (c *Client) newMemberRemoval(ctx context.Context, name string, o RemoveMemberOptions) (ops.MemberRemoval, error) {
 	switch {
 	case name == "":
 		return ops.MemberRemoval{}, newError(ErrInvalid, "the name of the member to remove is empty")

@@ -110,7 +110,7 @@ func (c *Client) PlanRestart(ctx context.Context, members []string, o RestartOpt
 	if err != nil {
 		return Plan{}, err
 	}
-	plan := Plan{Warnings: c.impactWarnings(ctx, s, interruptAll(records, restarted))}
+	plan := Plan{Warnings: c.impactWarnings(ctx, s, planInterruptionOfAll(records, restarted))}
 	if err := cmp.Or(o.check(s.Config.Pause), ops.CheckRestartTime(o.At, time.Now())); err != nil {
 		return plan, err
 	}
@@ -264,11 +264,11 @@ func (c *Client) PlanCancelRestart(ctx context.Context, member string) (Plan, er
 // CancelRestart cancels a member's scheduled restart, and one that it is preparing. The error wraps [ErrNothingToCancel] if
 // there is neither.
 func (c *Client) CancelRestart(ctx context.Context, member string) error {
-	return c.cancelOnMember(ctx, member, "/restart")
+	return c.cancelRequestOnMember(ctx, member, "/restart")
 }
 
-// cancelOnMember deletes a request that a member holds.
-func (c *Client) cancelOnMember(ctx context.Context, member, path string) error {
+// cancelRequestOnMember deletes a request that a member holds.
+func (c *Client) cancelRequestOnMember(ctx context.Context, member, path string) error {
 	_, records, err := c.readMembers(ctx, member)
 	if err != nil {
 		return err

@@ -142,7 +142,7 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 		interruptions[step.Member] = restarted
 		if step.Method == RestartBySwitchover {
 			interruptions[step.Member] = demoted
-			_, warnings := c.unreadySlots(ctx, s, cluster.Failover{Leader: step.Member})
+			_, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, cluster.Failover{Leader: step.Member})
 			plan.Warnings = append(plan.Warnings, warnings...)
 		}
 	}
@@ -204,19 +204,19 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 		r, err := c.call(ctx, m, method, rest.RollingRestartPath, body, memberTimeout)
 		switch {
 		case err != nil:
-			progress.report(inaccessible(m, err))
+			progress.report(unreachableMemberWarning(m, err))
 			failure = newError(ErrUnavailable, "no member is accessible")
 			mayBeDelivered := errors.Is(err, ErrOutcomeUnknown)
 			isUncertain = isUncertain || mayBeDelivered && !isDryRun
 		case r.code == http.StatusNotFound:
-			return "", r.errOfClass(uncertainIf(isUncertain, ErrNothingToCancel))
+			return "", r.errOfClass(markOutcomeUnknownIf(isUncertain, ErrNothingToCancel))
 		case r.code >= http.StatusBadRequest:
-			return "", r.errOfClass(uncertainIf(isUncertain, classOfDCSResponse(r)))
+			return "", r.errOfClass(markOutcomeUnknownIf(isUncertain, classOfDCSResponse(r)))
 		default:
 			return r.text, nil
 		}
 	}
-	return "", uncertainIf(isUncertain, failure)
+	return "", markOutcomeUnknownIf(isUncertain, failure)
 }
 
 // WaitForRollingRestart waits until the rolling restart that [Client.StartRollingRestart] has returned ends, and returns

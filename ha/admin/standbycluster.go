@@ -172,11 +172,11 @@ const (
 // changeRole has the leader write the standby_cluster section, and waits until the change has taken effect.
 func (c *Client) changeRole(ctx context.Context, before ops.State, r roleChange, progress ProgressFunc) error {
 	former, _ := before.Member(before.Leader.Name)
-	if _, err := c.callAny(ctx, []cluster.Member{former}, http.MethodPatch, "/config", r.patch(), nil); err != nil {
+	if _, err := c.callAnyMember(ctx, []cluster.Member{former}, http.MethodPatch, "/config", r.patch(), nil); err != nil {
 		return err
 	}
 	deadline, nextReport := time.Now().Add(roleChangeTimeout), time.Now().Add(time.Second)
-	return c.awaitEffect(ctx, rolePollInterval, func(s ops.State) (bool, error) {
+	return c.pollDCSUntil(ctx, rolePollInterval, func(s ops.State) (bool, error) {
 		switch now := time.Now(); {
 		case r.isComplete(s, former.Name):
 			return true, nil

@@ -27,7 +27,7 @@ type SwapOptions struct {
 // operations, a swap is carried out by the client. If the client fails or ctx is done after the demotion has been
 // requested, the error wraps [ErrOutcomeUnknown] or [ErrFailed], and no cluster may accept writes until one is promoted.
 func (c *Client) SwapClusters(ctx context.Context, standby *Client, o SwapOptions) error {
-	demotion, _, err := c.checkSwap(ctx, standby, o.DemoteOptions)
+	demotion, _, err := c.checkClusterSwap(ctx, standby, o.DemoteOptions)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (c *Client) SwapClusters(ctx context.Context, standby *Client, o SwapOption
 
 // PlanSwapClusters returns what [Client.SwapClusters] would do.
 func (c *Client) PlanSwapClusters(ctx context.Context, standby *Client, o SwapOptions) (Plan, error) {
-	demotion, next, err := c.checkSwap(ctx, standby, o.DemoteOptions)
+	demotion, next, err := c.checkClusterSwap(ctx, standby, o.DemoteOptions)
 	if err != nil {
 		return Plan{}, err
 	}
@@ -64,9 +64,9 @@ func (c *Client) PlanSwapClusters(ctx context.Context, standby *Client, o SwapOp
 	return plan, nil
 }
 
-// checkSwap refuses a standby cluster that is not ready, before the primary cluster stops accepting writes. It returns the
-// completed options and the state of the standby cluster.
-func (c *Client) checkSwap(ctx context.Context, standby *Client, o DemoteOptions) (_ DemoteOptions, next ops.State, err error) {
+// checkClusterSwap refuses a standby cluster that is not ready, before the primary cluster stops accepting writes. It
+// returns the completed options and the state of the standby cluster.
+func (c *Client) checkClusterSwap(ctx context.Context, standby *Client, o DemoteOptions) (_ DemoteOptions, next ops.State, err error) {
 	from, err := c.readForChange(ctx)
 	if err != nil {
 		return o, next, err

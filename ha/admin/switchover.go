@@ -222,11 +222,11 @@ func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message
 		switch {
 		case err != nil:
 			failure = err
-			o.Progress.report(inaccessible(m, err))
+			o.Progress.report(unreachableMemberWarning(m, err))
 		case r.code == http.StatusOK:
 			return r.text, nil
 		case r.code == http.StatusNotFound:
-			return "", r.errOfClass(uncertainIf(isUncertain, ErrNothingToCancel))
+			return "", r.errOfClass(markOutcomeUnknownIf(isUncertain, ErrNothingToCancel))
 		default:
 			failure = r.errOfClass(classOfDCSResponse(r))
 			o.Progress.report(Progress{Member: m.Name, Message: failure.Error(), Warning: true, Err: failure})
@@ -234,8 +234,8 @@ func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message
 		isUncertain = isUncertain || errors.Is(failure, ErrOutcomeUnknown)
 	}
 	if !c.hasDCS() {
-		return "", uncertainIf(isUncertain, failure)
+		return "", markOutcomeUnknownIf(isUncertain, failure)
 	}
 	o.Progress.report(Progress{Message: "Could not find any accessible member of cluster " + c.Name(), Warning: true})
-	return "", uncertainIf(isUncertain, c.writeFailover(ctx, cluster.Failover{}, s.Failover.Version))
+	return "", markOutcomeUnknownIf(isUncertain, c.writeFailover(ctx, cluster.Failover{}, s.Failover.Version))
 }

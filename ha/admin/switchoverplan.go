@@ -100,14 +100,14 @@ func (p *LeaderChangePlan) setLoss(loss *WALLoss) {
 
 // addShutdownImpact adds to plan what ends with the current primary.
 func (c *Client) addShutdownImpact(ctx context.Context, s ops.State, f cluster.Failover, plan *LeaderChangePlan) {
-	slots, warnings := c.unreadySlots(ctx, s, f)
+	slots, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, f)
 	plan.UnreadySlots = slots
 	plan.Warnings = slices.Concat(plan.Warnings, warnings, c.impactWarnings(ctx, s, map[string]interruption{s.Leader.Name: demoted}))
 }
 
-// unreadySlots returns the logical slots that the requested candidate, or else the best one, lacks, with a warning if
-// there are any.
-func (c *Client) unreadySlots(ctx context.Context, s ops.State, f cluster.Failover) (slots, warnings []string) {
+// logicalSlotsMissingOnCandidate returns the logical slots that the requested candidate, or else the best one, lacks,
+// with a warning if there are any.
+func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State, f cluster.Failover) (slots, warnings []string) {
 	if len(s.Config.Slots)+len(s.Status.UndeclaredSlots) == 0 {
 		return nil, nil
 	}
@@ -209,7 +209,7 @@ func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leader
 	if c.isReplayStuck(ctx, s, newLeader) {
 		return newError(ErrRejected, "WAL replay on %s is paused, delayed or blocked by a query", newLeader)
 	}
-	if err := c.checkFollowers(ctx, s, request, newLeader); err != nil {
+	if err := c.checkMembersCanFollow(ctx, s, request, newLeader); err != nil {
 		return newError(ErrRejected, "%w", err)
 	}
 	if err := ctx.Err(); err != nil { // The last two checks pass if they get no responses.
@@ -254,8 +254,8 @@ func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate strin
 	return true
 }
 
-// checkFollowers returns the error of api.CheckFollowers if the leader would run that check for the switchover.
-func (c *Client) checkFollowers(ctx context.Context, s ops.State, request leaderRequest, candidate string) error {
+// checkMembersCanFollow returns the error of api.CheckFollowers if the leader would run that check for the switchover.
+func (c *Client) checkMembersCanFollow(ctx context.Context, s ops.State, request leaderRequest, candidate string) error {
 	leaderPrepares := !s.Config.StandbyCluster && !s.HasPatroniLeader()
 	if !leaderPrepares || request.AllowDegraded {
 		return nil

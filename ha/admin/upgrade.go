@@ -107,7 +107,7 @@ func (c *Client) UpgradeImpact(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.impactWarnings(ctx, s, interruptAll(s.Members, upgraded)), nil
+	return c.impactWarnings(ctx, s, planInterruptionOfAll(s.Members, upgraded)), nil
 }
 
 // CancelUpgrade abandons the upgrade in progress, and returns when that is stored in the DCS. The error wraps
@@ -219,5 +219,5 @@ func (c *Client) requestUpgrade(ctx context.Context, method string, request any)
 	if len(members) == 0 {
 		return "", newError(ErrRejected, "no member runs pgregent; members that run Patroni cannot take part in the upgrade")
 	}
-	return c.callAny(ctx, members, method, "/upgrade", request, nil)
+	return c.callAnyMember(ctx, members, method, "/upgrade", request, nil)
 }

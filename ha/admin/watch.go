@@ -37,10 +37,10 @@ func (c *Client) Watch(ctx context.Context) iter.Seq2[Status, error] {
 				return
 			case err != nil:
 				last = nil
-				if !yield(Status{}, err) || isPermanent(err) {
+				if !yield(Status{}, err) || isPermanentError(err) {
 					return
 				}
-			case last == nil || differ(*last, status):
+			case last == nil || statusesDiffer(*last, status):
 				last = new(newStatus(status.Cluster, status.state())) // The caller may modify status.
 				if !yield(status, nil) {
 					return
@@ -82,12 +82,12 @@ func (c *Client) subscribe(ctx context.Context) <-chan struct{} {
 	return notifications
 }
 
-func isPermanent(err error) bool {
+func isPermanentError(err error) bool {
 	return errors.Is(err, ErrUnauthorized) || errors.Is(err, ErrInvalid) || errors.Is(err, errClosed)
 }
 
-// differ compares two statuses without their snapshots, which change with every renewal of the lease.
-func differ(a, b Status) bool {
+// statusesDiffer compares two statuses without their snapshots, which change with every renewal of the lease.
+func statusesDiffer(a, b Status) bool {
 	a.Snapshot = dcs.Snapshot{}
 	b.Snapshot = dcs.Snapshot{}
 	return !reflect.DeepEqual(a, b)

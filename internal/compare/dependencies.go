@@ -25,7 +25,7 @@ func (c *comparison) checkDependency(d postgres.Dependency) {
 	case postgres.DependsOnLibrary:
 		missing = c.leader.hasLibrary(d.Name) && !c.standby.hasLibrary(d.Name)
 		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
-			c.reportSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
+			c.reportDifferingSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
 		}
 	case postgres.DependsOnTextSearchFile:
 		for _, file := range c.leader.TextSearchFiles {

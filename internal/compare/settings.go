@@ -35,21 +35,21 @@ func resetRemedy(member, parameter string) string {
 func (c *comparison) checkArchiving() {
 	isUnknown := slices.ContainsFunc([]string{"archive_mode", "archive_command", "archive_library"},
 		func(name string) bool { return c.skipped[name] })
-	wouldStop := c.leader.archivesWith() != "" && c.standby.archivesWith() == ""
+	wouldStop := c.leader.archivingParameter() != "" && c.standby.archivingParameter() == ""
 	if wouldStop && !isUnknown {
-		name := c.leader.archivesWith()
+		name := c.leader.archivingParameter()
 		if c.standby.Settings["archive_mode"].Value == "off" {
 			name = "archive_mode"
 		}
-		c.reportSetting(problem.WorseThanLeader, name, "as the leader, "+c.standby.Name+" would archive no WAL: ")
+		c.reportDifferingSetting(problem.WorseThanLeader, name, "as the leader, "+c.standby.Name+" would archive no WAL: ")
 	}
 	if c.leader.Settings["archive_mode"].Value != c.standby.Settings["archive_mode"].Value {
 		c.skipped["archive_command"] = true // PostgreSQL does not show it while archive_mode is off.
 	}
 }
 
-// archivesWith returns the parameter by which the member archives WAL as a primary, or "".
-func (m Member) archivesWith() string {
+// archivingParameter returns the parameter by which the member archives WAL as a primary, or "".
+func (m Member) archivingParameter() string {
 	for _, name := range []string{"archive_library", "archive_command"} {
 		if m.Settings[name].Value != "" && m.Settings["archive_mode"].Value != "off" {
 			return name
@@ -64,10 +64,10 @@ func (c *comparison) checkSettings() {
 		there := c.leader.Settings[name]
 		switch {
 		case normalize(here.Value) == normalize(there.Value), mayDiffer(here, there):
-		case isHarmful(name, here.Value):
-			c.reportSetting(problem.WorseThanLeader, name, "")
+		case isHarmfulOnPrimary(name, here.Value):
+			c.reportDifferingSetting(problem.WorseThanLeader, name, "")
 		default:
-			c.reportSetting(problem.SettingDiffers, name, "")
+			c.reportDifferingSetting(problem.SettingDiffers, name, "")
 		}
 	}
 }
@@ -88,8 +88,8 @@ func mayDiffer(here, there postgres.EffectiveSetting) bool {
 	return here.PerMachine && !altered
 }
 
-// isHarmful reports whether a primary with this setting refuses writes or can lose them.
-func isHarmful(name, value string) bool {
+// isHarmfulOnPrimary reports whether a primary with this setting refuses writes or can lose them.
+func isHarmfulOnPrimary(name, value string) bool {
 	return slices.Contains([]string{"fsync=false", "default_transaction_read_only=true"}, name+"="+normalize(value))
 }
 
@@ -101,8 +101,8 @@ func normalize(value string) string {
 	return strings.TrimPrefix(strings.ToLower(strings.ReplaceAll(value, " ", "")), "etc/") // as in the time zone Etc/UTC
 }
 
-// reportSetting reports that a parameter differs, unless it is skipped or has been reported.
-func (c *comparison) reportSetting(code problem.Code, name, introduction string) {
+// reportDifferingSetting reports that a parameter differs, unless it is skipped or has been reported.
+func (c *comparison) reportDifferingSetting(code problem.Code, name, introduction string) {
 	if c.skipped[name] {
 		return
 	}

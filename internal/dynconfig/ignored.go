@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
-func (p *dynamicParser) warnIgnored(d Dynamic) {
+// warnIneffectiveSettings warns about settings that are valid, but have no effect or another one than they suggest.
+func (p *dynamicParser) warnIneffectiveSettings(d Dynamic) {
 	p.warnUnimplemented(d)
-	p.warnShadowed("", p.raw, "primary_start_timeout", "master_start_timeout")
-	p.warnShadowed("", p.raw, "primary_stop_timeout", "master_stop_timeout")
-	p.warnShadowed("", p.raw, "permanent_replication_slots", "permanent_slots", "slots")
-	p.warnShadowed("postgresql.", d.PostgreSQL, "create_replica_methods", "create_replica_method")
+	p.warnConflictingAliases("", p.raw, "primary_start_timeout", "master_start_timeout")
+	p.warnConflictingAliases("", p.raw, "primary_stop_timeout", "master_stop_timeout")
+	p.warnConflictingAliases("", p.raw, "permanent_replication_slots", "permanent_slots", "slots")
+	p.warnConflictingAliases("postgresql.", d.PostgreSQL, "create_replica_methods", "create_replica_method")
 	p.warnOverridden(d)
 	p.warnSlotOptions()
 	p.warnings = append(p.warnings, IgnoredParameterWarnings(d.PostgreSQL)...)
@@ -52,8 +52,8 @@ func (p *dynamicParser) warnUnimplemented(d Dynamic) {
 	}
 }
 
-// warnShadowed warns if several names of one setting have different values. The first name takes precedence.
-func (p *dynamicParser) warnShadowed(prefix string, section map[string]any, names ...string) {
+// warnConflictingAliases warns if several names of one setting have different values. The first name takes precedence.
+func (p *dynamicParser) warnConflictingAliases(prefix string, section map[string]any, names ...string) {
 	used := ""
 	for _, name := range names {
 		value := section[name]

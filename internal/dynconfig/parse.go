@@ -75,7 +75,7 @@ func Parse(raw map[string]any) Dynamic {
 	}
 	d.PostgreSQL, _ = raw["postgresql"].(map[string]any)
 	p.clampTimeouts(&d)
-	p.warnIgnored(d)
+	p.warnIneffectiveSettings(d)
 	d.Unusable = faults
 	d.Unsupported = unsupportedSettings(raw)
 	d.Warnings = p.warnings

@@ -59,19 +59,19 @@ func (c *Client) Admit(ctx context.Context, id pki.Identity) error {
 
 // HasAdmission reports whether an Admission is stored for a name.
 func HasAdmission(ctx context.Context, c Config, name string) (bool, error) {
-	r, err := doOnce(ctx, c, clientv3.OpGet(AdmissionPrefix+name))
+	r, err := doOnNewConnection(ctx, c, clientv3.OpGet(AdmissionPrefix+name))
 	return err == nil && r.Get().Count > 0, err
 }
 
 // Revoke deletes the Admission of a name. That locks out a machine that has not finished joining, and so has no etcd
 // member whose removal would.
 func Revoke(ctx context.Context, c Config, name string) error {
-	_, err := doOnce(ctx, c, clientv3.OpDelete(AdmissionPrefix+name))
+	_, err := doOnNewConnection(ctx, c, clientv3.OpDelete(AdmissionPrefix+name))
 	return err
 }
 
-// doOnce runs one operation on a new connection.
-func doOnce(ctx context.Context, c Config, op clientv3.Op) (clientv3.OpResponse, error) {
+// doOnNewConnection runs one operation on a new connection.
+func doOnNewConnection(ctx context.Context, c Config, op clientv3.Op) (clientv3.OpResponse, error) {
 	client, err := Dial(ctx, c)
 	if err != nil {
 		return clientv3.OpResponse{}, err

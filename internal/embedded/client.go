@@ -97,7 +97,7 @@ func dialVoter(ctx context.Context, c Config, url string) (*Client, error) {
 	_, err = pb.NewKVClient(client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte(QuorumProbeKey), CountOnly: true})
 	if err != nil {
 		_ = client.Close()
-		return nil, fmt.Errorf("%s: %w", url, err)
+		return nil, fmt.Errorf("connect to the embedded etcd at %s: %w", url, err)
 	}
 	return client, nil
 }
@@ -111,7 +111,7 @@ func newClient(c Config, url string) (*Client, error) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: tlsConfig, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithNoProxy()}})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", url, err)
+		return nil, fmt.Errorf("connect to the embedded etcd at %s: %w", url, err)
 	}
 	return &Client{Client: client, config: c}, nil
 }

@@ -46,7 +46,7 @@ func readJSON(path string, v any) error {
 		return err
 	}
 	if err := json.Unmarshal(text, v); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return fmt.Errorf("decode the JSON file %s: %w", path, err)
 	}
 	return nil
 }

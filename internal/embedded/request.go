@@ -68,7 +68,7 @@ func Bootstrap(c Config) error {
 	if HasData(c) {
 		return fmt.Errorf("%w: %s", ErrHasData, c.DataDir)
 	}
-	return submit(c, Request{Action: ActionBootstrap}, Members{{Name: c.Name}})
+	return submitStartRequest(c, Request{Action: ActionBootstrap}, Members{{Name: c.Name}})
 }
 
 // Join makes the next start join the cluster that serves clients at one of the URLs. The member adds itself as a
@@ -81,7 +81,7 @@ func Join(c Config, clientURLs []string) error {
 	if len(clientURLs) == 0 {
 		return errors.New("no address of a member to join")
 	}
-	return submit(c, Request{Action: ActionJoin}, Members{{ClientURLs: clientURLs}})
+	return submitStartRequest(c, Request{Action: ActionJoin}, Members{{ClientURLs: clientURLs}})
 }
 
 // RestartAsNewCluster makes a member whose agent is running remove all other members and keep its data. It stops the
@@ -131,7 +131,7 @@ func RestoreData(c Config, data []byte) error {
 	if err := writeFile(c.RestoreFile(), bytes.NewReader(data)); err != nil {
 		return err
 	}
-	return submit(c, Request{Action: ActionRestore}, Members{{Name: c.Name}})
+	return submitStartRequest(c, Request{Action: ActionRestore}, Members{{Name: c.Name}})
 }
 
 // IsSnapshot reports whether data is an intact etcd snapshot, which ends with the SHA-256 of what precedes it.
@@ -144,8 +144,8 @@ func IsSnapshot(data []byte) bool {
 	return bytes.Equal(sum[:], data[n:])
 }
 
-// submit records an operator's request, together with the members through which to reach the cluster.
-func submit(c Config, r Request, members Members) error {
+// submitStartRequest records an operator's request, together with the members through which to reach the cluster.
+func submitStartRequest(c Config, r Request, members Members) error {
 	if Running(c) {
 		return ErrRunning
 	}

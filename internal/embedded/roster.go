@@ -48,7 +48,7 @@ func Roster(ctx context.Context, c Config) ([]string, error) {
 func (c *Client) joiningNames(ctx context.Context) (names []string, err error) {
 	r, err := c.Get(ctx, AdmissionPrefix, clientv3.WithPrefix())
 	if err != nil {
-		return nil, fmt.Errorf("list the admissions: %w", err)
+		return nil, fmt.Errorf("list the members admitted to the embedded etcd: %w", err)
 	}
 	for _, kv := range r.Kvs {
 		var admission Admission

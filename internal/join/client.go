@@ -73,7 +73,7 @@ func dataMemberTLS(cas ...*x509.Certificate) *tls.Config {
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, //nolint:gosec // replaced by VerifyConnection
 		VerifyConnection: func(state tls.ConnectionState) error {
-			id, err := verifyMember(state.PeerCertificates[0], cas...)
+			id, err := verifyMemberCertificate(state.PeerCertificates[0], cas...)
 			if err == nil && id.Witness {
 				err = fmt.Errorf("the server is the witness %s", id.Name)
 			}

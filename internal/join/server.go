@@ -101,8 +101,8 @@ type application struct {
 	state   cluster.Cluster
 }
 
-// review authenticates a request and checks its candidate against the cluster. It changes nothing.
-func (s *server) review(ctx context.Context, r *http.Request, ca *pki.Authority) (*application, error) {
+// validateJoinRequest authenticates a request and checks its candidate against the cluster. It changes nothing.
+func (s *server) validateJoinRequest(ctx context.Context, r *http.Request, ca *pki.Authority) (*application, error) {
 	a := &application{}
 	if json.NewDecoder(r.Body).Decode(&a.request) != nil {
 		return nil, refusef("the request is malformed; use the same version of pgregent on all machines")
@@ -188,7 +188,7 @@ func (a *application) address() string {
 
 // check describes the cluster to a candidate.
 func (s *server) check(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
-	a, err := s.review(ctx, r, ca)
+	a, err := s.validateJoinRequest(ctx, r, ca)
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +223,7 @@ func (a *application) memberEndpoints() (all []Endpoint) {
 
 // admit connects back to a candidate, reserves its name and returns its credentials. It can be repeated.
 func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
-	a, err := s.review(ctx, r, ca)
+	a, err := s.validateJoinRequest(ctx, r, ca)
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	// The listener's verification is not enough. It also accepts a CA that is being replaced, whose certificates must not
 	// be exchanged for new ones.
 	current := r.TLS.PeerCertificates[0]
-	id, err := verifyMember(current, ca.Certificate())
+	id, err := verifyMemberCertificate(current, ca.Certificate())
 	if err != nil {
 		return nil, &RefusedError{err.Error()}
 	}
@@ -312,8 +312,8 @@ func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) 
 	return Credentials{Certificate: string(cert)}, err
 }
 
-// verifyMember checks that cert is valid and was issued by one of the CAs, and returns its subject.
-func verifyMember(cert *x509.Certificate, cas ...*x509.Certificate) (pki.Identity, error) {
+// verifyMemberCertificate checks that cert is valid and was issued by one of the CAs, and returns its subject.
+func verifyMemberCertificate(cert *x509.Certificate, cas ...*x509.Certificate) (pki.Identity, error) {
 	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.Pool(cas...)}); err != nil {
 		return pki.Identity{}, fmt.Errorf("invalid member certificate: %w", err)
 	}

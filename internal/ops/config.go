@@ -71,7 +71,7 @@ func CheckResume(c cluster.Cluster) error {
 		isForeignPrimary := c.Initialize.Valid() && m.DataMajor != 0 && m.Role == cluster.RolePrimary
 		noOtherLeader := c.Leader.Name == "" || c.Leader.Name == m.Name
 		if c.Config.Pause && isForeignPrimary && noOtherLeader {
-			return unchanged(api.ErrRejected, "the primary on %s has another system identifier than the cluster, so resuming would "+
+			return errorBeforeAnyChange(api.ErrRejected, "the primary on %s has another system identifier than the cluster, so resuming would "+
 				"stop it; if it is the result of pg_upgrade, delete the initialize key from the DCS first, and otherwise stop it", m.Name)
 		}
 	}
@@ -128,7 +128,7 @@ func WriteConfig(ctx context.Context, c Cluster, stored cluster.Config, change C
 	err = c.Commit(ctx, txn)
 	// The configuration cannot show whether the further writes were applied: another client may have made the same change.
 	canVerify := errors.Is(err, dcs.ErrUnknown) && len(change.With) == 0
-	if err == nil || canVerify && holdsConfig(ctx, c, value) {
+	if err == nil || canVerify && dcsHasConfig(ctx, c, value) {
 		return next, nil
 	}
 	return nil, configWriteError(err)
@@ -140,8 +140,8 @@ func IsStored(stored cluster.Config, config map[string]any) bool {
 	return isReadable && bytes.Equal(cluster.EncodeConfig(stored.Raw), cluster.EncodeConfig(config))
 }
 
-// holdsConfig reports whether the DCS can be read and has the given configuration.
-func holdsConfig(ctx context.Context, c Cluster, value []byte) bool {
+// dcsHasConfig reports whether the DCS can be read and has the given configuration.
+func dcsHasConfig(ctx context.Context, c Cluster, value []byte) bool {
 	snapshot, err := c.ReadSnapshot(ctx)
 	item, _ := snapshot.Item(cluster.KeyConfig)
 	return err == nil && bytes.Equal(item.Value, value)

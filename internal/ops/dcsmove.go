@@ -128,13 +128,13 @@ func (m DCSMove) planReplica(ctx context.Context, to State) (MovePlan, error) {
 	_, present := to.Member(m.Member)
 	switch {
 	case present:
-		return MovePlan{}, unchanged(api.ErrRejected, "the new DCS already has a member with its name; is it the same DCS?")
+		return MovePlan{}, errorBeforeAnyChange(api.ErrRejected, "the new DCS already has a member with its name; is it the same DCS?")
 	case self.Err != nil:
-		return MovePlan{}, unchanged(api.ErrUnavailable, "its agent does not respond; start it first: %w", self.Err)
+		return MovePlan{}, errorBeforeAnyChange(api.ErrUnavailable, "its agent does not respond; start it first: %w", self.Err)
 	case self.Status.SystemID != to.Initialize.SystemID:
-		return MovePlan{}, unchanged(api.ErrRejected, "the new DCS holds another cluster with the same name")
+		return MovePlan{}, errorBeforeAnyChange(api.ErrRejected, "the new DCS holds another cluster with the same name")
 	case !self.Status.InRecovery:
-		return MovePlan{}, unchanged(api.ErrRejected, "it is not running as a replica, but %s is the leader in the new DCS",
+		return MovePlan{}, errorBeforeAnyChange(api.ErrRejected, "it is not running as a replica, but %s is the leader in the new DCS",
 			to.Leader.Name)
 	case m.ToEmbedded:
 		return MovePlan{Steps: []string{fmt.Sprintf("add %s to the embedded DCS", m.Member)}}, nil
@@ -149,7 +149,7 @@ func (m DCSMove) Run(ctx context.Context) error {
 		return err
 	}
 	if err := m.run(ctx, plan); err != nil {
-		return incomplete(ctx, err)
+		return errorAfterPartialChange(ctx, err)
 	}
 	return nil
 }
@@ -207,12 +207,12 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 		if from, err = Read(ctx, m.From); err != nil {
 			return err
 		}
-		return m.checkFrozen(from)
+		return m.checkLeaseFrozen(from)
 	})
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
-	for _, op := range copyOps(from.Snapshot, to.Snapshot) { // one at a time, because backends limit the size of a transaction
+	for _, op := range opsToCopyPermanentKeys(from.Snapshot, to.Snapshot) { // one at a time, because backends limit the size of a transaction
 		if err := m.To.Commit(ctx, dcs.Txn{Then: []dcs.Op{op}}); err != nil {
 			return fmt.Errorf("copy the key %s: %w; %s", op.Key, err, remedy)
 		}
@@ -220,9 +220,9 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 	return m.markMoved(ctx, from)
 }
 
-// checkFrozen returns an error unless the member holds a lease that cannot expire, and no other member is about to
+// checkLeaseFrozen returns an error unless the member holds a lease that cannot expire, and no other member is about to
 // acquire it. A lease that can expire would fence the primary while its agent restarts.
-func (m DCSMove) checkFrozen(from State) error {
+func (m DCSMove) checkLeaseFrozen(from State) error {
 	item, _ := from.Snapshot.Item(lease.KeyLease)
 	record, err := lease.ParseRecord(item.Value)
 	holdsLease := err == nil && record.State == lease.StateHeld && record.Holder == m.Member
@@ -240,8 +240,8 @@ func (m DCSMove) checkFrozen(from State) error {
 	return nil
 }
 
-// copyOps returns the operations that replace the keys in to with the permanent keys in from.
-func copyOps(from, to dcs.Snapshot) []dcs.Op {
+// opsToCopyPermanentKeys returns the operations that replace the keys in to with the permanent keys in from.
+func opsToCopyPermanentKeys(from, to dcs.Snapshot) []dcs.Op {
 	describesDCS := func(key string) bool { return key == cluster.KeyDCSMove || key == cluster.KeyDCSVoters }
 	var ops []dcs.Op
 	for _, item := range from.Items {

@@ -22,11 +22,11 @@ func (a DCSMoveAbort) Plan(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	if !s.Moved() {
-		return nil, unchanged(api.ErrRejected, "the cluster has not left this DCS; run the command on a member that has not moved")
+		return nil, errorBeforeAnyChange(api.ErrRejected, "the cluster has not left this DCS; run the command on a member that has not moved")
 	}
 	for _, m := range s.KnownMembers(true) {
 		if _, stayed := s.Member(m.Name); !stayed && a.Host.IsListening(ctx, m.APIURL) {
-			return nil, unchanged(api.ErrRejected, "%s has moved and is running; finish the move, or stop it first", m.Name)
+			return nil, errorBeforeAnyChange(api.ErrRejected, "%s has moved and is running; finish the move, or stop it first", m.Name)
 		}
 	}
 	return []string{"allow the members that have not moved to choose a leader in the previous DCS"}, nil

@@ -82,22 +82,22 @@ func (r DCSRecovery) Plan(ctx context.Context) (RecoveryPlan, error) {
 func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	switch {
 	case slices.Contains(r.Lost, r.Member):
-		return plan, unchanged(api.ErrInvalid, "--lost names this member itself")
+		return plan, errorBeforeAnyChange(api.ErrInvalid, "--lost names this member itself")
 	case !r.Host.IsListening(ctx, r.APIURL):
-		return plan, unchanged(api.ErrUnavailable, "its agent is not running; start it first")
+		return plan, errorBeforeAnyChange(api.ErrUnavailable, "its agent is not running; start it first")
 	}
 	voters, err := r.Machine.EtcdMembers(ctx)
 	if err != nil {
-		return plan, unchanged(api.ErrUnavailable, "%w", err)
+		return plan, errorBeforeAnyChange(api.ErrUnavailable, "%w", err)
 	}
 	voters = slices.DeleteFunc(voters, func(m EtcdMember) bool { return m.Name == r.Member })
 	plan.hasOtherVoters = len(voters) > 0
 	if plan.hasOtherVoters && r.Machine.HasQuorum(ctx) {
-		return plan, unchanged(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove")
+		return plan, errorBeforeAnyChange(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove")
 	}
 	known := cluster.FromSnapshot(r.Machine.LastKnownKeys(ctx))
 	peers := slices.DeleteFunc(known.KnownMembers(true), func(m cluster.Member) bool { return m.Name == r.Member })
-	if err := r.checkAllNamed(voters, peers); err != nil {
+	if err := r.checkAllLostMembersNamed(voters, peers); err != nil {
 		return plan, err
 	}
 	if err := CheckEtcdOff(ctx, r.Host, voters); err != nil {
@@ -105,12 +105,12 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	}
 	for _, m := range peers { // An agent or a PostgreSQL can outlive its etcd.
 		if r.Host.IsListening(ctx, m.APIURL) || r.Host.IsListening(ctx, m.ConnURL) {
-			return plan, unchanged(api.ErrRejected, "%s is not off: its REST API or its PostgreSQL accepts connections; "+
+			return plan, errorBeforeAnyChange(api.ErrRejected, "%s is not off: its REST API or its PostgreSQL accepts connections; "+
 				"stop it first", m.Name)
 		}
 	}
 	if ctx.Err() != nil {
-		return plan, unchanged(api.ErrUnavailable, "%w", ctx.Err())
+		return plan, errorBeforeAnyChange(api.ErrUnavailable, "%w", ctx.Err())
 	}
 
 	for _, name := range r.Lost {
@@ -125,8 +125,9 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	return plan, nil
 }
 
-// checkAllNamed returns an error unless the operator has named all other members of the DCS and of the cluster as lost.
-func (r DCSRecovery) checkAllNamed(voters []EtcdMember, peers []cluster.Member) error {
+// checkAllLostMembersNamed returns an error unless the operator has named all other members of the DCS and of the
+// cluster as lost.
+func (r DCSRecovery) checkAllLostMembersNamed(voters []EtcdMember, peers []cluster.Member) error {
 	var others []string
 	for _, m := range voters {
 		others = append(others, m.Name)
@@ -147,12 +148,12 @@ func CheckEtcdOff(ctx context.Context, h Host, members []EtcdMember) error {
 	for _, m := range members {
 		for _, url := range m.PeerURLs {
 			if h.IsListening(ctx, url) {
-				return unchanged(api.ErrRejected, "%s is not off: %s accepts connections; stop it first", m.Name, url)
+				return errorBeforeAnyChange(api.ErrRejected, "%s is not off: %s accepts connections; stop it first", m.Name, url)
 			}
 		}
 	}
 	if ctx.Err() != nil { // A canceled attempt to connect does not show that nothing listens.
-		return unchanged(api.ErrUnavailable, "%w", ctx.Err())
+		return errorBeforeAnyChange(api.ErrUnavailable, "%w", ctx.Err())
 	}
 	return nil
 }
@@ -168,7 +169,7 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 	}
 	if plan.hasOtherVoters {
 		if err := r.becomeOnlyVoter(ctx); err != nil {
-			return RecoveryResult{}, incomplete(ctx, fmt.Errorf("restart the embedded etcd as the only voter: %w", err))
+			return RecoveryResult{}, errorAfterPartialChange(ctx, fmt.Errorf("restart the embedded etcd as the only voter: %w", err))
 		}
 	}
 	r.report("%s is the only voter of the embedded DCS; waiting for it to become the leader", r.Member)
@@ -178,7 +179,7 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 		return err
 	})
 	if err != nil {
-		return RecoveryResult{}, incomplete(ctx, err)
+		return RecoveryResult{}, errorAfterPartialChange(ctx, err)
 	}
 
 	err = Retry(ctx, r.Host, 3*s.Config.TTL+leaderActionTimeout, func() error { return r.advanceToLeader(ctx) })
@@ -188,7 +189,7 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 	cleanup := context.WithoutCancel(ctx)
 	err = errors.Join(err, Retry(cleanup, r.Host, DCSTimeout, func() error { return r.resumeFailsafe(cleanup) }))
 	if err != nil {
-		return RecoveryResult{}, incomplete(ctx, fmt.Errorf("the DCS works again, but the recovery is incomplete; see pgregent "+
+		return RecoveryResult{}, errorAfterPartialChange(ctx, fmt.Errorf("the DCS works again, but the recovery is incomplete; see pgregent "+
 			"explain, and repeat the command: %w", err))
 	}
 	return RecoveryResult{CommitsWait: s.Config.SynchronousModeStrict}, nil

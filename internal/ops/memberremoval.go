@@ -54,7 +54,7 @@ func (r MemberRemoval) plan(ctx context.Context) (RemovalPlan, State, error) {
 		return RemovalPlan{}, s, err
 	}
 	if r.Etcd != nil {
-		if plan, err := r.planInEtcd(ctx, s); err != nil || plan.Vote || plan.Admission {
+		if plan, err := r.planEtcdRemoval(ctx, s); err != nil || plan.Vote || plan.Admission {
 			return plan, s, err
 		}
 	} else if _, isEmbedded := s.Snapshot.Item(cluster.KeyDCSVoters); isEmbedded {
@@ -88,7 +88,7 @@ func (r MemberRemoval) describeSlotStep() string {
 }
 
 func (r MemberRemoval) refuse(reason error) error {
-	return unchanged(api.ErrRejected, "cannot remove member %s: %w", r.Member, reason)
+	return errorBeforeAnyChange(api.ErrRejected, "cannot remove member %s: %w", r.Member, reason)
 }
 
 // Run checks the removal, carries it out, and waits until the leader has dropped the slot.
@@ -111,7 +111,7 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 	}
 	result, err := r.dropSlotAfterDeparture(ctx, s)
 	if err != nil {
-		return result, incomplete(ctx, fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err))
+		return result, errorAfterPartialChange(ctx, fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err))
 	}
 	return result, nil
 }
@@ -141,7 +141,7 @@ func (r MemberRemoval) awaitDeparture(ctx context.Context, s State) (State, erro
 		return r.checkNotStreaming(ctx, s)
 	})
 	if readErr == nil && ctx.Err() != nil {
-		return s, unchanged(api.ErrUnavailable, "%w", ctx.Err())
+		return s, errorBeforeAnyChange(api.ErrUnavailable, "%w", ctx.Err())
 	}
 	return s, readErr
 }
@@ -165,7 +165,7 @@ func (r MemberRemoval) checkSlotRemovable(ctx context.Context, s State) error {
 	case leader.Pgregent == "":
 		return fmt.Errorf("the leader %s does not run pgregent; the slot is dropped after member_slots_ttl", s.Leader.Name)
 	}
-	if err := r.checkNotExcluded(s); err != nil {
+	if err := r.checkNoConflictingOperation(s); err != nil {
 		return err
 	}
 	if !r.isKnown(s) {
@@ -174,11 +174,11 @@ func (r MemberRemoval) checkSlotRemovable(ctx context.Context, s State) error {
 	return r.checkNotStreaming(ctx, s)
 }
 
-// checkNotExcluded returns an error if another operation keeps the removal from beginning. The record of an earlier attempt
-// to remove the same member does not.
-func (r MemberRemoval) checkNotExcluded(s State) error {
+// checkNoConflictingOperation returns an error if another operation keeps the removal from beginning. The record of an
+// earlier attempt to remove the same member does not.
+func (r MemberRemoval) checkNoConflictingOperation(s State) error {
 	c := s.Cluster
-	if r.isRequested(s) {
+	if r.isSlotDropPending(s) {
 		c.MemberRemoval = cluster.MemberRemoval{}
 	}
 	if why := policy.WhyExcluded(c, policy.OpMemberRemoval, r.Host.Now()); why != "" {
@@ -196,8 +196,8 @@ func (r MemberRemoval) checkNotStreaming(ctx context.Context, s State) error {
 	return nil
 }
 
-// isRequested reports whether the leader has been asked to drop the member's slot, and has not finished.
-func (r MemberRemoval) isRequested(s State) bool {
+// isSlotDropPending reports whether the leader has been asked to drop the member's slot, and has not finished.
+func (r MemberRemoval) isSlotDropPending(s State) bool {
 	return s.MemberRemoval.Active() && s.MemberRemoval.Member == r.Member
 }
 
@@ -207,12 +207,12 @@ func (r MemberRemoval) isKnown(s State) bool {
 	_, listed := s.Failsafe.Members[r.Member]
 	isFailsafeVoter := listed && s.Config.FailsafeMode
 	hasSlot := slices.Contains(s.Status.RetainSlots, slotname.ForMember(r.Member))
-	return present || isFailsafeVoter || hasSlot || r.isRequested(s)
+	return present || isFailsafeVoter || hasSlot || r.isSlotDropPending(s)
 }
 
 // dropSlot asks the leader to drop the slot, and waits until it has done so and has taken the member off the failsafe list.
 func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, error) {
-	if !r.isRequested(s) {
+	if !r.isSlotDropPending(s) {
 		if err := r.requestSlotDrop(ctx, s); err != nil {
 			return RemovalResult{}, err
 		}
@@ -227,7 +227,7 @@ func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, er
 		}
 		switch _, present := s.Member(r.Member); {
 		case present:
-			return RemovalResult{}, incomplete(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
+			return RemovalResult{}, errorAfterPartialChange(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
 		case !r.isKnown(s):
 			return r.result(s), nil
 		case r.Host.Now().After(deadline):
@@ -236,7 +236,7 @@ func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, er
 					"check the leader's problems and version with pgregent list --verbose", r.Member, timeout)}
 		}
 		if err := r.Host.Sleep(ctx, operatorPollInterval); err != nil {
-			return RemovalResult{}, incomplete(ctx, err)
+			return RemovalResult{}, errorAfterPartialChange(ctx, err)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func (r MemberRemoval) requestSlotDrop(ctx context.Context, s State) error {
 	})
 	switch {
 	case errors.Is(err, dcs.ErrConflict):
-		return unchanged(api.ErrRejected, "%s has rejoined, or another removal was requested concurrently; nothing was changed",
+		return errorBeforeAnyChange(api.ErrRejected, "%s has rejoined, or another removal was requested concurrently; nothing was changed",
 			r.Member)
 	case err != nil:
 		return &api.Refusal{Text: err.Error(), Err: ClassifyWriteError(err)}

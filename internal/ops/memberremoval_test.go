@@ -124,7 +124,7 @@ func TestNextLeaderKeepsItsVote(t *testing.T) {
 	check := func(member string) error {
 		s, err := Read(t.Context(), f)
 		require.NoError(t, err)
-		return f.removal(member).checkNotNeeded(s)
+		return f.removal(member).checkRemovableNow(s)
 	}
 	require.Error(t, check("pg1"))
 	require.NoError(t, check("pg2"))

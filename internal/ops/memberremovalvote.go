@@ -27,11 +27,11 @@ type Membership interface {
 // minFaultTolerantVoters is the number of voters with which the embedded DCS survives the loss of one.
 const minFaultTolerantVoters = 3
 
-// planInEtcd plans the removal of a member that the embedded DCS knows. The plan is empty for any other name.
-func (r MemberRemoval) planInEtcd(ctx context.Context, s State) (RemovalPlan, error) {
+// planEtcdRemoval plans the removal of a member that the embedded DCS knows. The plan is empty for any other name.
+func (r MemberRemoval) planEtcdRemoval(ctx context.Context, s State) (RemovalPlan, error) {
 	members, err := r.Etcd.EtcdMembers(ctx)
 	if err != nil {
-		return RemovalPlan{}, unchanged(api.ErrUnavailable, "%w", err)
+		return RemovalPlan{}, errorBeforeAnyChange(api.ErrUnavailable, "%w", err)
 	}
 	plan := RemovalPlan{Slot: r.isKnown(s)}
 	if slices.ContainsFunc(members, func(m EtcdMember) bool { return m.Name == r.Member }) {
@@ -48,11 +48,11 @@ func (r MemberRemoval) planInEtcd(ctx context.Context, s State) (RemovalPlan, er
 
 	switch plan.Admission, err = r.Etcd.IsAdmitted(ctx, r.Member); {
 	case err != nil:
-		return RemovalPlan{}, unchanged(api.ErrUnavailable, "%w", err)
+		return RemovalPlan{}, errorBeforeAnyChange(api.ErrUnavailable, "%w", err)
 	case !plan.Admission:
 		return RemovalPlan{}, nil
 	}
-	if err := r.checkNotNeeded(s); err != nil { // A member can become the leader before it has a vote.
+	if err := r.checkRemovableNow(s); err != nil { // A member can become the leader before it has a vote.
 		return RemovalPlan{}, r.refuse(err)
 	}
 	plan.Steps = []string{fmt.Sprintf("revoke the access of %s to the embedded DCS", r.Member)}
@@ -65,7 +65,7 @@ func (r MemberRemoval) planInEtcd(ctx context.Context, s State) (RemovalPlan, er
 // checkVoteRemovable returns the reason why the member cannot leave the embedded DCS now, or nil. remaining holds the
 // other voters.
 func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error {
-	if err := r.checkNotNeeded(s); err != nil {
+	if err := r.checkRemovableNow(s); err != nil {
 		return err
 	}
 	if err := r.Etcd.CheckCredentials(r.Member); err != nil {
@@ -79,9 +79,9 @@ func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error
 	return nil
 }
 
-// checkNotNeeded returns an error if the member is the leader or may be about to become it, or if the cluster is paused. A
-// removed leader cannot release its lease, and may have commits that no other member has.
-func (r MemberRemoval) checkNotNeeded(s State) error {
+// checkRemovableNow returns an error if the member is the leader or may be about to become it, or if the cluster is
+// paused. A removed leader cannot release its lease, and may have commits that no other member has.
+func (r MemberRemoval) checkRemovableNow(s State) error {
 	hasData := r.isKnown(s) || s.Sync.IsVoter(r.Member)
 	switch {
 	case s.Leader.Name == r.Member:
@@ -91,7 +91,7 @@ func (r MemberRemoval) checkNotNeeded(s State) error {
 	case s.Leader.Name == "":
 		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
 	}
-	if err := r.checkNotExcluded(s); err != nil {
+	if err := r.checkNoConflictingOperation(s); err != nil {
 		return err
 	}
 	if s.Config.Pause {
@@ -109,7 +109,7 @@ func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) err
 			if err != nil {
 				return err
 			}
-			if err := r.checkNotNeeded(s); err != nil {
+			if err := r.checkRemovableNow(s); err != nil {
 				return r.refuse(err)
 			}
 			return nil
@@ -123,9 +123,9 @@ func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) err
 	err := Retry(ctx, r.Host, DCSTimeout, func() error { return r.Etcd.RevokeAdmission(ctx, r.Member) })
 	switch {
 	case err != nil && plan.Vote:
-		return incomplete(ctx, fmt.Errorf("%w; its vote is removed, so run the command again", err))
+		return errorAfterPartialChange(ctx, fmt.Errorf("%w; its vote is removed, so run the command again", err))
 	case err != nil:
-		return incomplete(ctx, err)
+		return errorAfterPartialChange(ctx, err)
 	case !plan.Vote:
 		return nil
 	}

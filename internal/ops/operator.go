@@ -70,15 +70,15 @@ func Retry(ctx context.Context, h Host, timeout time.Duration, f func() error) e
 	}
 }
 
-// unchanged returns the error of an operation that has stopped before its first change. The format may use %w.
-func unchanged(class error, format string, args ...any) error {
+// errorBeforeAnyChange returns the error of an operation that has stopped before its first change. The format may use %w.
+func errorBeforeAnyChange(class error, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	return &api.Refusal{Text: err.Error(), Err: errors.Join(class, err)}
 }
 
-// incomplete returns the error of an operation that may have taken some of its steps. It does not wrap err, whose class
-// may say that nothing was changed.
-func incomplete(ctx context.Context, err error) error {
+// errorAfterPartialChange returns the error of an operation that may have taken some of its steps. It does not wrap
+// err, whose class may say that nothing was changed.
+func errorAfterPartialChange(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return &api.Refusal{Text: err.Error(), Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err())}
 	}

@@ -107,12 +107,14 @@ func changeRollingRestart(ctx context.Context, access Cluster, change func(clust
 			return err
 		}
 		if err = access.Commit(ctx, txn); !errors.Is(err, dcs.ErrConflict) {
-			return rollingRestartWriteError(err)
+			return refusalForFailedWrite(err)
 		}
 	}
 }
 
-func rollingRestartWriteError(err error) error {
+// refusalForFailedWrite converts the error of a write to the DCS to a *api.Refusal that says whether the write may have
+// been applied. It returns nil if err is nil.
+func refusalForFailedWrite(err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -41,8 +41,8 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 		// PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin.
 		s.Parameters["wal_retrieve_retry_interval"] = "500ms"
 	}
-	s.Roles = mergeRoles(local.Roles, dynamic)
-	s.Methods = mergeMethods(local.Methods, dynamic)
+	s.Roles = mergeRoleSettings(local.Roles, dynamic)
+	s.Methods = mergeReplicaMethods(local.Methods, dynamic)
 	s.UseSlots = true
 	if v, ok := dynamic["use_slots"]; ok {
 		s.UseSlots = pyvalue.ParseBool(v)
@@ -102,9 +102,9 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 	return merged
 }
 
-// mergeMethods merges the replica creation methods. A local order takes precedence, and so does each local method
+// mergeReplicaMethods merges the replica creation methods. A local order takes precedence, and so does each local method
 // section as a whole.
-func mergeMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
+func mergeReplicaMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
 	m := postgres.Methods{Order: local.Order, Sections: dynconfig.ReplicaMethodSections(dynamic)}
 	if len(m.Order) == 0 {
 		m.Order = dynconfig.ReplicaMethods(dynamic)
@@ -124,8 +124,8 @@ func mergeList(local []string, dynamic any) []string {
 	return toStringList(dynamic)
 }
 
-// mergeRoles merges the role-specific settings. It returns nil if there are none.
-func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) map[string]postgres.RoleSettings {
+// mergeRoleSettings merges the role-specific settings. It returns nil if there are none.
+func mergeRoleSettings(local map[string]postgres.RoleSettings, dynamic map[string]any) map[string]postgres.RoleSettings {
 	var out map[string]postgres.RoleSettings
 	for _, role := range [...]string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
 		l := local[role]

@@ -12,7 +12,7 @@ import (
 
 func (d Dir) bindingFile() string { return filepath.Join(string(d), "binding.json") }
 
-func onThisMachine(member, dataDir string) binding.Binding {
+func bindingForThisMachine(member, dataDir string) binding.Binding {
 	return binding.Binding{Member: member, DataDir: dataDir, Machine: binding.ReadMachine(os.DirFS("/"))}
 }
 
@@ -25,7 +25,7 @@ func (d Dir) Bind(member, dataDir string) error {
 	if id.Name != member {
 		return fmt.Errorf("%s belongs to the member %s, not to %s; add a new member with pgregent join", d.Cert(), id.Name, member)
 	}
-	text, err := json.Marshal(onThisMachine(member, dataDir))
+	text, err := json.Marshal(bindingForThisMachine(member, dataDir))
 	if err != nil {
 		return err
 	}
@@ -46,5 +46,5 @@ func (d Dir) CheckBinding(member, dataDir string) error {
 	if err != nil {
 		return fmt.Errorf("%w: cannot read %s: %w", binding.ErrMismatch, d.bindingFile(), err)
 	}
-	return bound.Check(onThisMachine(member, dataDir))
+	return bound.Check(bindingForThisMachine(member, dataDir))
 }

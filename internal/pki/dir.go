@@ -189,14 +189,14 @@ func (d Dir) SaveCertificate(certPEM []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := d.verifyPair(certPEM, key); err != nil {
+	if err := d.verifyKeyPair(certPEM, key); err != nil {
 		return fmt.Errorf("the issued certificate is unusable: %w", err)
 	}
 	return d.write(d.Cert(), certPEM)
 }
 
-// verifyPair checks that a certificate matches a key, is valid now, and was signed by a CA in d.
-func (d Dir) verifyPair(certPEM, keyPEM []byte) error {
+// verifyKeyPair checks that a certificate matches a key, is valid now, and was signed by a CA in d.
+func (d Dir) verifyKeyPair(certPEM, keyPEM []byte) error {
 	cas, err := d.LoadCACertificates()
 	if err != nil {
 		return err

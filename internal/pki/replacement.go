@@ -101,7 +101,7 @@ func (d Dir) Switch(r Replacement) error {
 	if pair, err := tls.LoadX509KeyPair(d.Cert(), d.Key()); err == nil && pair.Leaf.CheckSignatureFrom(cas[0]) == nil {
 		return nil
 	}
-	if err := d.verifyPair([]byte(r.Cert), []byte(r.Key)); err != nil {
+	if err := d.verifyKeyPair([]byte(r.Cert), []byte(r.Key)); err != nil {
 		return fmt.Errorf("the new certificate is unusable: %w", err)
 	}
 	// The member's key is written first, so that HasKeyOf detects any interruption.

@@ -31,8 +31,8 @@ type caller struct {
 	role           Role
 }
 
-// usersOf returns the users that can authenticate with a password.
-func usersOf(o Options) (users []user) {
+// passwordUsers returns the users that can authenticate with a password.
+func passwordUsers(o Options) (users []user) {
 	all := o.Credentials
 	if o.Username != "" {
 		all = append([]Credential{{o.Username, o.Password, RoleAdmin}}, all...)

@@ -37,7 +37,7 @@ func (c *Client) Comparison(ctx context.Context, apiURL string) (api.Comparison,
 		return result, err
 	}
 	if err := json.Unmarshal([]byte(text), &result); err != nil {
-		return api.Comparison{}, fmt.Errorf("rest: GET %s: status %d: %s", u, code, truncate(text))
+		return api.Comparison{}, fmt.Errorf("rest: GET %s: cannot decode the response (HTTP status %d) as a comparison with the leader: %s", u, code, truncate(text))
 	}
 	if result.Member == "" { // An unknown path is served as a health check.
 		return api.Comparison{}, errors.ErrUnsupported

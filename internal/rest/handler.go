@@ -82,7 +82,7 @@ func (a *API) CloseStreams() { a.uiStreams.cancel() }
 // Configure implements the Handler of package ha/rest.
 func (a *API) Configure(ctx context.Context, o Options) {
 	o.Log, o.Certificates = logqueue.New(o.Log), maps.Clone(o.Certificates) // the caller may modify its map
-	s := &settings{Options: o, users: usersOf(o), allowedNetworks: resolveAllowlist(ctx, o.Allow, o.Log),
+	s := &settings{Options: o, users: passwordUsers(o), allowedNetworks: resolveAllowlist(ctx, o.Allow, o.Log),
 		auditLog: log.New(o.Audit, "", 0), extraHeaders: map[string][]string{}}
 	if o.Token != "" {
 		s.serverHeader = []string{o.Token}

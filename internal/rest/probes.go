@@ -87,7 +87,7 @@ func (c *Client) fetchProbes(ctx context.Context, apiURL, query string) (api.Pro
 		return result, err
 	}
 	if err := json.Unmarshal([]byte(text), &result); err != nil {
-		return api.Probes{}, fmt.Errorf("rest: GET %s: status %d: %s", u, code, truncate(text))
+		return api.Probes{}, fmt.Errorf("rest: GET %s: cannot decode the response (HTTP status %d) as probe results: %s", u, code, truncate(text))
 	}
 	if result.Member == "" { // An unknown path is served as a health check.
 		return api.Probes{}, errors.ErrUnsupported

@@ -113,7 +113,7 @@ func (t *loginThrottle) addPeer(p peerLogin) {
 	t.authenticatedPeers[p] = true
 }
 
-func (t *loginThrottle) isPeer(p peerLogin) bool {
+func (t *loginThrottle) isKnownPeerLogin(p peerLogin) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.authenticatedPeers[p]
@@ -155,7 +155,7 @@ func (a *API) login(x *exchange) loginResult {
 		x.settings.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginRefillInterval)
 	}
 	if throttled {
-		exempt := betweenMembers && (a.loginThrottle.isPeer(peer) || a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report))
+		exempt := betweenMembers && (a.loginThrottle.isKnownPeerLogin(peer) || a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report))
 		if !exempt {
 			x.caller = caller{name: principal.certCommonName, certCommonName: principal.certCommonName,
 				role: x.settings.certificateRole(principal.certCommonName)}

@@ -154,7 +154,7 @@ func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.R
 	if res.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(stream, maxRequestSize))
 		_ = stream.Close()
-		return nil, fmt.Errorf("rest: %s: %d %s", url, res.StatusCode, truncate(string(text)))
+		return nil, fmt.Errorf("rest: request the upgrade stream from %s: HTTP status %d: %s", url, res.StatusCode, truncate(string(text)))
 	}
 	return stream, nil
 }

@@ -83,7 +83,7 @@ func (c *Client) Verify(ctx context.Context, apiURL string, q VerifyRequest) (re
 		return result, err
 	}
 	if code != http.StatusOK || json.Unmarshal([]byte(text), &result) != nil {
-		return result, fmt.Errorf("rest: POST %s: status %d: %s", u, code, truncate(text))
+		return result, fmt.Errorf("rest: POST %s: the response (HTTP status %d) is not a verification result: %s", u, code, truncate(text))
 	}
 	return result, nil
 }

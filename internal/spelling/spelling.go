@@ -4,7 +4,9 @@ package spelling
 import "strings"
 
 // Suggest suggests a correction for a misspelled name. It returns the known name with the smallest edit distance,
-// or "" if no distance is small relative to the name's length.
+// provided that the distance is small relative to the name's length. Otherwise it looks for the setting in another
+// section: if the name's last dotted component is longer than three bytes and exactly one known name in a section ends
+// in it, Suggest returns that name. It returns "" if it has no suggestion.
 func Suggest(name string, known []string) string {
 	name = strings.ToLower(name)
 	if len(name) > 200 {

@@ -11,8 +11,8 @@ import (
 // YAML takes an unquoted word that begins with !, & or * for a tag, an anchor or an alias. Such a word is often a
 // password, so the messages in this file do not quote it.
 
-// checkProperties checks the tags and anchors of a document, which would otherwise swallow the first word of a value.
-func checkProperties(doc *yaml.Node) (warnings []string, err error) {
+// checkTagsAndAnchors checks the tags and anchors of a document, which would otherwise swallow the first word of a value.
+func checkTagsAndAnchors(doc *yaml.Node) (warnings []string, err error) {
 	nodes := []*yaml.Node{doc}
 	aliased := map[*yaml.Node]bool{}
 	for i := 0; i < len(nodes); i++ {

@@ -36,7 +36,7 @@ func Read(b []byte, strict bool) (value any, warnings []string, err error) {
 	if len(doc.Content) == 0 {
 		return nil, nil, nil
 	}
-	if warnings, err = checkProperties(&doc); err != nil {
+	if warnings, err = checkTagsAndAnchors(&doc); err != nil {
 		return nil, nil, err
 	}
 	r := reader{strict: strict}

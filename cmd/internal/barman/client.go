@@ -88,7 +88,7 @@ func (c *client) run(ctx context.Context, server string, operation map[string]an
 		case result.Status == "IN_PROGRESS":
 			lastKnown = time.Now()
 		default:
-			err = fmt.Errorf("unknown status %q", result.Status)
+			err = fmt.Errorf("the Barman operation has the unknown status %q", result.Status)
 		}
 		if err != nil {
 			if time.Since(lastKnown) >= unknownStatusTimeout {
@@ -109,7 +109,7 @@ func (c *client) awaitAvailable(ctx context.Context) error {
 		var status string
 		err := c.call(ctx, http.MethodGet, "status", nil, &status)
 		if err == nil && status != "OK" {
-			err = fmt.Errorf("its status is %q", status)
+			err = fmt.Errorf("GET /status returned %q, expected OK", status)
 		}
 		if err == nil {
 			return nil

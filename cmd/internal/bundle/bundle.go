@@ -57,7 +57,7 @@ func Write(w io.Writer, dir string, in Input) (omitted []string, err error) {
 	local := in.Config.Redacted()
 	b.scrubber.addRedactedValues(in.Config.Tree(), local)
 	for _, secret := range in.Config.FileSecrets() {
-		b.scrubber.addWithWords(secret)
+		b.scrubber.addSecretAndItsWords(secret)
 	}
 	for _, variable := range in.Environ {
 		name, value, _ := strings.Cut(variable, "=")

@@ -78,15 +78,15 @@ func (s *scrubber) addRedactedValues(original, redacted any) {
 		removed := regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(r, "")), redact.Placeholder, "(.*)") + "$")
 		if parts := removed.FindStringSubmatch(fmt.Sprint(original)); parts != nil {
 			for _, part := range parts[1:] {
-				s.addWithWords(strings.Trim(part, `"'`))
+				s.addSecretAndItsWords(strings.Trim(part, `"'`))
 			}
 		}
 	}
 }
 
-// addWithWords registers a value and its longer words, because a command appears in logs with its placeholders filled
-// in, and a key of the form name:secret may appear without its name. Paths and names are not secrets.
-func (s *scrubber) addWithWords(value string) {
+// addSecretAndItsWords registers a value and its longer words, because a command appears in logs with its placeholders
+// filled in, and a key of the form name:secret may appear without its name. Paths and names are not secrets.
+func (s *scrubber) addSecretAndItsWords(value string) {
 	s.addSecret(value)
 	if decoded, err := url.PathUnescape(value); err == nil {
 		s.addSecret(decoded)

@@ -87,7 +87,7 @@ func readFile(path string, text []byte, environ []string, all bool,
 		} else if tree["etcd"] != nil { // without another DCS, CheckOneDCS has reported it
 			errs = append(errs, configfile.ErrEtcdV2Section)
 		}
-		warnings = slices.Concat(warnings, c.peerWarnings(), tagWarnings(c.Tags), c.warnings)
+		warnings = slices.Concat(warnings, c.peerAccessWarnings(), tagWarnings(c.Tags), c.warnings)
 		c.insecureSettings = c.findInsecureSettings(path)
 	}
 	if all {
@@ -140,7 +140,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.DNS = buildDNS(r)
 	c.Scripts = buildScripts(r)
 	c.PostgreSQL.PostBootstrapTimeout = r.Seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
-	warnIgnored(r)
+	warnIneffectiveSettings(r)
 	c.warnings = r.Warnings
 	return c, append(r.Errs, c.CheckOneDCS())
 }

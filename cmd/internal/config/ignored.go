@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
-func warnIgnored(r *configfile.Reader) {
+// warnIneffectiveSettings warns about settings that are valid, but have no effect or another one than they suggest.
+func warnIneffectiveSettings(r *configfile.Reader) {
 	for _, path := range slices.Sorted(maps.Keys(configfile.Schema())) {
 		setting := configfile.Schema()[path]
 		if setting.Change != configfile.ChangeIgnored {

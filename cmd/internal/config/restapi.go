@@ -160,8 +160,8 @@ func (c *Config) checkPeerAccess() error {
 		"with that role: members use it to authenticate to each other")
 }
 
-// peerWarnings warns about settings that Patroni also accepts but that may deny requests between members.
-func (c *Config) peerWarnings() []string {
+// peerAccessWarnings warns about settings that Patroni also accepts but that may deny requests between members.
+func (c *Config) peerAccessWarnings() []string {
 	switch o := c.RestAPI; {
 	case o.ClientCert && c.Ctl.CertFile == "":
 		return []string{"restapi.verify_client requires client certificates, but ctl.certfile is not set: " +

@@ -79,7 +79,7 @@ func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 			found = append(found, insecureSetting{warning: text, problem: text})
 		}
 	}
-	for _, text := range c.trustWarnings() {
+	for _, text := range c.weakenedSecurityWarnings() {
 		found = append(found, insecureSetting{warning: text})
 	}
 	return found
@@ -160,8 +160,8 @@ func containsSecret(tree configfile.Section) bool {
 		slices.ContainsFunc(tree.List("pgbouncer.consoles"), hasURLPassword)
 }
 
-// trustWarnings returns the settings that undermine the protection that other settings ask for.
-func (c *Config) trustWarnings() (warnings []string) {
+// weakenedSecurityWarnings returns the settings that undermine the protection that other settings ask for.
+func (c *Config) weakenedSecurityWarnings() (warnings []string) {
 	unverified := c.Ctl.Insecure || c.Ctl.CACert == ""
 	if c.RestAPI.CertFile != "" && c.Ctl.Username != "" && unverified {
 		warnings = append(warnings, "the REST API password is sent to members whose certificates are not verified; "+

@@ -17,7 +17,7 @@ var stringMappings = []string{"kubernetes.bootstrap_labels", "kubernetes.labels"
 func checkStrings(r *configfile.Reader, s configfile.Setting) {
 	switch value := r.Value(s.Path).(type) {
 	case nil:
-		checkEmptySecret(r, s.Path)
+		warnIfSecretEmpty(r, s.Path)
 	case []any:
 		isList := s.Type == configfile.KindList || s.Type == configfile.KindTextOrList
 		if isList && s.Path != "restapi.access.credentials" {
@@ -51,8 +51,8 @@ func checkString(r *configfile.Reader, path string, value any) {
 	}
 }
 
-// checkEmptySecret warns if a secret that has no value is present in the file.
-func checkEmptySecret(r *configfile.Reader, path string) {
+// warnIfSecretEmpty warns if a secret that has no value is present in the file.
+func warnIfSecretEmpty(r *configfile.Reader, path string) {
 	if !strings.HasSuffix(path, "password") && !strings.HasSuffix(path, "token") {
 		return
 	}

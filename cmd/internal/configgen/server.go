@@ -59,7 +59,7 @@ func FromServer(ctx context.Context, dsn string, environ []string, askPassword f
 	}
 	f.section("postgresql")["bin_dir"] = binDir
 	f.setAccounts(conn.Config(), dsn, environ)
-	f.setLocation(parameters, conn.Config().Port)
+	f.setScopeAndLocations(parameters, conn.Config().Port)
 	f.setParameters(parameters)
 	for setting, parameter := range map[string]string{"pg_hba": "hba_file", "pg_ident": "ident_file"} {
 		path := parameters[parameter]
@@ -67,7 +67,7 @@ func FromServer(ctx context.Context, dsn string, environ []string, askPassword f
 			f.section("postgresql.parameters")[parameter] = path // the file stays where it is, and is not managed
 			continue
 		}
-		lines, err := readRules(ctx, conn, path)
+		lines, err := readAuthFileLines(ctx, conn, path)
 		if err != nil {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
@@ -117,8 +117,8 @@ func readParameters(ctx context.Context, conn *pgx.Conn) (map[string]string, err
 	return parameters, err
 }
 
-// readRules returns the lines of pg_hba.conf or pg_ident.conf, without comments and empty lines.
-func readRules(ctx context.Context, conn *pgx.Conn, path string) (lines []any, err error) {
+// readAuthFileLines returns the lines of pg_hba.conf or pg_ident.conf, without comments and empty lines.
+func readAuthFileLines(ctx context.Context, conn *pgx.Conn, path string) (lines []any, err error) {
 	var text string
 	if err := conn.QueryRow(ctx, "SELECT pg_catalog.pg_read_file($1)", path).Scan(&text); err != nil {
 		return nil, err
@@ -147,8 +147,8 @@ func (f File) setAccounts(c *pgx.ConnConfig, dsn string, environ []string) {
 	}
 }
 
-// setLocation sets the cluster name, the directories and the addresses.
-func (f File) setLocation(parameters map[string]string, connectedPort uint16) {
+// setScopeAndLocations sets the cluster name, the directories and the addresses.
+func (f File) setScopeAndLocations(parameters map[string]string, connectedPort uint16) {
 	if name := parameters["cluster_name"]; name != "" {
 		f["scope"] = name
 	}

@@ -22,8 +22,8 @@ func (o *actionOptions) addFlags(a *app, c *cobra.Command) {
 	o.addDryRunFlag(a, c)
 }
 
-// mayAsk reports whether the command prompts for options and for confirmation.
-func (o actionOptions) mayAsk() bool { return !o.force && !o.isDryRun }
+// mayPrompt reports whether the command prompts for options and for confirmation.
+func (o actionOptions) mayPrompt() bool { return !o.force && !o.isDryRun }
 
 func (o *actionOptions) addDryRunFlag(a *app, c *cobra.Command) {
 	if !a.patronictlMode {

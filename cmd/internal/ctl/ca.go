@@ -25,7 +25,7 @@ var caSteps = []caStep{
 
 // caCommand returns the command that groups the steps of replacing the CA. patronictl has no equivalent.
 func (a *app) caCommand() *cobra.Command {
-	commands := []*cobra.Command{a.withOutcome(&cobra.Command{
+	commands := []*cobra.Command{a.withOutcomeReporting(&cobra.Command{
 		Use:   "create DIRECTORY",
 		Short: "Create a new CA, and one file for each member with which it moves to that CA",
 		Long: `Create a new certificate authority (CA), and write one file for each member and witness into a new directory. This
@@ -39,7 +39,7 @@ running. Each step can be repeated, and refuses to run before all members have c
 		},
 	})}
 	for _, step := range caSteps {
-		commands = append(commands, a.withOutcome(&cobra.Command{
+		commands = append(commands, a.withOutcomeReporting(&cobra.Command{
 			Use: string(step.step) + " FILE", Short: step.short, Args: cobra.ExactArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
 				return a.runCAStep(c.Context(), step, args[0])

@@ -46,13 +46,13 @@ func (a *app) checkCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			result, err := k.run(c.Context(), args)
 			if err != nil {
-				result = failedCheck(err)
+				result = resultOfUnrunnableCheck(err)
 			}
 			return k.print(result)
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return k.print(failedCheck(FlagError(c, err)))
+		return k.print(resultOfUnrunnableCheck(FlagError(c, err)))
 	})
 	k.deep.addFlags(c)
 	f := c.Flags()
@@ -98,8 +98,8 @@ func (k *checkCommand) run(ctx context.Context, args []string) (health.CheckResu
 	return s.admin.Check(ctx, options)
 }
 
-// failedCheck returns the result of a check that could not be run, for example because of an invalid option.
-func failedCheck(err error) health.CheckResult {
+// resultOfUnrunnableCheck returns the result of a check that could not be run, for example because of an invalid option.
+func resultOfUnrunnableCheck(err error) health.CheckResult {
 	finding := health.Finding{Code: health.CodeCheckFailed, Severity: health.SeverityUnknown,
 		Cause:  strings.Join(strings.Fields(err.Error()), " "),
 		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}

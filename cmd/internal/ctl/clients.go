@@ -36,7 +36,7 @@ func (a *app) configHAProxyCommand() *cobra.Command {
 		})
 	c.Flags().StringVar(&primary, "primary", "*:5000", "listen `address` for connections to the primary")
 	c.Flags().StringVar(&replicas, "replicas", "*:5001", "listen `address` for connections to replicas; empty to omit it")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 const haproxyHeader = `# HAProxy for the PostgreSQL cluster %s. Regenerate it after adding or removing a member:
@@ -120,7 +120,7 @@ func (a *app) configDSNCommand() *cobra.Command {
 			return err
 		})
 	c.Flags().BoolVar(&replicas, "replicas", false, "connect to a replica if one is available")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
@@ -159,7 +159,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 		})
 	c.Flags().StringVar(&server, "server", "",
 		"`host:port` of the primary (default: from the vip or dns section, or else 127.0.0.1:5000)")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // primaryAddress returns an address that follows the primary across failovers.

@@ -32,7 +32,7 @@ func (a *app) showConfigCommand() *cobra.Command {
 		}
 		return nil
 	})
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // configChanges are the configuration changes requested on the command line.
@@ -213,7 +213,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 		return nil
 	case ch.readsStandardInput() && !o.force:
 		a.printLine("Use --force option to apply changes")
-		return a.unlessPatronictl(errors.New("the configuration was not changed"))
+		return a.suppressErrorInPatronictl(errors.New("the configuration was not changed"))
 	}
 	if !o.force {
 		ok, err := a.confirm("Apply these changes?")
@@ -221,7 +221,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 			return err
 		}
 		if !ok {
-			return a.unlessPatronictl(errors.New("the configuration was not changed"))
+			return a.suppressErrorInPatronictl(errors.New("the configuration was not changed"))
 		}
 	}
 	if err := s.admin.ChangeConfig(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version}); err != nil {

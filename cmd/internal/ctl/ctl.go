@@ -54,8 +54,8 @@ type app struct {
 	input          *bufio.Reader
 
 	wrapNotes  bool            // see printNote
-	jsonResult any             // see withJSON
-	outcome    *commandOutcome // see withOutcome
+	jsonResult any             // see withJSONFormatFlag
+	outcome    *commandOutcome // see withOutcomeReporting
 }
 
 // Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
@@ -67,7 +67,7 @@ func Commands(env Env, classic bool) []*cobra.Command {
 		a.addGlobalFlags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
-	upgrade := a.withOutcome(a.upgradeCommand())
+	upgrade := a.withOutcomeReporting(a.upgradeCommand())
 	upgrade.SetFlagErrorFunc(FlagError)
 	markUsageErrors([]*cobra.Command{upgrade})
 	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), a.tokenCommand(), upgrade} { // not in patronictl
@@ -157,7 +157,7 @@ func (a *app) commands() []*cobra.Command {
 		a.pauseCommand(true), a.pauseCommand(false),
 		a.editConfigCommand(), a.removeCommand(), a.flushCommand(), a.demoteClusterCommand(), a.promoteClusterCommand(),
 	} {
-		cmds = append(cmds, a.withOutcome(c))
+		cmds = append(cmds, a.withOutcomeReporting(c))
 	}
 	markUsageErrors(cmds)
 	return cmds

@@ -12,8 +12,8 @@ import (
 // dcsCommand returns the command that groups the operations on the DCS itself. patronictl has no equivalent.
 func (a *app) dcsCommand() *cobra.Command {
 	c := commandGroup("dcs", "Back up, restore, recover or move the DCS",
-		a.withOutcome(a.dcsBackupCommand()), a.withOutcome(a.dcsRestoreCommand()),
-		a.withOutcome(a.dcsRecoverCommand()), a.withOutcome(a.dcsMoveCommand()))
+		a.withOutcomeReporting(a.dcsBackupCommand()), a.withOutcomeReporting(a.dcsRestoreCommand()),
+		a.withOutcomeReporting(a.dcsRecoverCommand()), a.withOutcomeReporting(a.dcsMoveCommand()))
 	c.Hidden = a.patronictlMode
 	return c
 }

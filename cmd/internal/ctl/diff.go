@@ -33,7 +33,7 @@ func (a *app) configDiffCommand() *cobra.Command {
 		}
 		return a.forEachCluster(c.Context(), args, func(s *session) error { return s.printConfigDiff(c.Context(), ch) })
 	}
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {

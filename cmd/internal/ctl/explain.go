@@ -43,7 +43,7 @@ func (a *app) explainCommand() *cobra.Command {
 	f := c.Flags()
 	f.BoolVar(&o.showAll, "all", false, "show all outages and events in full")
 	f.IntVar(&o.outageNumber, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
@@ -66,7 +66,7 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 			return fmt.Errorf("%s is not a member of the cluster; the members are %s", name, strings.Join(all, ", "))
 		}
 	}
-	verdictColor, verdict := verdictOf(o)
+	verdictColor, verdict := clusterVerdict(o)
 	if len(names) > 0 {
 		o.Members = slices.DeleteFunc(o.Members, func(m health.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
@@ -101,8 +101,8 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 	return nil
 }
 
-// verdictOf classifies the state of a cluster.
-func verdictOf(o health.Overview) (color, string) {
+// clusterVerdict classifies the state of a cluster.
+func clusterVerdict(o health.Overview) (color, string) {
 	var leader health.MemberOverview
 	for _, m := range o.Members {
 		if m.Name == o.Leader {

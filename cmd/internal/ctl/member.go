@@ -13,8 +13,9 @@ import (
 // memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
 func (a *app) memberCommand() *cobra.Command {
 	c := commandGroup("member", "List, remove and readmit members, or change their addresses",
-		a.memberListCommand(), a.withOutcome(a.memberRemoveCommand()),
-		a.withOutcome(a.memberRejoinCommand()), a.withOutcome(a.memberSetAddressCommand()), a.withOutcome(a.memberClaimCommand()))
+		a.memberListCommand(), a.withOutcomeReporting(a.memberRemoveCommand()),
+		a.withOutcomeReporting(a.memberRejoinCommand()), a.withOutcomeReporting(a.memberSetAddressCommand()),
+		a.withOutcomeReporting(a.memberClaimCommand()))
 	c.Hidden = a.patronictlMode
 	return c
 }

@@ -85,7 +85,7 @@ func (a *app) listCommand() *cobra.Command {
 					return err
 				}
 				if len(s.status.Members) == 0 {
-					s.printUnlistedProblems(c.Context())
+					s.printLocalMemberProblems(c.Context())
 					return nil
 				}
 				s.printProgress(c.Context())
@@ -163,7 +163,7 @@ func (s *session) printMembers(extended bool, format string) error {
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
-	members, hosts := s.status.Members, needsPorts(s.status.Members)
+	members, hosts := s.status.Members, mustShowPorts(s.status.Members)
 	if format == "topology" {
 		members = sortByUpstream(members)
 	}
@@ -238,8 +238,8 @@ func (t *table) addSites(members []admin.Member) {
 	}
 }
 
-// needsPorts reports whether hosts must be shown with ports: a member does not use 5432, or two share a host.
-func needsPorts(members []admin.Member) bool {
+// mustShowPorts reports whether hosts must be shown with ports: a member does not use 5432, or two share a host.
+func mustShowPorts(members []admin.Member) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
 		if m.Host == "" {
@@ -266,8 +266,8 @@ func memberRow(scope string, m admin.Member, ports, pretty bool) []any {
 			replayed = m.Position
 		}
 	}
-	receiveLSN, receiveLag := positionCells(m, received)
-	replayLSN, replayLag := positionCells(m, replayed)
+	receiveLSN, receiveLag := walPositionCells(m, received)
+	replayLSN, replayLag := walPositionCells(m, replayed)
 	var tl any = ""
 	if m.Timeline != 0 {
 		tl = m.Timeline
@@ -300,9 +300,9 @@ func formatScheduledRestart(r *admin.ScheduledRestart) string {
 	return cluster.ISOFormat(r.At) + " if version < " + r.IfVersionBelow
 }
 
-// positionCells returns the cells for one of a member's WAL positions. The lag is in megabytes, rounded half to even as
+// walPositionCells returns the cells for one of a member's WAL positions. The lag is in megabytes, rounded half to even as
 // in Python.
-func positionCells(m admin.Member, p admin.Position) (lsn string, lag any) {
+func walPositionCells(m admin.Member, p admin.Position) (lsn string, lag any) {
 	switch {
 	case m.Role.IsLeader():
 		return "", ""

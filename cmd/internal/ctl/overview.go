@@ -69,11 +69,11 @@ func (a *app) printGuarantees(o health.Overview) {
 	}
 	a.printHeading("Cluster")
 	a.printClusterFacts(o)
-	a.printFact("Cache warmth", describeWarmth(o))
+	a.printFact("Cache warmth", describeCacheWarmth(o))
 }
 
-// describeWarmth lists how much of the primary's hot set each standby has in its shared buffers.
-func describeWarmth(o health.Overview) string {
+// describeCacheWarmth lists how much of the primary's hot set each standby has in its shared buffers.
+func describeCacheWarmth(o health.Overview) string {
 	var all []string
 	for _, m := range o.Members {
 		switch {

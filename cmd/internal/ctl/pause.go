@@ -65,7 +65,7 @@ func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error 
 	case errors.As(err, &timeout):
 		a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(timeout.Members, ", "),
 			int(timeout.Timeout.Seconds()))
-		return a.unlessPatronictl(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
+		return a.suppressErrorInPatronictl(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
 	case errors.Is(err, admin.ErrNoResponse):
 		return errors.New("Can not find accessible cluster member")
 	case err != nil:

@@ -28,7 +28,7 @@ func (s *session) printCurrentProblems(ctx context.Context, o health.Overview) {
 		s.printProblems(strings.Join(reporters[p], ", "), []problem.Problem{p})
 	}
 	if !includes(s.config.Name) {
-		s.printUnlistedProblems(ctx)
+		s.printLocalMemberProblems(ctx)
 	}
 }
 
@@ -46,9 +46,9 @@ func groupProblems(members []health.MemberOverview) (all []problem.Problem, repo
 	return all, reporters
 }
 
-// printUnlistedProblems prints the problems of the member that the configuration file describes. It is for a member
+// printLocalMemberProblems prints the problems of the member that the configuration file describes. It is for a member
 // that has no key in the DCS, which may be because it cannot write one.
-func (s *session) printUnlistedProblems(ctx context.Context) {
+func (s *session) printLocalMemberProblems(ctx context.Context) {
 	if s.config.Name == "" || s.config.RestAPI.ConnectAddress == "" {
 		return
 	}

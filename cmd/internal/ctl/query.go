@@ -36,7 +36,7 @@ func (a *app) dsnCommand() *cobra.Command {
 		})
 	r.addFlag(c, "use a member with this role")
 	c.Flags().StringVarP(&member, "member", "m", "", "use the member with this `name`")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // queryOptions are the options of the query command.
@@ -88,7 +88,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	password := ""
 	if q.askPassword {
 		var err error
-		if password, err = a.readSecret("Password: "); err != nil {
+		if password, err = a.promptForSecret("Password: "); err != nil {
 			return err
 		}
 	}
@@ -112,8 +112,8 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	})
 }
 
-// readSecret prompts for a value without echoing it.
-func (a *app) readSecret(question string) (string, error) {
+// promptForSecret prompts for a value without echoing it.
+func (a *app) promptForSecret(question string) (string, error) {
 	fmt.Fprint(a.Err, question)
 	defer fmt.Fprintln(a.Err)
 	if f, ok := a.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
@@ -173,7 +173,7 @@ func runSQL(ctx context.Context, conn *pgconn.PgConn, command string) (t table, 
 		for r.NextRow() {
 			var row []any
 			for i, v := range r.Values() {
-				row = append(row, decodeField(v, r.FieldDescriptions()[i].DataTypeOID))
+				row = append(row, decodeQueryField(v, r.FieldDescriptions()[i].DataTypeOID))
 			}
 			now.rows = append(now.rows, row)
 		}

@@ -15,7 +15,7 @@ func (a *app) reinitCommand() *cobra.Command {
 	var fromLeader, wait bool
 	c := a.newMembersCommand("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, "replica", !o.mayAsk(), "reinitialize")
+			members, err := s.selectMembers(names, "replica", !o.mayPrompt(), "reinitialize")
 			if err != nil {
 				return err
 			}
@@ -55,10 +55,10 @@ func (s *session) printReinitDryRun(ctx context.Context, members []admin.Member,
 
 // reinitMember reports whether the member has accepted the request. Without --force, it offers to cancel a running task.
 func (s *session) reinitMember(ctx context.Context, member string, o admin.ReinitializeOptions) bool {
-	for mayAsk := !o.Force; ; {
+	for mayPrompt := !o.Force; ; {
 		err := s.admin.Reinitialize(ctx, member, o)
 		s.app.printResponse("reinitialize", member, err)
-		if !mayAsk || !errors.Is(err, admin.ErrBusy) {
+		if !mayPrompt || !errors.Is(err, admin.ErrBusy) {
 			return err == nil
 		}
 		if o.Force, err = s.app.confirm("Do you want to cancel it and reinitialize anyway?"); err != nil || !o.Force {

@@ -11,7 +11,7 @@ func (a *app) reloadCommand() *cobra.Command {
 	r := roleFlag("any")
 	c := a.newMembersCommand("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, r, !o.mayAsk(), "reload")
+			members, err := s.selectMembers(names, r, !o.mayPrompt(), "reload")
 			if err != nil {
 				return err
 			}

@@ -41,7 +41,7 @@ func (a *app) replayCommand() *cobra.Command {
 	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for internal/policy/testdata")
 	f.StringVar(&from, "from", "", "ignore decisions before this `time`, such as \"2026-12-24 08:07\"")
 	f.StringVar(&to, "to", "", "ignore decisions after this `time`")
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // replayResult is the result of the replay command.

@@ -31,7 +31,7 @@ func (a *app) restartCommand() *cobra.Command {
 			if rolling.enabled {
 				return s.rollingRestart(ctx, q, rolling, o)
 			}
-			members, err := s.selectMembers(names, r, !o.mayAsk(), "restart")
+			members, err := s.selectMembers(names, r, !o.mayPrompt(), "restart")
 			if err != nil {
 				return err
 			}
@@ -72,7 +72,7 @@ func (s *session) restart(ctx context.Context, members []admin.Member, q restart
 	if options.Timeout, err = q.parseTimeout(); err != nil {
 		return err
 	}
-	if options.At, err = a.parseOrAskTime(q.scheduledAt, o.mayAsk(), "When should the restart take place (e.g. %s) "); err != nil {
+	if options.At, err = a.parseOrAskTime(q.scheduledAt, o.mayPrompt(), "When should the restart take place (e.g. %s) "); err != nil {
 		return err
 	}
 	if q.onlyIfPending && options.At.IsZero() { // a scheduled restart checks the flag when it is due
@@ -93,7 +93,7 @@ func (s *session) restart(ctx context.Context, members []admin.Member, q restart
 	for _, text := range plan.Warnings {
 		a.printPlanWarning(text)
 	}
-	if o.mayAsk() {
+	if o.mayPrompt() {
 		if err := a.confirmRestart(members, &options); err != nil {
 			return err
 		}
@@ -155,11 +155,11 @@ func (s *session) restartMember(ctx context.Context, m admin.Member, o admin.Res
 
 func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
 	a := s.app
-	members, err := s.selectMembers(names, r, !o.mayAsk(), "flush")
+	members, err := s.selectMembers(names, r, !o.mayPrompt(), "flush")
 	if err != nil {
 		return err
 	}
-	if err := a.confirmAction(!o.mayAsk(), members, "flush", "", false); err != nil {
+	if err := a.confirmAction(!o.mayPrompt(), members, "flush", "", false); err != nil {
 		return err
 	}
 	for _, m := range members {

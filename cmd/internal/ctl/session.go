@@ -91,7 +91,7 @@ func (s *session) refresh(ctx context.Context) error {
 	var outage *admin.OutageError
 	switch {
 	case errors.As(err, &outage):
-		return s.describeOutage(outage)
+		return s.explainDCSOutage(outage)
 	case err != nil:
 		return err
 	}
@@ -113,8 +113,8 @@ func (s *session) warnOfCachedCopy(cached admin.CachedCopy) {
 	}
 }
 
-// describeOutage adds advice to the error of an unreachable DCS of which no member has provided a copy.
-func (s *session) describeOutage(outage *admin.OutageError) error {
+// explainDCSOutage adds advice to the error of an unreachable DCS of which no member has provided a copy.
+func (s *session) explainDCSOutage(outage *admin.OutageError) error {
 	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
 	if outage.Remedy != "" {
 		hint += "\nIf the majority is lost, " + outage.Remedy + "."

@@ -99,7 +99,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 // completeLeaderChange prompts for what the flags have left open. Like patronictl, it rejects an answer before it asks the
 // next question.
 func (s *session) completeLeaderChange(m *leaderChange) (err error) {
-	a, ask := s.app, m.mayAsk()
+	a, ask := s.app, m.mayPrompt()
 	if m.isSwitchover() {
 		if m.leader == "" {
 			if m.leader, err = s.askLeader(ask); err != nil {
@@ -239,7 +239,7 @@ func (s *session) requestLeaderChange(ctx context.Context, m leaderChange) (err 
 			result = "result unknown"
 		}
 		a.printOutcome("%s %s, details: %d, %s", roleTitle(m.action), result, response.StatusCode, response.Message)
-		return a.unlessPatronictl(fmt.Errorf("%s %s", m.action, result))
+		return a.suppressErrorInPatronictl(fmt.Errorf("%s %s", m.action, result))
 	case err != nil:
 		s.status.Leader = cmp.Or(change.Leader, s.status.Leader) // for the outcome of the command
 		return err
@@ -268,7 +268,7 @@ func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 	switch {
 	case errors.As(err, &response):
 		a.printOutcome("Failed: %s", response.Message)
-		return a.unlessPatronictl(errors.New("the switchover was not canceled"))
+		return a.suppressErrorInPatronictl(errors.New("the switchover was not canceled"))
 	case message != "":
 		a.printOutcome("Success: %s", message)
 	}

@@ -20,7 +20,7 @@ type tokenResult struct {
 // tokenCommand returns the command that groups the operations on join tokens. patronictl has no equivalent.
 func (a *app) tokenCommand() *cobra.Command {
 	subcommand := func(use, short string, args int, f func(context.Context, []string) error) *cobra.Command {
-		return a.withJSON(&cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(args),
+		return a.withJSONFormatFlag(&cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(args),
 			RunE: func(c *cobra.Command, args []string) error { return f(c.Context(), args) }})
 	}
 	var o embeddeddcs.TokenOptions

@@ -12,8 +12,8 @@ const (
 	oidOID, oidFloat4, oidFloat8       = 26, 700, 701
 )
 
-// decodeField converts a field from text format, so that numbers and booleans are not quoted in JSON and YAML.
-func decodeField(v []byte, oid uint32) any {
+// decodeQueryField converts a field from text format, so that numbers and booleans are not quoted in JSON and YAML.
+func decodeQueryField(v []byte, oid uint32) any {
 	if v == nil {
 		return nil
 	}

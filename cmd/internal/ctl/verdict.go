@@ -21,7 +21,7 @@ func (a *app) printFindings(o health.Overview) {
 		result.Summary()+"; run `pgregent check` for the remedies")
 	for _, f := range v.Findings {
 		switch {
-		case isShownElsewhere(o, f):
+		case isRedundantFinding(o, f):
 		case f.Member == "":
 			a.printNote("   ", f.Cause)
 		default:
@@ -30,8 +30,8 @@ func (a *app) printFindings(o health.Overview) {
 	}
 }
 
-// isShownElsewhere reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
-func isShownElsewhere(o health.Overview, f health.Finding) bool {
+// isRedundantFinding reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
+func isRedundantFinding(o health.Overview, f health.Finding) bool {
 	i := slices.IndexFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == f.Member })
 	if i < 0 {
 		return f.Code == problem.NoLeader

@@ -28,7 +28,7 @@ func (a *app) versionCommand() *cobra.Command {
 		return a.forEachClusterReadOnly(c.Context(), args[:1],
 			func(s *session) error { return s.printVersions(c.Context(), args[1:]) })
 	}
-	return a.withJSON(c)
+	return a.withJSONFormatFlag(c)
 }
 
 // versionReport is the result of the version command.

@@ -74,7 +74,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 
 // printForecast prints the verdict for one case, followed by the details.
 func (s *session) printForecast(f health.Forecast, dataLoss string) {
-	a, condition := s.app, s.describeFailure(f.Lost)
+	a, condition := s.app, s.describeFailureScenario(f.Lost)
 	leaderIsStarting := f.Leader == s.status.Leader && s.leaderIsStarting()
 	resumesByItself := !f.Writes && len(f.Remedies) == 0
 	switch {
@@ -109,8 +109,8 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	}
 }
 
-// describeFailure returns a clause such as "if the DCS and pg1 fail".
-func (s *session) describeFailure(lost []string) string {
+// describeFailureScenario returns a clause such as "if the DCS and pg1 fail".
+func (s *session) describeFailureScenario(lost []string) string {
 	var names []string
 	for _, name := range lost {
 		if _, isMember := s.status.Member(name); name == health.LostDCS && !isMember {

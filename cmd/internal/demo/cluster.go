@@ -143,7 +143,7 @@ func (c *cluster) close() error {
 	var postmasters []int
 	for _, m := range c.members {
 		postmasters = append(postmasters, m.postmaster()...)
-		signalAll(processesIn(m.dir), syscall.SIGCONT)
+		signalAll(memberProcesses(m.dir), syscall.SIGCONT)
 		if m.isRunning() {
 			_ = syscall.Kill(m.pid, syscall.SIGKILL)
 		}

@@ -60,12 +60,12 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	}
 	switch k {
 	case 'k':
-		return describe(l.killMachine(ctx), "killed the machine of "+l.name+" (r restarts it)")
+		return errorTextOr(l.killMachine(ctx), "killed the machine of "+l.name+" (r restarts it)")
 	case 'p':
-		return describe(l.killPostgres(ctx), "killed PostgreSQL on "+l.name)
+		return errorTextOr(l.killPostgres(ctx), "killed PostgreSQL on "+l.name)
 	case 'f':
-		signalAll(processesIn(l.dir), syscall.SIGSTOP)
-		time.AfterFunc(16*time.Second, func() { signalAll(processesIn(l.dir), syscall.SIGCONT) })
+		signalAll(memberProcesses(l.dir), syscall.SIGSTOP)
+		time.AfterFunc(16*time.Second, func() { signalAll(memberProcesses(l.dir), syscall.SIGCONT) })
 		return "froze " + l.name + " for 16 s, twice its ttl"
 	case 's':
 		go func() { _ = c.switchOver(l) }()
@@ -73,7 +73,7 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	case 'r':
 		for _, m := range c.members {
 			if !m.isRunning() {
-				return describe(c.restart(m), "restarted "+m.name)
+				return errorTextOr(c.restart(m), "restarted "+m.name)
 			}
 		}
 		return "all members are running"
@@ -81,8 +81,8 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	return ""
 }
 
-// describe returns the text of err, or success if err is nil.
-func describe(err error, success string) string {
+// errorTextOr returns the text of err, or success if err is nil.
+func errorTextOr(err error, success string) string {
 	if err != nil {
 		return err.Error()
 	}

@@ -57,9 +57,9 @@ func (m *member) stop(ctx context.Context) error {
 
 // killMachine kills all the member's processes. It freezes them first, so that none reacts to the end of another.
 func (m *member) killMachine(ctx context.Context) error {
-	signalAll(processesIn(m.dir), syscall.SIGSTOP)
+	signalAll(memberProcesses(m.dir), syscall.SIGSTOP)
 	return await(ctx, "the processes of "+m.name+" to exit", func() (bool, error) {
-		pids := processesIn(m.dir)
+		pids := memberProcesses(m.dir)
 		signalAll(pids, syscall.SIGKILL)
 		return len(pids) == 0 && !m.isRunning(), nil
 	})
@@ -69,7 +69,7 @@ func (m *member) killMachine(ctx context.Context) error {
 func (m *member) postmaster() []int {
 	text, _ := os.ReadFile(filepath.Join(m.dir, "data", "postmaster.pid"))
 	line, _, _ := strings.Cut(string(text), "\n")
-	return slices.DeleteFunc(processesIn(m.dir), func(pid int) bool { return strconv.Itoa(pid) != line })
+	return slices.DeleteFunc(memberProcesses(m.dir), func(pid int) bool { return strconv.Itoa(pid) != line })
 }
 
 // killPostgres kills the postmaster and waits until its backends, which can still commit, have exited too.

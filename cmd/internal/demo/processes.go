@@ -62,9 +62,9 @@ func descendants() []int {
 	return pids
 }
 
-// processesIn returns the descendants of this process that belong to the member in dir: its agent, guard, etcd and
+// memberProcesses returns the descendants of this process that belong to the member in dir: its agent, guard, etcd and
 // PostgreSQL. Each has the directory as its working directory, in its arguments or in its environment.
-func processesIn(dir string) []int {
+func memberProcesses(dir string) []int {
 	var pids []int
 	for _, pid := range descendants() {
 		cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))

@@ -57,7 +57,7 @@ func readComments(dir string) (map[declaration]string, error) {
 func addTypeComments(found map[declaration]string, group *ast.GenDecl) {
 	for _, spec := range group.Specs {
 		spec := spec.(*ast.TypeSpec)
-		found[declaration{typeName: spec.Name.Name}] = unwrap(cmp.Or(spec.Doc, group.Doc))
+		found[declaration{typeName: spec.Name.Name}] = unwrapParagraphs(cmp.Or(spec.Doc, group.Doc))
 		structType, ok := spec.Type.(*ast.StructType)
 		if !ok {
 			continue
@@ -65,8 +65,8 @@ func addTypeComments(found map[declaration]string, group *ast.GenDecl) {
 		// A doc comment also describes the following fields that it names.
 		var previous string
 		for _, field := range structType.Fields.List {
-			comment := unwrap(cmp.Or(field.Comment, field.Doc))
-			previous = cmp.Or(unwrap(field.Doc), previous)
+			comment := unwrapParagraphs(cmp.Or(field.Comment, field.Doc))
+			previous = cmp.Or(unwrapParagraphs(field.Doc), previous)
 			for _, name := range field.Names {
 				key := declaration{spec.Name.Name, name.Name}
 				found[key] = comment
@@ -83,8 +83,8 @@ var (
 	docLink     = regexp.MustCompile(`\[([\w.]*[A-Z][\w.]*)\]`)
 )
 
-// unwrap returns the text of a comment with each paragraph on one line, and without the brackets of doc links.
-func unwrap(comment *ast.CommentGroup) string {
+// unwrapParagraphs returns the text of a comment with each paragraph on one line, and without the brackets of doc links.
+func unwrapParagraphs(comment *ast.CommentGroup) string {
 	text := wrappedLine.ReplaceAllString(strings.TrimSpace(comment.Text()), "$1 $2")
 	return docLink.ReplaceAllString(text, "$1")
 }

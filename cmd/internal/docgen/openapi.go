@@ -108,7 +108,7 @@ func describeOperation(schemas *schemaBuilder, e rest.Endpoint, method string) o
 	operation := object{
 		"operationId":          e.ID,
 		"summary":              e.Description,
-		"tags":                 []string{tagOf(e)},
+		"tags":                 []string{openAPITagOf(e)},
 		"responses":            describeResponses(schemas, e, method),
 		"x-pgregent-extension": e.Extension,
 	}
@@ -138,7 +138,7 @@ func hasResponseBody(method string) bool {
 	return method != http.MethodHead && method != http.MethodOptions
 }
 
-func tagOf(e rest.Endpoint) string {
+func openAPITagOf(e rest.Endpoint) string {
 	switch {
 	case e.MemberToMember:
 		return tagMembers

@@ -136,7 +136,7 @@ func (b *schemaBuilder) reference(t reflect.Type) object {
 		if !strings.HasPrefix(comment, t.Name()+" ") {
 			b.failf("%s needs a doc comment that begins with its name, to describe its schema", t)
 		}
-		schema["description"] = sentence(name + renameFields(strings.TrimPrefix(comment, t.Name()), jsonFields(t)))
+		schema["description"] = sentence(name + useJSONFieldNames(strings.TrimPrefix(comment, t.Name()), jsonFields(t)))
 		b.components[name] = schema
 	default:
 		b.failf("%s and %s are both named %s; add one to schemaNames", t, owner, name)
@@ -187,7 +187,7 @@ func (b *schemaBuilder) fieldSchema(f jsonField, siblings []jsonField) object {
 		comment = "`" + f.jsonName + "` " + text
 	}
 	unit, _ := schema["description"].(string)
-	if description := strings.TrimSpace(sentence(renameFields(comment, siblings)) + " " + unit); description != "" {
+	if description := strings.TrimSpace(sentence(useJSONFieldNames(comment, siblings)) + " " + unit); description != "" {
 		schema["description"] = description
 	}
 	return schema
@@ -234,9 +234,9 @@ func jsonFields(t reflect.Type) (fields []jsonField) {
 // identifier matches a word or a qualified name.
 var identifier = regexp.MustCompile(`\w+(\.\w+)*`)
 
-// renameFields replaces the Go names of fields in a comment with their JSON names. It keeps acronyms such as LSN and the
-// name Patroni, which are usually meant as words.
-func renameFields(comment string, fields []jsonField) string {
+// useJSONFieldNames replaces the Go names of fields in a comment with their JSON names. It keeps acronyms such as LSN
+// and the name Patroni, which are usually meant as words.
+func useJSONFieldNames(comment string, fields []jsonField) string {
 	return identifier.ReplaceAllStringFunc(comment, func(word string) string {
 		i := slices.IndexFunc(fields, func(f jsonField) bool { return f.Name == word })
 		isOrdinary := word == "Patroni" || word == strings.ToUpper(word)

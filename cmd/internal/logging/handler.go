@@ -39,10 +39,10 @@ func newHandler(out *sharedOutput) slog.Handler {
 		slog.NewJSONHandler(&out.attrs, attrsOnlyOptions)}
 }
 
-var attrsOnlyOptions = &slog.HandlerOptions{ReplaceAttr: omitBuiltins}
+var attrsOnlyOptions = &slog.HandlerOptions{ReplaceAttr: omitLevelAndMessage}
 
-// omitBuiltins removes slog's own level and message from a record that has an empty message.
-func omitBuiltins(groups []string, a slog.Attr) slog.Attr {
+// omitLevelAndMessage removes slog's own level and message from a record that has an empty message.
+func omitLevelAndMessage(groups []string, a slog.Attr) slog.Attr {
 	if len(groups) > 0 || a.Key != slog.LevelKey && a.Key != slog.MessageKey {
 		return a
 	}

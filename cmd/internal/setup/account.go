@@ -56,10 +56,10 @@ func findAccount(name string) (account, error) {
 	return account{switches: true, name: u.Username, home: u.HomeDir, uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
 }
 
-// do calls f with the account's privileges. Root writes into the account's directories only through do, because the
-// account could otherwise redirect the writes with symbolic links. The switch applies to the whole process, so do must
-// not be nested or called concurrently, and f must not start programs.
-func (a account) do(f func() error) (err error) {
+// runWithPrivileges calls f with the account's privileges. Root writes into the account's directories only this way,
+// because the account could otherwise redirect the writes with symbolic links. The switch applies to the whole process,
+// so do must not be nested or called concurrently, and f must not start programs.
+func (a account) runWithPrivileges(f func() error) (err error) {
 	if !a.switches {
 		return f()
 	}
@@ -71,8 +71,8 @@ func (a account) do(f func() error) (err error) {
 	return f()
 }
 
-// become switches to the account permanently.
-func (a account) become() error {
+// switchToPermanently switches to the account permanently.
+func (a account) switchToPermanently() error {
 	if !a.switches {
 		return nil
 	}
@@ -83,8 +83,8 @@ func (a account) become() error {
 	return nil
 }
 
-// adapt makes cmd run under the account, and returns it.
-func (a account) adapt(cmd *exec.Cmd) *exec.Cmd {
+// applyToCommand makes cmd run under the account, and returns it.
+func (a account) applyToCommand(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Dir = "/" // the account may have no access to the caller's directory
 	if a.switches {
 		credential := &syscall.Credential{Uid: uint32(a.uid), Gid: uint32(a.gid)}
@@ -139,7 +139,7 @@ func (a account) createDir(dir string) error {
 	if empty, err := isEmptyDir(dir); err != nil || !empty {
 		return err
 	}
-	if a.do(func() error { return errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)) }) == nil {
+	if a.runWithPrivileges(func() error { return errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)) }) == nil {
 		return nil
 	}
 	// Another user who owns a parent could replace it with a symbolic link, and so take over any directory.

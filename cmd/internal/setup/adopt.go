@@ -64,7 +64,7 @@ func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServe
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	s := &standaloneServer{dataDir: m.dataDir, parameters: map[string]any{}, files: map[string][]byte{}}
-	err := m.account.do(func() error { // peer authentication checks the effective user
+	err := m.account.runWithPrivileges(func() error { // peer authentication checks the effective user
 		control, err := local.ReadControl(s.dataDir)
 		if err != nil {
 			return err
@@ -233,7 +233,7 @@ func (s *standaloneServer) readFiles(ctx context.Context, settings map[string]st
 		return err
 	}
 	if s.hba, err = parseHBA(string(hba)); err != nil {
-		return fmt.Errorf("%s: %w", settings["hba_file"], err)
+		return fmt.Errorf("parse the access rules in %s: %w", settings["hba_file"], err)
 	}
 	inside := filepath.Join(settings["data_directory"], "postgresql.conf")
 	if settings["config_file"] == inside {
@@ -280,9 +280,9 @@ func parseHBA(text string) (rules []string, err error) {
 	return rules, nil
 }
 
-// adjust changes the configuration of a new member so that the server keeps its settings, addresses and access rules.
-// port is the value of --pg-port.
-func (s *standaloneServer) adjust(f *configFile, port int) {
+// carryOverSettings changes the configuration of a new member so that the server keeps its settings, addresses and
+// access rules. port is the value of --pg-port.
+func (s *standaloneServer) carryOverSettings(f *configFile, port int) {
 	f.Ports[join.PostgreSQL] = cmp.Or(port, s.port)
 	hosts := []string{f.Listen}
 	for _, host := range s.listen {
@@ -315,9 +315,9 @@ func (s *standaloneServer) adjust(f *configFile, port int) {
 	}
 }
 
-// prepare creates pgregent's roles and copies the configuration into the data directory. Neither affects the server's
-// clients, and both can be repeated.
-func (s *standaloneServer) prepare(ctx context.Context, secrets pki.Secrets) error {
+// prepareForAdoption creates pgregent's roles and copies the configuration into the data directory. Neither affects the
+// server's clients, and both can be repeated.
+func (s *standaloneServer) prepareForAdoption(ctx context.Context, secrets pki.Secrets) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for _, role := range []struct{ name, attribute, account string }{
@@ -353,7 +353,7 @@ func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) er
 	}
 	pgCtl := func(args ...string) ([]byte, error) {
 		args = append(args, "--pgdata", c.PostgreSQL.DataDir)
-		return m.account.adapt(exec.CommandContext(ctx, filepath.Join(c.PostgreSQL.BinDir, "pg_ctl"), args...)).CombinedOutput()
+		return m.account.applyToCommand(exec.CommandContext(ctx, filepath.Join(c.PostgreSQL.BinDir, "pg_ctl"), args...)).CombinedOutput()
 	}
 	isStopped := func() bool {
 		const notRunning = 3 // exit status of pg_ctl status
@@ -364,7 +364,7 @@ func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) er
 	pidFile, _ := os.ReadFile(filepath.Join(c.PostgreSQL.DataDir, "postmaster.pid"))
 	pid, _, _ := strings.Cut(string(pidFile), "\n")
 	groups, _ := os.ReadFile(filepath.Join("/proc", filepath.Base(pid), "cgroup"))
-	if match := distributionUnit.FindSubmatch(groups); match != nil && systemdRuns() {
+	if match := distributionUnit.FindSubmatch(groups); match != nil && isSystemdRunning() {
 		m.printf("Stopping and masking %s. Clients are disconnected until pgregent has started PostgreSQL.", match[1])
 		// A masked unit has lost its ExecStop, so it is stopped first.
 		for _, verb := range []string{"stop", "mask"} {

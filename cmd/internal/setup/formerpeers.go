@@ -21,8 +21,8 @@ const formerPeerTimeout = 1500 * time.Millisecond
 // seconds, they still wait on their old connections, and only etcd's health probe dials, every few seconds.
 const staleConnectionTimeout = 7 * time.Second
 
-// listeningTime returns how long init must listen on a machine with the given /proc and advertised address.
-func listeningTime(proc fs.FS, advertise string) time.Duration {
+// formerPeerListenDuration returns how long init must listen on a machine with the given /proc and advertised address.
+func formerPeerListenDuration(proc fs.FS, advertise string) time.Duration {
 	age, known := uptime(proc)
 	if !known || net.ParseIP(advertise).IsLoopback() {
 		return formerPeerTimeout
@@ -40,7 +40,7 @@ func checkNoFormerPeers(ctx context.Context, self join.Candidate) error {
 		return err
 	}
 	defer func() { _ = l.Close() }()
-	listening, cancel := context.WithTimeout(ctx, listeningTime(os.DirFS("/proc"), self.Advertise))
+	listening, cancel := context.WithTimeout(ctx, formerPeerListenDuration(os.DirFS("/proc"), self.Advertise))
 	defer cancel()
 	context.AfterFunc(listening, func() { _ = l.Close() })
 	for {

@@ -108,7 +108,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	file.Bootstrap = defaultDynamicConfig()
 	services := self.Services(cl.HasEmbeddedDCS())
 	if server != nil {
-		server.adjust(&file, o.PostgreSQLPort)
+		server.carryOverSettings(&file, o.PostgreSQLPort)
 		if file.Ports[join.PostgreSQL] == server.port {
 			services = slices.DeleteFunc(services, func(s join.Service) bool { return s == join.PostgreSQL })
 		}
@@ -129,7 +129,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 		if err != nil || server == nil {
 			return err
 		}
-		return server.prepare(ctx, secrets)
+		return server.prepareForAdoption(ctx, secrets)
 	}, embedded.Bootstrap)
 }
 

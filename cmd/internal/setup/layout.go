@@ -90,7 +90,7 @@ func UserConfigGlob() string {
 func isEmptyDir(dir string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, fmt.Errorf("check %s: %w", dir, err)
+		return false, fmt.Errorf("check whether the directory %s is empty: %w", dir, err)
 	}
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }), nil
 }

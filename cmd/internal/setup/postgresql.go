@@ -93,7 +93,7 @@ func (m *machine) installations(ctx context.Context) (all []installation) {
 func (m *machine) majorVersion(ctx context.Context, binDir string) int {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	out, err := m.account.adapt(exec.CommandContext(ctx, filepath.Join(binDir, "postgres"), "--version")).Output()
+	out, err := m.account.applyToCommand(exec.CommandContext(ctx, filepath.Join(binDir, "postgres"), "--version")).Output()
 	match := versionPattern.FindSubmatch(out)
 	if err != nil || match == nil {
 		return 0

@@ -147,7 +147,7 @@ func (m *machine) configureOnce(configure func() error) (c *config.Config, err e
 	} else if err := configure(); err != nil {
 		return nil, err
 	}
-	err = m.account.do(func() error {
+	err = m.account.runWithPrivileges(func() error {
 		c, _, err = config.Load(m.configFile, nil, m.CustomSections...)
 		return err
 	})
@@ -183,7 +183,7 @@ func (m *machine) readExternalDCS(ctx context.Context, cluster join.Cluster) (sn
 	}
 	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	err = m.account.do(func() error { // the section may name files
+	err = m.account.runWithPrivileges(func() error { // the section may name files
 		c, err := config.LoadForCLI("", configfile.ClientOptions{Environ: []string{"PATRONI_CONFIGURATION=" + text},
 			CustomSections: m.CustomSections})
 		if err != nil {
@@ -223,7 +223,7 @@ func (m *machine) install(file configFile, populate func(pki.Dir) error, prepare
 		return err
 	}
 	defer unlock()
-	err = m.account.do(func() error {
+	err = m.account.runWithPrivileges(func() error {
 		// An interrupted run may have left secrets that this member must not have.
 		if err := m.pkiDir().Clear(); err != nil {
 			return err
@@ -269,7 +269,7 @@ func (m *machine) lock() (unlock func(), err error) {
 
 func (m *machine) writeConfig(text []byte) error {
 	if !m.system {
-		return m.account.do(func() error { return atomicfile.Write(m.configFile, text, 0o600) })
+		return m.account.runWithPrivileges(func() error { return atomicfile.Write(m.configFile, text, 0o600) })
 	}
 	// As in the packages, root owns the file and the member's group can read it.
 	dir := filepath.Dir(m.configFile)

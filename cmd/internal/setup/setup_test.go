@@ -100,7 +100,7 @@ func TestConfigurationOfAdoptedServer(t *testing.T) {
 		file := newTestFile(t, InitOptions{Options: Options{Advertise: "10.0.0.1"}})
 		s := standaloneServer{port: 5433, listen: listen, hba: []string{"local all all peer"}, slots: []string{"backup"},
 			parameters: map[string]any{"max_connections": 500}}
-		s.adjust(&file, 0)
+		s.carryOverSettings(&file, 0)
 		c := load(t, file)
 		require.Equal(t, want, c.PostgreSQL.Listen)
 		require.Equal(t, "10.0.0.1:5433", c.PostgreSQL.Connect)
@@ -140,7 +140,7 @@ func TestParseHBA(t *testing.T) {
 func TestRunCommand(t *testing.T) {
 	var m machine
 	m.configFile = "/etc/pgregent/pg3.yml"
-	require.Equal(t, "pgregent run /etc/pgregent/pg3.yml", m.runCommand())
+	require.Equal(t, "pgregent run /etc/pgregent/pg3.yml", m.foregroundCommandLine())
 	m.account = account{switches: true, name: "postgres"}
-	require.Equal(t, "runuser -u postgres -- pgregent run /etc/pgregent/pg3.yml", m.runCommand())
+	require.Equal(t, "runuser -u postgres -- pgregent run /etc/pgregent/pg3.yml", m.foregroundCommandLine())
 }

@@ -23,13 +23,13 @@ const (
 // start starts the member through systemd and waits for it, or replaces this process by the daemon.
 func (m *machine) start(ctx context.Context, c *config.Config, announcement Announcement) error {
 	unit := "pgregent@" + m.options.Name
-	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && m.hasUnit(ctx, unit)
+	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && m.hasSystemdUnit(ctx, unit)
 	switch {
 	case m.options.NoStart && useSystemd:
 		m.printf("To start the member, run: systemctl enable --now %s", unit)
 		return nil
 	case m.options.NoStart:
-		m.printf("To start the member, repeat this command without --no-start, or run: %s", m.runCommand())
+		m.printf("To start the member, repeat this command without --no-start, or run: %s", m.foregroundCommandLine())
 		return nil
 	case !useSystemd:
 		return m.execDaemon(announcement)
@@ -58,8 +58,8 @@ func (m *machine) execDaemon(announcement Announcement) error {
 	if err != nil {
 		return err
 	}
-	m.printf("Running %s in the foreground. To start it again later, run: %s", m.options.Name, m.runCommand())
-	if err := m.account.become(); err != nil {
+	m.printf("Running %s in the foreground. To start it again later, run: %s", m.options.Name, m.foregroundCommandLine())
+	if err := m.account.switchToPermanently(); err != nil {
 		return err
 	}
 	if err := os.Chdir(m.dir); err != nil {
@@ -69,8 +69,9 @@ func (m *machine) execDaemon(announcement Announcement) error {
 	return fmt.Errorf("run %s: %w", self, syscall.Exec(self, []string{self, "run", m.configFile}, env))
 }
 
-// runCommand returns the command with which the caller can run the member in the foreground. The daemon refuses root.
-func (m *machine) runCommand() string {
+// foregroundCommandLine returns the command with which the caller can run the member in the foreground. The daemon
+// refuses root.
+func (m *machine) foregroundCommandLine() string {
 	command := "pgregent run " + m.configFile
 	if m.account.switches {
 		return "runuser -u " + m.account.name + " -- " + command
@@ -78,14 +79,14 @@ func (m *machine) runCommand() string {
 	return command
 }
 
-func systemdRuns() bool {
+func isSystemdRunning() bool {
 	_, err := os.Stat("/run/systemd/system")
 	return err == nil
 }
 
-// hasUnit reports whether systemd runs and knows the unit.
-func (m *machine) hasUnit(ctx context.Context, unit string) bool {
-	return systemdRuns() && systemctl(ctx, "cat", unit) == nil
+// hasSystemdUnit reports whether systemd runs and knows the unit.
+func (m *machine) hasSystemdUnit(ctx context.Context, unit string) bool {
+	return isSystemdRunning() && systemctl(ctx, "cat", unit) == nil
 }
 
 func systemctl(ctx context.Context, args ...string) error {

@@ -16,7 +16,7 @@ const (
 
 // Reasons for reestablishing a watch that has not failed.
 var (
-	errPreferenceChanged = errors.New("another endpoint is preferred now")
+	errPreferenceChanged = errors.New("the watch moves to another endpoint, which is preferred now")
 	ErrWatchLagging      = errors.New("the watch lags behind reads")
 )
 

@@ -23,7 +23,7 @@ var hostName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]*$`)
 
 // PlanSetAddress returns the plan of [Member.SetAddress].
 func (m *Member) PlanSetAddress(ctx context.Context, host string) (admin.Plan, error) {
-	previous, _, err := m.prepareAddress(ctx, host)
+	previous, _, err := m.prepareAddressChange(ctx, host)
 	if err != nil || previous == host {
 		return admin.Plan{}, err
 	}
@@ -39,19 +39,19 @@ func (m *Member) PlanSetAddress(ctx context.Context, host string) (admin.Plan, e
 //
 // The certificate is issued first and remains valid for both hosts, so the member can start after an interruption.
 func (m *Member) SetAddress(ctx context.Context, host string) (previous string, err error) {
-	previous, changed, err := m.prepareAddress(ctx, host)
+	previous, changed, err := m.prepareAddressChange(ctx, host)
 	if err != nil || previous == host {
 		return previous, err
 	}
-	err = fileowner.Run(m.file.PKI.Dir, func() error { return m.reissue(append(m.configuredHosts(), host)) })
+	err = fileowner.Run(m.file.PKI.Dir, func() error { return m.reissueCertificate(append(m.configuredHosts(), host)) })
 	if err == nil {
 		err = fileowner.Replace(m.path, m.path+".old", changed)
 	}
 	return previous, classify(admin.ErrFailed, err)
 }
 
-// prepareAddress returns the member's current host and, unless that is host, the new text of its configuration file.
-func (m *Member) prepareAddress(ctx context.Context, host string) (previous string, changed []byte, err error) {
+// prepareAddressChange returns the member's current host and, unless that is host, the new text of its configuration file.
+func (m *Member) prepareAddressChange(ctx context.Context, host string) (previous string, changed []byte, err error) {
 	if err := m.checkStopped(ctx); err != nil {
 		return "", nil, err
 	}
@@ -123,8 +123,9 @@ func (m *Member) configuredHosts() []string {
 	return hosts
 }
 
-// reissue issues the member a certificate for the given hosts and for those of its current certificate, if it has one.
-func (m *Member) reissue(hosts []string) error {
+// reissueCertificate issues the member a certificate for the given hosts and for those of its current certificate, if
+// it has one.
+func (m *Member) reissueCertificate(hosts []string) error {
 	dir := m.pkiDir()
 	ca, err := dir.LoadAuthority()
 	if err != nil {

@@ -50,7 +50,7 @@ func (b *Backup) TakenAt() time.Time { return b.contents.TakenAt }
 // Backup reads the embedded DCS, which needs a quorum, and the member's secrets. With an external DCS, it reads only the
 // secrets. The member must be a data member.
 func (m *Member) Backup(ctx context.Context) (*Backup, error) {
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return nil, err
 	}
 	switch {

@@ -66,7 +66,7 @@ func (m *Member) identitiesToCertify(ctx context.Context, dir string) (identitie
 	if m.file.PKI.Dir == "" {
 		return nil, ErrNoPKI
 	}
-	if err := m.checkOwnDCS(); err != nil {
+	if err := m.checkDCSNotOverridden(); err != nil {
 		return nil, err
 	}
 	if m.file.IsWitness() {

@@ -118,7 +118,7 @@ func (m *Member) readCAChange(step CAStep, file string) (caChange, error) {
 	if i < 0 {
 		return caChange{}, newError(admin.ErrInvalid, "the step is %q, expected CATrust, CASwitch or CARetire", step)
 	}
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return caChange{}, err
 	}
 	if m.file.PKI.Dir == "" {
@@ -191,7 +191,7 @@ func (m *Member) activateCAChange(ctx context.Context, change caChange, progress
 				m.report(progress, "Restarting the embedded etcd of %s", m.Name())
 				err = embedded.Stop(ctx, *m.etcd)
 			}
-			return errors.Join(fmt.Errorf("%v has not loaded them", server), err)
+			return errors.Join(fmt.Errorf("%v has not loaded the changed certificates", server), err)
 		}
 		return nil
 	})
@@ -208,7 +208,7 @@ func (m *Member) reloadAgent(ctx context.Context, c *connection) error {
 	defer cancel()
 	text, code, err := c.rest.Do(ctx, http.MethodPost, url+"/reload", nil)
 	if err == nil && code != http.StatusAccepted {
-		err = fmt.Errorf("status %d: %s", code, text)
+		err = fmt.Errorf("POST /reload returned HTTP status %d: %s", code, text)
 	}
 	return err
 }

@@ -73,17 +73,17 @@ func (m *Member) NewClient() (*admin.Client, error) {
 
 func (m *Member) pkiDir() pki.Dir { return pki.Dir(m.file.PKI.Dir) }
 
-// checkLocal returns an error unless the configuration is a member's own file. With any other, the checks for a running
-// member would pass without having looked at it.
-func (m *Member) checkLocal() error {
+// checkIsMemberConfig returns an error unless the configuration is a member's own file. With any other, the checks for
+// a running member would pass without having looked at it.
+func (m *Member) checkIsMemberConfig() error {
 	if m.path == "" || m.file.Name == "" {
 		return newError(admin.ErrInvalid, "the configuration is not the file of a member; open one that sets name")
 	}
-	return m.checkOwnDCS()
+	return m.checkDCSNotOverridden()
 }
 
-// checkOwnDCS returns an error if the file's DCS section was replaced, which hides the member's embedded DCS.
-func (m *Member) checkOwnDCS() error {
+// checkDCSNotOverridden returns an error if the file's DCS section was replaced, which hides the member's embedded DCS.
+func (m *Member) checkDCSNotOverridden() error {
 	if m.options.DCSURL != "" {
 		return newError(admin.ErrInvalid, "this operation acts on the member's own DCS; do not set LoadOptions.DCSURL")
 	}
@@ -92,7 +92,7 @@ func (m *Member) checkOwnDCS() error {
 
 // checkStopped returns an error if the member's agent or its etcd is running.
 func (m *Member) checkStopped(ctx context.Context) error {
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return err
 	}
 	etcdRuns := m.etcd != nil && embedded.Running(*m.etcd)

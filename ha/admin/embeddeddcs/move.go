@@ -92,7 +92,7 @@ func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
 
 // loadMove reads the configuration files from before and after the move.
 func (m *Member) loadMove(o MoveOptions) (*movingMachine, error) {
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return nil, err
 	}
 	if o.To == "" {
@@ -161,7 +161,7 @@ func (m *Member) AbortMove(ctx context.Context) error {
 }
 
 func (m *Member) newMoveAbort() (ops.DCSMoveAbort, *connection, error) {
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return ops.DCSMoveAbort{}, nil, err
 	}
 	c, err := m.newConnection()

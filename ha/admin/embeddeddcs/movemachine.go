@@ -45,7 +45,7 @@ func (m *movingMachine) WithNewEtcd(ctx context.Context, f func() error) error {
 			return err
 		})
 		if err != nil {
-			return seeLog(e, fmt.Errorf("start the embedded etcd: %w", err))
+			return withEtcdLogHint(e, fmt.Errorf("start the embedded etcd: %w", err))
 		}
 		return f()
 	})

@@ -75,10 +75,10 @@ func (m *Member) Recover(ctx context.Context, o RecoverOptions) (RecoverResult, 
 }
 
 func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *connection, error) {
-	if err := m.checkLocal(); err != nil {
+	if err := m.checkIsMemberConfig(); err != nil {
 		return ops.DCSRecovery{}, nil, err
 	}
-	if err := m.checkMaySurvive(); err != nil {
+	if err := m.checkCanBeSoleSurvivor(); err != nil {
 		return ops.DCSRecovery{}, nil, fmt.Errorf("cannot recover on %s: %w", m.Name(), err)
 	}
 	c, err := m.newConnection()
@@ -86,7 +86,7 @@ func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *connection, er
 		APIURL: m.file.APIURL(), Lost: o.Lost}, c, err
 }
 
-func (m *Member) checkMaySurvive() error {
+func (m *Member) checkCanBeSoleSurvivor() error {
 	switch {
 	case m.etcd == nil:
 		return ErrExternalDCS
@@ -130,7 +130,7 @@ func (l localEtcd) LastKnownKeys(ctx context.Context) dcs.Snapshot {
 // RestartAsOnlyVoter implements ops.SurvivingMachine.
 func (l localEtcd) RestartAsOnlyVoter(ctx context.Context) error {
 	e := *l.member.etcd
-	return seeLog(e, fileowner.Run(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
+	return withEtcdLogHint(e, fileowner.Run(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
 }
 
 // CheckOnlyVoter implements ops.SurvivingMachine.
@@ -138,22 +138,22 @@ func (l localEtcd) CheckOnlyVoter(ctx context.Context) error {
 	e := *l.member.etcd
 	client, err := embedded.DialURLs(ctx, e, []string{e.ClientURL()})
 	if err != nil {
-		return seeLog(e, err)
+		return withEtcdLogHint(e, err)
 	}
 	defer func() { _ = client.Close() }()
 	members, err := client.Members(ctx)
 	if err != nil {
-		return seeLog(e, err)
+		return withEtcdLogHint(e, err)
 	}
 	// The saved list decides which endpoints clients use.
 	if known, _ := embedded.KnownMembers(e); len(members) != 1 || len(known) != 1 {
-		return seeLog(e, errors.New("it still has other members"))
+		return withEtcdLogHint(e, errors.New("the embedded DCS still has other members"))
 	}
 	return nil
 }
 
-// seeLog adds the path of etcd's log to err, unless that is nil.
-func seeLog(e embedded.Config, err error) error {
+// withEtcdLogHint adds the path of etcd's log to err, unless that is nil.
+func withEtcdLogHint(e embedded.Config, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -26,7 +26,7 @@ type RemoveMemberPlan struct {
 // PlanRemoveMember returns the plan of [Member.RemoveMember]. If an earlier removal has just taken the member's vote, it
 // waits for up to twice the ttl until the member has stopped.
 func (m *Member) PlanRemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (RemoveMemberPlan, error) {
-	removal, c, err := m.newRemoval(ctx, name, o)
+	removal, c, err := m.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return RemoveMemberPlan{}, err
 	}
@@ -41,7 +41,7 @@ func (m *Member) PlanRemoveMember(ctx context.Context, name string, o admin.Remo
 //
 // The error wraps [admin.ErrRejected] if the member is the leader or may become it, or if the DCS would lose its quorum.
 func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (admin.RemoveMemberResult, error) {
-	removal, c, err := m.newRemoval(ctx, name, o)
+	removal, c, err := m.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return admin.RemoveMemberResult{}, err
 	}
@@ -50,7 +50,7 @@ func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMe
 	return admin.RemoveMemberResult(result), err
 }
 
-func (m *Member) newRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *connection, error) {
+func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *connection, error) {
 	switch {
 	case m.etcd == nil:
 		return ops.MemberRemoval{}, nil, ErrExternalDCS

@@ -128,7 +128,7 @@ func (m *Member) restoreSecrets(secrets pki.Secrets) error {
 	if err != nil || m.hasCertificate() {
 		return err
 	}
-	if err := m.reissue(m.configuredHosts()); err != nil {
+	if err := m.reissueCertificate(m.configuredHosts()); err != nil {
 		return err
 	}
 	return dir.Bind(m.Name(), m.file.DataDir)

@@ -29,7 +29,7 @@ type TokenOptions struct {
 
 // PlanCreateToken returns the plan of [Member.CreateToken].
 func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Plan, error) {
-	_, c, err := m.prepareToken(ctx, o)
+	_, c, err := m.prepareTokenCreation(ctx, o)
 	if err != nil {
 		return admin.Plan{}, err
 	}
@@ -47,7 +47,7 @@ func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Pla
 // Any number of machines can join with the token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
 // gets full access to the cluster, so the token is a secret. It cannot be retrieved again.
 func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token string, err error) {
-	ca, c, err := m.prepareToken(ctx, o)
+	ca, c, err := m.prepareTokenCreation(ctx, o)
 	if err != nil {
 		return "", "", err
 	}
@@ -61,8 +61,8 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 	return created.ID, created.Encode(), nil
 }
 
-// prepareToken checks the options, loads the CA and connects to the DCS.
-func (m *Member) prepareToken(ctx context.Context, o TokenOptions) (*pki.Authority, *connection, error) {
+// prepareTokenCreation checks the options, loads the CA and connects to the DCS.
+func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki.Authority, *connection, error) {
 	switch {
 	case o.TTL != 0 && o.TTL < time.Second:
 		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)

@@ -31,8 +31,8 @@ const (
 	joinLockTTLSeconds = 5
 )
 
-// dialOthers connects to a voter other than this member.
-func dialOthers(ctx context.Context, c embedded.Config) (*embedded.Client, error) {
+// dialOtherVoter connects to a voter other than this member.
+func dialOtherVoter(ctx context.Context, c embedded.Config) (*embedded.Client, error) {
 	others := embedded.OtherClientURLs(c)
 	if len(others) == 0 {
 		return nil, errors.New("no other member is known; restore a snapshot with pgregent dcs restore, or list the " +
@@ -46,7 +46,7 @@ func dialOthers(ctx context.Context, c embedded.Config) (*embedded.Client, error
 func requestRejoin(ctx context.Context, c embedded.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	client, err := dialOthers(ctx, c)
+	client, err := dialOtherVoter(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -70,11 +70,11 @@ func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialClust
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	client, err := dialOthers(ctx, c)
+	client, err := dialOtherVoter(ctx, c)
 	if err != nil {
 		return "", nil, err
 	}
-	session, err := lockJoin(ctx, client)
+	session, err := acquireJoinLock(ctx, client)
 	if err != nil {
 		return "", nil, err
 	}
@@ -92,8 +92,8 @@ func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialClust
 	return initialCluster, release, nil
 }
 
-// lockJoin waits until it has created the lease joinLock, and keeps that alive until the session is closed.
-func lockJoin(ctx context.Context, client *embedded.Client) (*concurrency.Session, error) {
+// acquireJoinLock waits until it has created the lease joinLock, and keeps that alive until the session is closed.
+func acquireJoinLock(ctx context.Context, client *embedded.Client) (*concurrency.Session, error) {
 	leases := pb.NewLeaseClient(client.ActiveConnection())
 	for {
 		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: joinLock, TTL: joinLockTTLSeconds})
@@ -140,7 +140,7 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 		}
 	}
 	if err := addLearner(ctx, client, c.PeerURL()); err != nil {
-		return "", fmt.Errorf("add a learner: %w", err)
+		return "", fmt.Errorf("add this member to etcd as a learner: %w", err)
 	}
 	if members, err = client.Members(ctx); err != nil {
 		return "", err
@@ -192,7 +192,7 @@ func (m *member) promoteSelf(ctx context.Context) error {
 	if !m.isLearner() {
 		return nil
 	}
-	if useful, err := m.voteIsUseful(ctx); err != nil || !useful {
+	if useful, err := m.shouldBecomeVoter(ctx); err != nil || !useful {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, embedded.ProposalTimeout)
@@ -208,10 +208,10 @@ func (m *member) promoteSelf(ctx context.Context) error {
 	return nil
 }
 
-// voteIsUseful reports whether this learner should vote. Two voters are less available than one, because the quorum
+// shouldBecomeVoter reports whether this learner should vote. Two voters are less available than one, because the quorum
 // needs both. The second member therefore waits until a third is running, or until it has a standby, with which an
 // operator could recover the cluster. A join that is abandoned during a long clone then costs the primary nothing.
-func (m *member) voteIsUseful(ctx context.Context) (bool, error) {
+func (m *member) shouldBecomeVoter(ctx context.Context) (bool, error) {
 	members, err := m.members(ctx)
 	if err != nil {
 		return false, err
@@ -219,7 +219,7 @@ func (m *member) voteIsUseful(ctx context.Context) (bool, error) {
 	if len(members.Voters()) > 1 || len(members) > 2 && m.reachableMembers(ctx) > 2 {
 		return true, nil
 	}
-	value, err := m.readLocal(ctx, cluster.MembersPrefix+m.config.Name)
+	value, err := m.readKeyLocally(ctx, cluster.MembersPrefix+m.config.Name)
 	if err != nil || value == nil {
 		return false, err
 	}

@@ -60,7 +60,7 @@ func (m *member) leadsRaftAndCluster(ctx context.Context) (bool, error) {
 	if !m.isRaftLeader() {
 		return false, nil
 	}
-	leader, err := m.readLocal(ctx, cluster.KeyLeader)
+	leader, err := m.readKeyLocally(ctx, cluster.KeyLeader)
 	return string(leader) == m.config.Name, err
 }
 

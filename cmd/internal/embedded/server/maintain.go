@@ -29,7 +29,7 @@ func (m *member) maintain(ctx context.Context) {
 		run  func(context.Context) error
 	}{
 		{"publish the admission", m.publishAdmission},
-		{"publish this member", m.publishSelf},
+		{"publish this member", m.publishOwnConfig},
 		{"save the member list", m.saveMembers},
 		{"promote this member", m.promoteSelf},
 		{"publish the voters", m.publishVoters},
@@ -77,9 +77,9 @@ func (m *member) releaseMemory(context.Context) error {
 
 func (m *member) isRaftLeader() bool { return m.etcd.Leader() == m.etcd.MemberID() }
 
-// readLocal returns the value of one of the cluster's keys from the local copy, which may be stale. It returns nil if
+// readKeyLocally returns the value of one of the cluster's keys from the local copy, which may be stale. It returns nil if
 // the key does not exist.
-func (m *member) readLocal(ctx context.Context, key string) ([]byte, error) {
+func (m *member) readKeyLocally(ctx context.Context, key string) ([]byte, error) {
 	r, err := m.etcd.Range(ctx, &pb.RangeRequest{Key: []byte(m.config.Prefix + "/" + key), Serializable: true})
 	if err != nil || len(r.Kvs) == 0 {
 		return nil, err
@@ -119,9 +119,9 @@ func (m *member) saveMembers(ctx context.Context) error {
 	return embedded.SaveMembers(m.config, members)
 }
 
-// publishSelf updates what the cluster knows about this member's configuration. etcd itself publishes only the name and
+// publishOwnConfig updates what the cluster knows about this member's configuration. etcd itself publishes only the name and
 // the client URL.
-func (m *member) publishSelf(ctx context.Context) error {
+func (m *member) publishOwnConfig(ctx context.Context) error {
 	members, err := m.members(ctx)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (m *member) publishSelf(ctx context.Context) error {
 	if self == nil || slices.Equal(self.PeerURLs, peerURLs) {
 		return nil
 	}
-	m.log.Info("changing the peer address", zap.Strings("old", self.PeerURLs), zap.Strings("new", peerURLs))
+	m.log.Info("changing this member's etcd peer address", zap.Strings("old", self.PeerURLs), zap.Strings("new", peerURLs))
 	self.PeerURLs = peerURLs
 	_, err = m.etcd.UpdateMember(ctx, *self)
 	return err

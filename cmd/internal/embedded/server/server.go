@@ -37,7 +37,7 @@ func Main() {
 	if err := run(ctx, c, log); err != nil && ctx.Err() == nil {
 		log.Fatal(err.Error())
 	}
-	log.Info("stopped")
+	log.Info("etcd member stopped")
 }
 
 // limitMemory trades CPU time, of which a DCS for one cluster needs little, for a small heap.
@@ -115,10 +115,10 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 			select {
 			case <-e.Server.StoppingNotify(): // the cause, which the next iteration handles
 			default:
-				return fmt.Errorf("serve: %w", err)
+				return fmt.Errorf("serve etcd clients and peers: %w", err)
 			}
 		case <-e.Server.StoppingNotify(): // e.Err stays silent when the member is removed
-			return m.explainStop()
+			return m.diagnoseUnexpectedStop()
 		case <-tick.C:
 			// etcd would continue on the deleted files, and acknowledge writes that a restart loses.
 			if !embedded.HasData(c) || !embedded.HoldsLock(c, lock) {
@@ -139,16 +139,16 @@ func (m *member) serve(ctx context.Context, finishStart func() error) error {
 		return err
 	}
 	m.servingSince = time.Now()
-	m.log.Info("serving", zap.Stringer("member_id", m.etcd.MemberID()), zap.Stringer("cluster_id", m.etcd.Cluster().ID()),
+	m.log.Info("etcd member is serving clients", zap.Stringer("member_id", m.etcd.MemberID()), zap.Stringer("cluster_id", m.etcd.Cluster().ID()),
 		zap.Bool("learner", m.isLearner()))
 	m.maintain(ctx)
 	return nil
 }
 
-// explainStop returns the error for a server that has stopped by itself, and records it if the member has applied its own
-// removal. etcd also stops on a response 403 or 410 from a peer's address. The supervisor confirms such a removal,
-// because it stops PostgreSQL for good.
-func (m *member) explainStop() error {
+// diagnoseUnexpectedStop returns the error for a server that has stopped by itself, and records it if the member has
+// applied its own removal. etcd also stops on a response 403 or 410 from a peer's address. The supervisor confirms such
+// a removal, because it stops PostgreSQL for good.
+func (m *member) diagnoseUnexpectedStop() error {
 	if m.etcd.IsIDRemoved(uint64(m.etcd.MemberID())) {
 		return errors.Join(embedded.ErrRemoved, embedded.MarkRemoved(m.config))
 	}

@@ -37,13 +37,13 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 		log.Warn("the data directory was lost; replacing this member")
 		request.Action = embedded.ActionJoin
 	}
-	log.Info("carrying out a request", zap.String("action", string(request.Action)))
+	log.Info("carrying out the pending start request", zap.String("action", string(request.Action)))
 	release := func() {}
 	switch request.Action {
 	case embedded.ActionBootstrap:
 		s.ClusterState = embed.ClusterStateFlagNew
 		s.InitialClusterToken = newClusterToken()
-		err = setDataAside(c)
+		err = preserveOldData(c)
 	case embedded.ActionJoin:
 		s.InitialCluster, release, err = join(ctx, c, log)
 	case embedded.ActionForceNewCluster:
@@ -51,7 +51,7 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 	case embedded.ActionRestore:
 		err = restore(ctx, c, s, log)
 	default:
-		err = errors.New("unknown request")
+		err = errors.New("the pending start request has an unknown action")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", request.Action, err)
@@ -70,8 +70,8 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 // and the peer URLs, so with a repeated token it would accept members of an earlier cluster and their data.
 func newClusterToken() string { return rand.Text() }
 
-// setDataAside moves the member's data, if any, to another directory in the data directory.
-func setDataAside(c embedded.Config) error {
+// preserveOldData moves the member's data, if any, to another directory in the data directory.
+func preserveOldData(c embedded.Config) error {
 	if !embedded.HasData(c) {
 		return os.RemoveAll(c.MemberDir())
 	}
@@ -100,7 +100,7 @@ func restore(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.L
 	if err := markRecordsRestored(ctx, staging, log); err != nil {
 		return err
 	}
-	if err := setDataAside(c); err != nil {
+	if err := preserveOldData(c); err != nil {
 		return err
 	}
 	if err := os.Rename(filepath.Join(staging, "member"), c.MemberDir()); err != nil {

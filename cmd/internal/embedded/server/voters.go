@@ -35,7 +35,7 @@ func (m *member) publishVoters(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	published, err := m.readLocal(ctx, cluster.KeyDCSVoters)
+	published, err := m.readKeyLocally(ctx, cluster.KeyDCSVoters)
 	if err != nil {
 		return err
 	}
