@@ -43,7 +43,7 @@ func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []postgre
 			case <-check.done:
 				routes[i] = routeResult(w.Name, check.err)
 			case <-ctx.Done():
-				routes[i] = routeResult(w.Name, fmt.Errorf("the test did not finish: %w", ctx.Err()))
+				routes[i] = routeResult(w.Name, fmt.Errorf("the route check did not finish: %w", ctx.Err()))
 			}
 		})
 	}

@@ -40,7 +40,7 @@ func TestCheckRoutes(t *testing.T) {
 				got = append(got, [3]string{result.Target, string(result.Outcome), result.Error})
 			}
 			require.Equal(t, [][3]string{
-				{"hangs", "failed", "the test did not finish: context deadline exceeded"},
+				{"hangs", "failed", "the route check did not finish: context deadline exceeded"},
 				{"works", "passed", ""},
 				{"panics", "failed", "panic: bug"},
 				{"unknown", "skipped", "not verified"},
