@@ -18,7 +18,7 @@ type RollingRestart = admin.RollingRestart
 
 // StartRollingRestart restarts the members one at a time: normally the standbys, each of which catches up before the
 // next, and then the leader by a switchover. It returns as soon as the request is stored in the DCS. The members carry
-// it out, even if this program exits; follow the progress with [Node.RollingRestart].
+// it out, even if this program exits; follow the progress with [Node.RollingRestartStatus].
 //
 // It returns [ErrRejected] if the cluster is paused, has a Patroni member or a member that is down, or is busy with
 // another planned operation, and if the only synchronous standby would be restarted without AllowDegraded.
@@ -37,9 +37,9 @@ func (n *Node) StartRollingRestart(ctx context.Context, o RollingRestartOptions)
 	return newRollingRestart(status), nil
 }
 
-// RollingRestart reads the progress of the current rolling restart from the DCS, or the outcome of the last one. Its
+// RollingRestartStatus reads the progress of the current rolling restart from the DCS, or the outcome of the last one. Its
 // error wraps [ErrUnavailable].
-func (n *Node) RollingRestart(ctx context.Context) (RollingRestart, error) {
+func (n *Node) RollingRestartStatus(ctx context.Context) (RollingRestart, error) {
 	s, err := ops.Read(ctx, n.agent)
 	if err != nil {
 		return RollingRestart{}, wrapError("rolling restart", err)

@@ -124,7 +124,7 @@ func (a *Divergence) bytesBeyond(from wal.Position) int64 {
 // rollbackLoss describes the data lost in a leader change that involved a rolled-back data directory, and reports
 // whether there was one. The WAL that such a member has afterwards says nothing about what it had written.
 func rollbackLoss(last, next term) (Loss, bool) {
-	l := previousLeaderInfo(last, next)
+	l := predecessorAsRecordedByNext(last, next)
 	switch {
 	case l.RolledBack == "" || l.Lossless || l.Complete:
 		return Loss{}, false
@@ -146,7 +146,7 @@ func (h *history) assessLoss(last, next term) Loss {
 	if last.member == next.member {
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s continued with its own data", next.member)}
 	}
-	l, rejoin := previousLeaderInfo(last, next), h.rejoinEvent(last)
+	l, rejoin := predecessorAsRecordedByNext(last, next), h.rejoinEvent(last)
 	from := l.From
 	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
 		// The next leader did not record where its own WAL begins. Use the position at which the previous leader found

@@ -62,7 +62,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 			break // later operations began after the outage
 		}
 	}
-	o.Released = previousLeaderInfo(last, *next).Released
+	o.Released = predecessorAsRecordedByNext(last, *next).Released
 	h.addStandbyWait(&o, *next)
 	return o
 }
@@ -100,7 +100,7 @@ func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 
 // classifyOutage classifies an outage that has ended.
 func (h *history) classifyOutage(last, next term) string {
-	previous, e := previousLeaderInfo(last, next), last.endEvent
+	previous, e := predecessorAsRecordedByNext(last, next), last.endEvent
 	switch {
 	case last.member == next.member:
 		return KindRestart
@@ -112,8 +112,8 @@ func (h *history) classifyOutage(last, next term) string {
 	return KindFailover
 }
 
-// previousLeaderInfo returns what the next leader recorded about the last one, or the zero value.
-func previousLeaderInfo(last, next term) PreviousLeader {
+// predecessorAsRecordedByNext returns what the next leader recorded about the last one, or the zero value.
+func predecessorAsRecordedByNext(last, next term) PreviousLeader {
 	if e := next.startEvent; e != nil && e.Last != nil && last.matches(*e.Last) {
 		return *e.Last
 	}

@@ -92,7 +92,7 @@ func TestRollingRestart(t *testing.T) {
 		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
 		for err == nil && r.State == admin.RollingRestartRunning {
 			time.Sleep(time.Second) //nolint:forbidigo // Simulated time.
-			r, err = node.RollingRestart(ctx)
+			r, err = node.RollingRestartStatus(ctx)
 		}
 		require.NoError(t, err)
 		require.Equal(t, admin.RollingRestartDone, r.State, r.Error)

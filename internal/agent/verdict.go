@@ -54,7 +54,7 @@ func newVerdictMonitor(env component.Env, store *dcsstate.Store, peers *peers.Po
 	return &verdictMonitor{self: env.Self, host: env.Host, store: store, peers: peers, report: report, judge: judge}
 }
 
-// reconcile starts an evaluation in the background if one is due or the cluster has changed.
+// reconcile evaluates the health of the cluster in the background, if that is due or the cluster has changed.
 func (m *verdictMonitor) reconcile(ctx context.Context) {
 	enabled := m.judge != nil && m.store.HasRead
 	if !enabled || m.scheduled {

@@ -66,7 +66,8 @@ func CheckMembership(ctx context.Context, c Config) error {
 	}
 	removed, err := isRemovedAccordingTo(ctx, c, append(others, c.ClientURL()))
 	if err != nil {
-		return fmt.Errorf("%w: %s", dcs.ErrUnavailable, strings.ReplaceAll(err.Error(), "\n", "; "))
+		return fmt.Errorf("%w: cannot ask whether this member was removed: %s", dcs.ErrUnavailable,
+			strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	if removed {
 		return errors.Join(removedError(c), MarkRemoved(c))

@@ -12,9 +12,10 @@ import (
 //
 // A node makes no attempt while it has something else to do first, and the reason of its decision then says what:
 //
-//   - A task is running, the agent is stopping, or the DCS is unreachable (decideByState).
-//   - Its data is foreign, incomplete, restored or rolled back, or the end of its WAL is not known yet (decideByState,
-//     restore.go, rollback.go and noleader.go).
+//   - A task is running, an upgrade needs the node, the agent is stopping, or the DCS is unreachable (decideByState).
+//   - Its data is foreign, incomplete, replaced, restored or rolled back (decideByState, majorupgrade.go, restore.go and
+//     rollback.go).
+//   - The end of its WAL is not known yet, or a server that was started outside pgregent is running (noleader.go).
 //   - The cluster is paused, and neither a request nor a manual start of the primary names this node (pause.go).
 //   - It has granted a leader more time in failsafe mode, and follows that leader (followGrantee). The agent checks a grant to
 //     a Patroni leader once more as it writes the lease, because the request can arrive after the decision.
@@ -100,13 +101,15 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 		}
 	}
 	// An ineligible node would fail as the primary, lose more commits than allowed, or continue abandoned WAL.
+	// No node is eligible in a DCS that the cluster has left.
 	if k.checksEligibility {
 		if why := whySelfIneligible(v, c, k.isNamed); why.Applies() {
 			return ObstacleIneligible, k.stayOut(v, why)
 		}
 	}
 	// Until the lease is released, expires or is revoked, its holder may accept writes, and there would be two primaries
-	// (rule R4).
+	// (rule R4). Lease.CheckAcquire in package lease decides when a lease has ended; one that was renewed in a pause never
+	// expires.
 	if !v.Lease.mayAcquire() {
 		return ObstacleLeaseHeld, waitForLease(v)
 	}

@@ -39,7 +39,9 @@ const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgr
 // does not affect it.
 //
 // A pause or a change of the configuration is always accepted. A pause makes a rolling restart fail, and an upgrade that is
-// not committed yet; see WhyNotUpgradable below.
+// not committed yet; see WhyNotUpgradable below. So does a failover, the shutdown of the leader's agent, or a restore of the DCS.
+// An upgrade can be canceled only before its commit point, and cleaned up or reverted only after it. A scheduled restart of
+// a member is checked when it is due.
 var exclusions = []activity{
 	// The members that have moved have a leader in the new DCS. Nothing may be changed in the one that they have left.
 	{

@@ -21,7 +21,7 @@ import (
 // There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not
 // as soon as the node holds the leader lock, so that a proxy never routes writes to a read-only server.
 func healthCheckStatus(r *Report, path string, query url.Values, now time.Time) int {
-	h := checkRoles(r, query, now)
+	h := evaluateHealthCheckRoles(r, query, now)
 	tagged := func(ok bool) int { return okOrUnavailable(ok && tagsMatch(r.Tags, query)) }
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(path, p) })
@@ -67,7 +67,7 @@ func okOrUnavailable(ok bool) int {
 
 type roleCheckResults struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
 
-func checkRoles(r *Report, query url.Values, now time.Time) roleCheckResults {
+func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCheckResults {
 	var j roleCheckResults
 	s := r.Server
 	j.sync, j.quorum = syncRole(r)
@@ -164,7 +164,7 @@ func livenessStatus(r *Report, now time.Time) int {
 // service.
 func readinessStatus(r *Report, query url.Values, now time.Time) int {
 	s := r.Server
-	if checkRoles(r, nil, now).leader {
+	if evaluateHealthCheckRoles(r, nil, now).leader {
 		return http.StatusOK
 	}
 	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming {
