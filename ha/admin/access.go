@@ -24,8 +24,6 @@ const (
 	nextMemberDelay = 300 * time.Millisecond
 )
 
-var errClosed = errors.New("the client is closed")
-
 // access implements ops.Cluster for a client.
 type access struct{ *Client }
 
@@ -77,7 +75,7 @@ func (c *Client) openDCS(ctx context.Context) (dcs.Store, error) {
 		return nil, ctx.Err()
 	}
 	c.mu.Lock()
-	store, closed := c.store, c.closed
+	store, closed := c.store, c.isClosed()
 	c.mu.Unlock()
 	switch {
 	case closed:
@@ -92,7 +90,7 @@ func (c *Client) openDCS(ctx context.Context) (dcs.Store, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
+	if c.isClosed() {
 		return nil, errors.Join(errClosed, store.Close())
 	}
 	c.store = store
@@ -111,6 +109,12 @@ func (c *Client) read(ctx context.Context) (ops.State, error) {
 		return ops.State{}, newError(ErrUnavailable, "%w", err)
 	}
 	return ops.NewState(snapshot), nil
+}
+
+// isMisconfigured reports whether a read has failed because of the client's credentials or the name of its cluster.
+func (c *Client) isMisconfigured(err error) bool {
+	isOtherCluster := !c.hasDCS() && errors.Is(err, ErrInvalid)
+	return isOtherCluster || errors.Is(err, ErrUnauthorized)
 }
 
 // readForChange is like read, but refuses a DCS that the cluster has left.
@@ -171,25 +175,35 @@ func firstSuccess[T any](ctx context.Context, urls []string, ask func(context.Co
 
 func (c *Client) readThroughMember(ctx context.Context, url string) (rest.DCSSnapshot, error) {
 	read, err := c.rest.ReadDCS(ctx, url)
-	var response *rest.ResponseError
 	switch name := c.Name(); {
-	case errors.As(err, &response) && classOfStatus(response.Code) == ErrUnauthorized:
-		return read, newError(ErrUnauthorized, "%w; check Config.Username, Config.Password and the client certificate", err)
+	case isAccessDenied(err):
+		return read, newCredentialsError(err)
 	case err != nil:
 		return read, err
 	case read.By == "": // Patroni serves an unknown path as a health check.
 		return read, fmt.Errorf("%s is not a pgregent member; set Config.OpenDCS for a cluster that runs Patroni", url)
 	case name != "" && read.Scope != name:
-		return read, fmt.Errorf("%s is a member of cluster %q, expected %q", url, read.Scope, name)
+		err := fmt.Errorf("%s is a member of cluster %q, expected %q", url, read.Scope, name)
+		if c.hasFoundMembers() { // The name is right, so another cluster has taken over the address of a member.
+			return read, err
+		}
+		return read, newError(ErrInvalid, "%w; check Config.Cluster and Config.Members", err)
 	}
 	return read, nil
+}
+
+// hasFoundMembers reports whether the client has learned the members of its cluster from one of them.
+func (c *Client) hasFoundMembers() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.learned) > 0
 }
 
 // memberURLs returns the URLs of the members that the client knows.
 func (c *Client) memberURLs() ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
+	if c.isClosed() {
 		return nil, errClosed
 	}
 	var urls []string

@@ -10,13 +10,15 @@ import (
 // pollDCSUntil reads the DCS at the given interval until check returns true or an error. It is for a change that has already
 // been made, so a failed read or the end of ctx yields ErrOutcomeUnknown.
 func (c *Client) pollDCSUntil(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		s, err := c.read(ctx)
 		switch {
-		case ctx.Err() != nil:
-			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+		case c.contextErr(ctx) != nil:
+			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
 		case err != nil:
 			return newError(ErrOutcomeUnknown, "%v", err) // Its own class would claim that nothing was changed.
 		}

@@ -50,8 +50,9 @@ type DeepCheck struct {
 // a commit on the primary. docs/tasks/check.md lists the findings.
 //
 // An unreachable DCS or member is a finding, not an error. If nothing responds, the verdict is [health.SeverityUnknown].
-// The error wraps [ErrInvalid] for invalid options, [ErrUnauthorized] if the client has no direct access to the DCS and
-// the members reject its credentials, and [ErrUnavailable] if ctx was canceled.
+// The error wraps [ErrInvalid] for invalid options, and [ErrUnavailable] if ctx was canceled. Without direct access to the
+// DCS, it wraps [ErrUnauthorized] if all members that respond reject the credentials, and [ErrInvalid] if they belong to
+// another cluster.
 func (c *Client) Check(ctx context.Context, o CheckOptions) (health.CheckResult, error) {
 	facts, err := c.collectCheckFacts(ctx, o)
 	if err != nil {
@@ -119,15 +120,32 @@ func (c *Client) collectCheckFactsOnce(ctx context.Context, o CheckOptions) (che
 	}
 	facts := check.Collect(ctx, source, timeout)
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled): // Healthy members would be reported as unreachable.
-		return check.Facts{}, newError(ErrUnavailable, "%w", ctx.Err())
-	case errors.Is(facts.DCSErr, ErrUnauthorized):
+	case errors.Is(ctx.Err(), context.Canceled), c.isClosed(): // Healthy members would be reported as unreachable.
+		return check.Facts{}, newError(ErrUnavailable, "%w", c.contextErr(ctx))
+	case c.isMisconfigured(facts.DCSErr):
 		return check.Facts{}, facts.DCSErr
+	}
+	if err := rejectionByAll(facts.Members); err != nil && !c.hasDCS() {
+		return check.Facts{}, newCredentialsError(err)
 	}
 	facts.Cluster = cmp.Or(c.Name(), facts.Cluster)
 	facts.ThroughMembers = !c.hasDCS()
 	facts.EmbeddedDCS = c.config.EmbeddedDCS
 	return facts, nil
+}
+
+// rejectionByAll returns a member's rejection of the credentials if no reachable member has accepted them. Members serve
+// the DCS to anyone unless reads are protected, but diagnostics only to a known user.
+func rejectionByAll(members []check.Member) (rejection error) {
+	for _, m := range members {
+		switch {
+		case isAccessDenied(m.DiagnosticsErr):
+			rejection = m.DiagnosticsErr
+		case m.Err == nil:
+			return nil
+		}
+	}
+	return rejection
 }
 
 // readDCSDirectly reads the DCS and returns the backend's error as it is.

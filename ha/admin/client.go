@@ -18,7 +18,7 @@ import (
 // Config tells a [Client] how to reach a cluster. It needs Members, OpenDCS or both.
 type Config struct {
 	// Cluster is the name of the cluster, Patroni's scope. It is required with OpenDCS. Otherwise it is optional, and the
-	// client refuses members of a cluster with another name.
+	// client refuses members of a cluster with another name, with [ErrInvalid].
 	Cluster string
 	// Members holds the URLs of the REST APIs of some members, such as "https://db1.example.com:8008". One is enough,
 	// but the client cannot find the cluster while all of them are down.
@@ -56,11 +56,14 @@ type Client struct {
 
 	opening chan struct{} // holds a token while OpenDCS runs
 
+	// lifetime is canceled by Close. It limits all requests to members and all waits.
+	lifetime    context.Context
+	endLifetime context.CancelCauseFunc
+
 	mu      sync.Mutex
 	store   dcs.Store // nil until the DCS has been opened
 	name    string    // Config.Cluster, or the name that a member has reported
 	learned []string  // the members' URLs according to the last read, the leader's first
-	closed  bool
 }
 
 // New returns a client. It contacts neither the DCS nor a member. The error wraps [ErrInvalid].
@@ -77,7 +80,9 @@ func New(c Config) (*Client, error) {
 	}
 	options := rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: c.TLS, Transport: c.Transport,
 		RequireTLS: c.RequireTLS || c.usesOnlyTLS()}
-	return &Client{config: c, rest: rest.NewClient(options), name: c.Cluster, opening: make(chan struct{}, 1)}, nil
+	lifetime, end := context.WithCancelCause(context.Background())
+	return &Client{config: c, rest: rest.NewClient(options).WithLifetime(lifetime), name: c.Cluster,
+		opening: make(chan struct{}, 1), lifetime: lifetime, endLifetime: end}, nil
 }
 
 func (c Config) validate() error {
@@ -108,19 +113,4 @@ func (c *Client) Name() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.name
-}
-
-// Close closes the DCS and the idle connections to members. Later calls fail with [ErrUnavailable].
-func (c *Client) Close() error {
-	c.mu.Lock()
-	store := c.store
-	c.store = nil
-	c.closed = true
-	c.mu.Unlock()
-
-	c.rest.CloseIdleConnections()
-	if store == nil {
-		return nil
-	}
-	return store.Close()
 }

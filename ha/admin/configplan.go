@@ -24,8 +24,8 @@ type ConfigPlanOptions struct {
 	Query func(ctx context.Context, m Member, sql string) (rows [][]string, err error)
 }
 
-// ConfigPlan is the result of [Client.PlanConfigChange]. Its warnings name the new settings that are clamped, unknown or
-// overridden.
+// ConfigPlan is the result of [Client.PlanConfigChange]. Its warnings name the new settings that are clamped, replaced
+// by another value, unknown or overridden.
 type ConfigPlan struct {
 	Plan
 	// Diff has a line of the form "path: old -> new" for each changed setting, sorted by path. Secrets are redacted.
@@ -91,8 +91,13 @@ func (c *Client) PlanConfigChange(ctx context.Context, change ConfigChange, o Co
 }
 
 func newConfigWarnings(before, after map[string]any) []string {
-	old := dynconfig.Parse(before).Warnings
-	return slices.DeleteFunc(dynconfig.Parse(after).Warnings, func(w string) bool { return slices.Contains(old, w) })
+	old := configWarnings(before)
+	return slices.DeleteFunc(configWarnings(after), func(w string) bool { return slices.Contains(old, w) })
+}
+
+func configWarnings(config map[string]any) []string {
+	parsed := dynconfig.Parse(config)
+	return slices.Concat(parsed.Warnings, pgsettings.ReplacedValueWarnings(parsed))
 }
 
 // overrideWarnings returns a warning for each changed parameter that a member's file overrides.

@@ -23,7 +23,8 @@
 //
 // An operation that changes the cluster has a method that carries it out, such as [Client.Switchover], and a method that
 // only returns its [Plan], such as [Client.PlanSwitchover]. The plan is what the command line prints for --dry-run. If the
-// operation would be refused, the plan method returns the same error.
+// operation would be refused, the plan method returns the same error. A plan does not prove that the credentials allow
+// the operation: if it can do without a member's response, it names what is unknown in a warning.
 //
 // The members carry out an operation that they have accepted, even if the client exits. Canceling the context therefore
 // only ends the wait, with [ErrOutcomeUnknown]. An operation that can be stopped has a method for that, such as

@@ -54,8 +54,12 @@ type ConfigChange struct {
 // its next HA cycle. A change that has no effect writes nothing. With [Config.OpenDCS], ChangeConfig writes to the DCS
 // itself. Otherwise it asks a member, which requires the admin role for settings that can run commands.
 //
-// The error wraps [ErrInvalid] if the change introduces an invalid or unsupported value. It wraps [ErrRejected] and
-// [dcs.ErrConflict] if IfVersion does not match.
+// The error wraps [ErrInvalid] if the change gives a setting a value of the wrong type, such as a ttl that is not a number,
+// or enables an unsupported setting. It wraps [ErrRejected] and [dcs.ErrConflict] if IfVersion does not match.
+//
+// As in Patroni, other bad values are stored, and the members cope with them. They clamp a setting that is out of range,
+// and use the default for an invalid value of a parameter that they manage, such as max_connections.
+// [Client.PlanConfigChange] warns of both. Other parameters are checked only by PostgreSQL, when a member applies them.
 func (c *Client) ChangeConfig(ctx context.Context, change ConfigChange) error {
 	s, _, err := c.checkConfigChange(ctx, change)
 	if err != nil {

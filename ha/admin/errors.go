@@ -16,7 +16,7 @@ var (
 	// ErrInvalid means that the arguments are invalid. Nothing was changed.
 	ErrInvalid = api.ErrInvalid
 	// ErrRejected means that the state of the cluster does not allow the operation, for example because no member can
-	// be promoted. Nothing was changed.
+	// be promoted, or because the member that the operation names is not in the DCS. Nothing was changed.
 	ErrRejected = api.ErrRejected
 	// ErrUnauthorized means that a member did not accept the client's credentials, or that their role is too low.
 	// Nothing was changed.
@@ -98,10 +98,34 @@ func markOutcomeUnknownIf(isUncertain bool, err error) error {
 func classOfTransportError(method string, err error) error {
 	var network *net.OpError
 	notConnected := errors.As(err, &network) && network.Op == "dial"
-	if notConnected || rest.IsTLSFailure(err) || method == http.MethodGet {
+	notSent := notConnected || rest.IsTLSFailure(err) || errors.Is(err, errClosed)
+	if notSent || method == http.MethodGet {
 		return ErrUnavailable
 	}
 	return ErrOutcomeUnknown
+}
+
+// isAccessDenied reports whether err is a member's rejection of the client's credentials or role.
+func isAccessDenied(err error) bool {
+	var response *rest.ResponseError
+	return errors.As(err, &response) && classOfStatus(response.Code) == ErrUnauthorized
+}
+
+func newCredentialsError(cause error) error {
+	return newError(ErrUnauthorized, "%w; check Config.Username, Config.Password and the client certificate", cause)
+}
+
+// withholdsStatus reports whether a polled member runs, but does not show its status to the client's credentials.
+func withholdsStatus(r api.PollResult) bool {
+	return errors.Is(r.Err, rest.ErrNoStatus) && !rest.IsTLSFailure(r.Err)
+}
+
+// classOfPollError returns the class of r.Err, which must not be nil.
+func classOfPollError(r api.PollResult) error {
+	if withholdsStatus(r) {
+		return ErrUnauthorized
+	}
+	return ErrUnavailable
 }
 
 // newError returns an error of the given class. The class does not appear in the message. The format may use %w.

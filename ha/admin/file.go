@@ -27,7 +27,8 @@ type LoadOptions struct {
 	// DCSURL, if not empty, replaces the file's DCS section, like the flag --dcs-url. Its form is
 	// [scheme://]host[:port][/namespace].
 	DCSURL string
-	// Insecure turns off the verification of the members' certificates, like the flag --insecure.
+	// Insecure turns off the verification of the members' certificates, like the flag --insecure. If it is false, the
+	// file decides, and one without a CA turns verification off too. [LoadConfig] shows how to require it.
 	Insecure bool
 }
 
@@ -54,7 +55,10 @@ type BackendConfig struct {
 //
 // The file means what it means to the command line. The credentials and certificates come from the ctl section, and
 // default to those of the restapi section. As in Patroni, the members' certificates are verified only if the file names
-// a CA in ctl.cacert or restapi.cafile.
+// a CA in ctl.cacert or restapi.cafile. To verify them regardless of the file, against the system's roots if it names no
+// CA, change the result before passing it to New:
+//
+//	config.TLS.InsecureSkipVerify = false
 func LoadConfig(path string, o LoadOptions) (Config, error) {
 	c, err := loadConfig(path, o)
 	if err != nil {

@@ -52,17 +52,12 @@ func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, er
 	}
 	results := c.rest.Poll(ctx, members)
 	for _, r := range results {
-		if !errors.Is(r.Err, rest.ErrNoStatus) {
-			continue
+		if errors.Is(r.Err, rest.ErrNoStatus) {
+			return nil, newError(classOfPollError(r), "cannot read the status of %s: %w", r.Member, r.Err)
 		}
-		class := ErrUnauthorized
-		if rest.IsTLSFailure(r.Err) {
-			class = ErrUnavailable
-		}
-		return nil, newError(class, "cannot read the status of %s: %w", r.Member, r.Err)
 	}
 	c.addProbeResults(ctx, members, results)
-	if err := ctx.Err(); err != nil { // The members would count as lost.
+	if err := c.contextErr(ctx); err != nil { // The members would count as lost.
 		return nil, newError(ErrUnavailable, "%w", err)
 	}
 	dcsLost := status.Cached != nil && status.Cached.Stale

@@ -83,7 +83,7 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	}()
 	select {
 	case <-done:
-		if dcsErr == nil || errors.Is(dcsErr, ErrUnauthorized) {
+		if dcsErr == nil || c.isMisconfigured(dcsErr) {
 			return status, dcsErr
 		}
 	case <-time.After(cacheDelay):

@@ -43,12 +43,14 @@ func (r leaderRequest) body() map[string]any {
 
 // changeLeader carries out a request. before is the state against which it was checked.
 func (c *Client) changeLeader(ctx context.Context, before ops.State, request leaderRequest) (LeaderChange, error) {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	sentAt := time.Now()
 	r, accepted, err := c.sendLeaderRequest(ctx, before, request)
 	wait := before.Config.TTL + leaderChangeTimeout
 	switch {
 	case err == nil:
-	case ctx.Err() != nil:
+	case c.contextErr(ctx) != nil:
 		return LeaderChange{}, err
 	case accepted: // The request is in the DCS and may still succeed.
 		request.progress.report(Progress{Member: r.member, Message: err.Error(), Warning: true, Err: err})
@@ -149,12 +151,12 @@ func (c *Client) writeFailover(ctx context.Context, f cluster.Failover, version 
 // has acted within wait.
 func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, request leaderRequest, wait time.Duration) (LeaderChange, error) {
 	previous := before.Leader.Name
-	timeout := time.NewTimer(wait)
-	defer timeout.Stop()
+	deadline := time.Now().Add(wait)
 	tick := time.NewTicker(outcomePollInterval)
 	defer tick.Stop()
 	preparation := preparationReporter{progress: request.progress}
 	for {
+		readAt := time.Now()
 		s, err := c.read(ctx)
 		if err != nil {
 			// The class of the read's error would say that nothing was changed.
@@ -165,7 +167,7 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 		switch {
 		case s.Failover.Requested():
 			if m, _ := s.Member(previous); m.IsPreparingOrStopping() {
-				timeout.Reset(before.Config.TTL + leaderChangeTimeout)
+				deadline = time.Now().Add(before.Config.TTL + leaderChangeTimeout)
 				preparation.report(m)
 			}
 		case s.Failover.Refused == ops.WithdrawnText: // A member may have read the request just before.
@@ -180,12 +182,13 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 		case c.config.NoFollowUp || ops.LeaderIsPromoted(s.Cluster):
 			return LeaderChange{Leader: leader}, nil
 		}
+		if readAt.After(deadline) { // s is out of date if the deadline has passed during a slow progress report.
+			return LeaderChange{}, c.withdrawLeaderChange(ctx, s, request, previous)
+		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return LeaderChange{}, newError(ErrOutcomeUnknown, "%w", ctx.Err())
-		case <-timeout.C:
-			return LeaderChange{}, c.withdrawLeaderChange(ctx, s, request, previous)
+			return LeaderChange{}, newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
 		}
 	}
 }

@@ -24,7 +24,7 @@ type OverviewOptions struct {
 // work in PostgreSQL. It waits at most 4 seconds for unreachable members, and reports them in the result.
 //
 // If the status is a cached copy, the overview comes from the member that provided the copy, which knows more about the
-// DCS outage. Only then can Overview fail, with [ErrUnavailable].
+// DCS outage. Overview fails only then, or if the client is closed, with [ErrUnavailable].
 func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions) (health.Overview, error) {
 	if status.Cached != nil {
 		return c.overviewOfMember(ctx, status.Cached.url, o)
@@ -39,6 +39,9 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	overview := forecast.NewOverview(status.Cluster, s.Snapshot, results, now)
 	observation := api.Observation{Scope: status.Cluster, At: overview.At, Snapshot: s.Snapshot, Statuses: results}
 	overview.SetVerdict(check.Judge(ctx, c.rest, observation))
+	if c.isClosed() { // Healthy members would be reported as unreachable.
+		return health.Overview{}, newError(ErrUnavailable, "%w", errClosed)
+	}
 	return overview, nil
 }
 

@@ -25,7 +25,7 @@ type Progress struct {
 }
 
 // ProgressFunc receives the progress of an operation, in order and never concurrently. The operation waits for it to
-// return. A nil ProgressFunc discards the progress.
+// return, and checks the cluster again before it times out. A nil ProgressFunc discards the progress.
 type ProgressFunc func(Progress)
 
 func (f ProgressFunc) report(p Progress) {

@@ -16,7 +16,8 @@ import (
 type LiveStatus struct {
 	// Name is the name of the member that was polled or, if that is empty, the name that it has reported.
 	Name string
-	// Err tells why the member has not reported its status. The fields below are then zero.
+	// Err tells why the member has not reported its status. It wraps [ErrUnavailable] or [ErrUnauthorized]. The
+	// fields below are then zero.
 	Err error
 
 	Cluster                             string
@@ -58,7 +59,7 @@ func (c *Client) Poll(ctx context.Context, members ...Member) []LiveStatus {
 
 func newLiveStatus(result api.PollResult) LiveStatus {
 	if result.Err != nil {
-		return LiveStatus{Name: result.Member, Err: newError(ErrUnavailable, "%w", result.Err)}
+		return LiveStatus{Name: result.Member, Err: newError(classOfPollError(result), "%w", result.Err)}
 	}
 	s := result.Status
 	live := LiveStatus{

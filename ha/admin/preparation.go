@@ -48,9 +48,10 @@ func (c *Client) postPlannedStop(ctx context.Context, m cluster.Member, path str
 		s, _ := c.read(read) // A failed read shows no progress.
 		endRead()
 		if now, _ := s.Member(m.Name); now.IsPreparingOrStopping() {
-			deadline.Reset(timeout)
+			deadline.Stop() // A slow progress report must not use up the timeout.
 			accepted = accepted || s.Failover.Requested()
 			preparation.report(now)
+			deadline.Reset(timeout)
 		}
 	}
 }

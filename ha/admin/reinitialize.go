@@ -93,14 +93,17 @@ const reinitializeOutageTimeout = time.Minute
 // Every two seconds it passes the progress of the remaining members to report, which may be nil.
 //
 // The error joins those of the members. Each wraps [ErrFailed], or [ErrOutcomeUnknown] if the member has not reported its
-// status for twice the ttl.
+// status for twice the ttl. A name that is not in the DCS also yields ErrOutcomeUnknown, because the key of a member
+// expires if its agent fails.
 func (c *Client) WaitForReinitialize(ctx context.Context, members []string, report func([]Reinitialization)) error {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	s, remaining, err := c.readMembers(ctx, members...)
 	// A clone does not need the DCS, so a short outage must not end the wait.
 	for began := time.Now(); errors.Is(err, ErrUnavailable) && time.Since(began) < reinitializeOutageTimeout; {
 		select {
 		case <-ctx.Done():
-			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
 		case <-time.After(reinitializePollInterval):
 		}
 		s, remaining, err = c.readMembers(ctx, members...)
@@ -119,7 +122,7 @@ func (c *Client) WaitForReinitialize(ctx context.Context, members []string, repo
 	for len(remaining) > 0 {
 		select {
 		case <-ctx.Done():
-			return newError(ErrOutcomeUnknown, "%w", ctx.Err())
+			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
 		case <-tick.C:
 		}
 		var all []Reinitialization
@@ -140,7 +143,11 @@ func (c *Client) WaitForReinitialize(ctx context.Context, members []string, repo
 			return r.Ended
 		})
 		if report != nil {
+			began := time.Now()
 			report(all)
+			for name, at := range respondedAt { // The members were not asked meanwhile.
+				respondedAt[name] = at.Add(time.Since(began))
+			}
 		}
 	}
 	return errors.Join(failures...)

@@ -25,6 +25,8 @@ type RemoveMemberResult struct {
 // PlanRemoveMember returns the plan of [Client.RemoveMember]. If the member has just stopped, it waits for up to twice the
 // ttl until the member's key has expired.
 func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (Plan, error) {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return Plan{}, err
@@ -40,6 +42,8 @@ func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemb
 // It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
 // because the member would keep its vote. Use Member.RemoveMember of package embeddeddcs there.
 func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
 		return RemoveMemberResult{}, err

@@ -195,6 +195,8 @@ func classOfRestartResponse(s ops.State, r response) error {
 // checkChangesApplied returns an error if a member's restart has not applied a change that was pending. before is the member's
 // key from before the restart.
 func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cluster.Member) error {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	wasPending := before.PendingRestart || before.NewBinaries.Pending()
 	if !wasPending || c.config.NoFollowUp {
 		return nil

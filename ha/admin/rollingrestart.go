@@ -167,7 +167,8 @@ func describeRestartStep(s ops.State, step RestartStep) string {
 // [Client.WaitForRollingRestart], or follow the progress in [Status.RollingRestart].
 //
 // The error wraps [ErrRejected] if the cluster is paused, has a Patroni member or a member that is down, or is busy with
-// another planned operation, and if the only synchronous standby would be restarted without AllowDegraded.
+// another planned operation, and if the only synchronous standby would be restarted without AllowDegraded. After a
+// switchover or restart, call [Client.WaitUntilSettled] first.
 func (c *Client) StartRollingRestart(ctx context.Context, o RollingRestartOptions) (RollingRestart, error) {
 	_, status, err := c.postRollingRestart(ctx, o)
 	return newRollingRestart(status), err
@@ -223,16 +224,24 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 // its outcome. It reports each step to progress. The error wraps [ErrFailed] if the rolling restart failed or was canceled.
 //
 // The leader enforces the timeout of each step. WaitForRollingRestart outlasts a DCS outage, and gives up with
-// [ErrOutcomeUnknown] only if it sees no progress for twice that timeout.
+// [ErrOutcomeUnknown] only if it sees no progress for twice that timeout plus 90 seconds, or if it cannot read the DCS at
+// all during the first ten minutes. Neither limit runs before the scheduled time. The error wraps [ErrInvalid] if started
+// is zero or the result of a dry run.
 func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingRestart, progress ProgressFunc) (RollingRestart, error) {
+	if started.RequestedAt.IsZero() || started.State == RollingRestartPlanned {
+		return started, newError(ErrInvalid, "the rolling restart was not started; pass the result of StartRollingRestart without DryRun")
+	}
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	const continues = "the rolling restart may still be in progress; check `pgregent list`"
 	tick := time.NewTicker(outcomePollInterval)
 	defer tick.Stop()
 	r := started
 	var reported string
 	var version uint64
-	deadline := time.Now().Add(api.DefaultRollingRestartTimeout)
+	deadline := time.Now().Add(max(0, time.Until(r.ScheduledAt)) + api.DefaultRollingRestartTimeout)
 	for {
+		readAt := time.Now()
 		if s, err := c.read(ctx); err == nil {
 			record := s.RollingRestart
 			if !record.RequestedAt.Equal(started.RequestedAt) {
@@ -250,12 +259,12 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 				progress.report(Progress{Member: r.Current.Member, Message: text})
 			}
 		}
-		if time.Now().After(deadline) {
+		if readAt.After(deadline) { // The read is out of date if the deadline has passed during a slow progress report.
 			return r, newError(ErrOutcomeUnknown, "the DCS shows no progress; "+continues)
 		}
 		select {
 		case <-ctx.Done():
-			return r, newError(errors.Join(ErrOutcomeUnknown, ctx.Err()), "interrupted; "+continues)
+			return r, newError(errors.Join(ErrOutcomeUnknown, c.contextErr(ctx)), "interrupted; "+continues)
 		case <-tick.C:
 		}
 	}

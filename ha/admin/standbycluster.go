@@ -151,6 +151,10 @@ func pointsToMember(c cluster.Cluster, to dynconfig.Remote) bool {
 func (c *Client) demotionWarnings(ctx context.Context, s ops.State) []string {
 	leader, _ := s.Member(s.Leader.Name)
 	polled := c.rest.Poll(ctx, []cluster.Member{leader})[0]
+	if withholdsStatus(polled) {
+		return []string{fmt.Sprintf("it is unknown whether a remote standby is streaming from %s, which withholds its status; "+
+			"check the credentials.", leader.Name)}
+	}
 	isRemote := func(name string) bool { _, isMember := s.Member(name); return !isMember }
 	if polled.Err != nil || slices.ContainsFunc(polled.Status.Streams, isRemote) {
 		return nil

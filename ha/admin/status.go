@@ -78,7 +78,7 @@ type TimelineSwitch struct {
 }
 
 // Status reads the state of the cluster from the DCS, through a member if [Config.OpenDCS] is nil. It waits at most 10
-// seconds. The error wraps [ErrUnavailable] or [ErrUnauthorized].
+// seconds. The error wraps [ErrUnavailable], [ErrUnauthorized], or [ErrInvalid] if the members belong to another cluster.
 //
 // A DCS that holds no cluster of this name yields a Status without members, not an error.
 func (c *Client) Status(ctx context.Context) (Status, error) {

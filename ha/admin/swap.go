@@ -67,6 +67,9 @@ func (c *Client) PlanSwapClusters(ctx context.Context, standby *Client, o SwapOp
 // checkClusterSwap refuses a standby cluster that is not ready, before the primary cluster stops accepting writes. It
 // returns the completed options and the state of the standby cluster.
 func (c *Client) checkClusterSwap(ctx context.Context, standby *Client, o DemoteOptions) (_ DemoteOptions, next ops.State, err error) {
+	if standby == nil {
+		return o, next, newError(ErrInvalid, "standby is nil; pass a client of the standby cluster")
+	}
 	from, err := c.readForChange(ctx)
 	if err != nil {
 		return o, next, err

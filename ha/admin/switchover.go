@@ -47,7 +47,8 @@ type LeaderChange struct {
 }
 
 // Switchover stops the primary gracefully and promotes a replica, without losing commits. It returns once the new leader
-// accepts writes. A scheduled switchover returns as soon as it is stored in the DCS.
+// accepts writes, which is before the old leader has rejoined; [Client.WaitUntilSettled] waits for that. A scheduled
+// switchover returns as soon as it is stored in the DCS.
 //
 // If the leader is unreachable, Switchover writes the request to the DCS itself. Without [Config.OpenDCS] it sends the
 // request to another member instead. It waits while the leader prepares the switchover and shuts down, and then for at most

@@ -54,7 +54,8 @@ const (
 // PlanSwitchover returns the plan of [Client.Switchover]. It applies the leader's rules to the members' current statuses.
 // If the candidate has WAL to replay, it takes several seconds to see whether the replay advances.
 //
-// If the switchover would be refused, the plan that is returned with the error holds what has been evaluated.
+// If the switchover would be refused, the plan that is returned with the error holds what has been evaluated. The error
+// wraps [ErrUnauthorized] if no candidate is eligible and a member withholds its status from the client.
 func (c *Client) PlanSwitchover(ctx context.Context, o SwitchoverOptions) (LeaderChangePlan, error) {
 	s, request, err := c.readForSwitchover(ctx, o)
 	if err != nil {
@@ -124,12 +125,14 @@ func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State
 }
 
 func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request leaderRequest) (plan LeaderChangePlan, err error) {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	leader := s.Leader.Name
 	if leader == "" {
 		statuses := c.pollKnownMembers(ctx, s)
 		plan.setLoss(failoverLoss(s, request.Candidate, statuses))
 		if why := ops.WhyNotReplaceLeader(s.Cluster, request.Candidate, statuses); why != "" {
-			return plan, newError(ErrRejected, "%s", why)
+			return plan, c.refuseFromStatuses(ctx, statuses, why)
 		}
 	}
 	c.addShutdownImpact(ctx, s, request.Failover, &plan)
@@ -149,6 +152,9 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 			"not received are lost", leader, request.Candidate))
 	}
 	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses, !awaitsLease)
+	if plan.NewLeader == "" {
+		return plan, c.refuseFromStatuses(ctx, statuses, "no candidate is eligible")
+	}
 	if err := c.checkNewLeader(ctx, s, request, plan.NewLeader); err != nil {
 		return plan, err
 	}
@@ -163,6 +169,18 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	}
 	plan.Steps = []string{step}
 	return plan, nil
+}
+
+// refuseFromStatuses returns the error for a refusal that follows from a poll. It wraps ErrRejected only if the poll shows
+// the state of the cluster rather than a fault of the client.
+func (c *Client) refuseFromStatuses(ctx context.Context, statuses []api.PollResult, why string) error {
+	if err := c.contextErr(ctx); err != nil {
+		return newError(ErrUnavailable, "%w", err)
+	}
+	if i := slices.IndexFunc(statuses, withholdsStatus); i >= 0 {
+		return newError(ErrUnauthorized, "%s; %s withholds its status, so check the credentials", why, statuses[i].Member)
+	}
+	return newError(ErrRejected, "%s", why)
 }
 
 // evaluateCandidates returns the verdict on each polled member other than the leader, and the name of the selected one.
@@ -193,9 +211,6 @@ func evaluateCandidates(s ops.State, f cluster.Failover, statuses []api.PollResu
 
 // checkNewLeader runs the checks of the member that receives the request, and those of the leader's preparation.
 func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leaderRequest, newLeader string) error {
-	if newLeader == "" {
-		return newError(ErrRejected, "no candidate is eligible")
-	}
 	if err := ops.ValidateLeaderChange(request.kind, request.Failover, s.Config.Pause, time.Now()); err != nil {
 		return err
 	}
@@ -212,7 +227,7 @@ func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leader
 	if err := c.checkMembersCanFollow(ctx, s, request, newLeader); err != nil {
 		return newError(ErrRejected, "%w", err)
 	}
-	if err := ctx.Err(); err != nil { // The last two checks pass if they get no responses.
+	if err := c.contextErr(ctx); err != nil { // The last two checks pass if they get no responses.
 		return newError(ErrUnavailable, "%w", err)
 	}
 	return nil

@@ -63,6 +63,8 @@ type UpgradePlan struct {
 // The error wraps [ErrFailed] if the preflight checks or the cutover failed, or the upgrade was canceled. The cluster then
 // stays on the old version, and the result has the warnings so far.
 func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, error) {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	if err := o.Validate(); err != nil {
 		return UpgradeResult{}, err
 	}
@@ -126,6 +128,8 @@ type CleanUpOptions struct {
 // was kept on the old version is cloned. It returns when the running members have done so; only ctx limits the wait. The
 // error wraps [ErrRejected] while the upgrade is in progress or the cluster has no leader.
 func (c *Client) CleanUpUpgrade(ctx context.Context, o CleanUpOptions) error {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	if _, err := c.requestUpgrade(ctx, http.MethodPost, api.UpgradeRequest{Cleanup: true}); err != nil {
 		return err
 	}
@@ -167,6 +171,8 @@ func (o RevertOptions) request() (api.UpgradeRequest, error) {
 //
 // The error wraps [ErrRejected] while the cluster has a leader, and [ErrFailed] if an upgraded member became the leader first.
 func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {
+	ctx, release := c.untilClosed(ctx)
+	defer release()
 	request, err := o.request()
 	if err != nil {
 		return err

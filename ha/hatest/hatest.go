@@ -22,7 +22,8 @@
 //	}
 //
 // The code under test runs in the bubble too, so it should not wait for real network connections. The simulated servers
-// execute no SQL and replicate without lag.
+// execute no SQL and replicate without lag. A changed parameter never makes a restart pending, and the preparation of a
+// switchover or restart ends too quickly for a client to report its progress.
 package hatest
 
 import (
@@ -69,6 +70,10 @@ type Options struct {
 	// Configure, if not nil, may change a member's configuration each time the member starts. It may wrap Store and
 	// Postgres but must keep Name, Scope, APIURL, Peers, Guard and Clock.
 	Configure func(*ha.Config)
+	// REST configures every member's REST API. Username and Password must be empty, because they are set to the admin user
+	// of the members and of [Cluster.AdminConfig]. To test a lower role, add a user to Credentials and put its name and
+	// password into the client's configuration.
+	REST rest.Options
 }
 
 // Cluster is a cluster in memory. Its methods fail the test on an error, and so must be called from the test's
@@ -106,6 +111,10 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.Members < 0 {
 		t.Fatalf("hatest: Options.Members is %d", o.Members)
 	}
+	if o.REST.Username != "" || o.REST.Password != "" {
+		t.Fatal("hatest: Options.REST has a Username or Password; add the user to Options.REST.Credentials instead")
+	}
+	o.REST.Username, o.REST.Password = apiUser, apiUser
 	synctest.Wait() // panics outside a bubble, before anything is started
 	c := &Cluster{t: t, options: o, clock: dcs.ProcessClock()}
 	c.dcs = memory.NewServer(c.clock)
@@ -158,7 +167,7 @@ func (c *Cluster) startMember(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	m.node, m.cancel, m.done = node, cancel, done
-	handler := node.Handler(rest.Options{Username: apiUser, Password: apiUser})
+	handler := node.Handler(c.options.REST)
 	m.handler.Store(&handler)
 	go func() {
 		defer close(done)

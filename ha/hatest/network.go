@@ -55,6 +55,9 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	if req.Body != nil {
 		defer func() { _ = req.Body.Close() }()
 	}
+	if err := req.Context().Err(); err != nil {
+		return nil, err
+	}
 	for _, to := range t.members {
 		handler := to.handler.Load()
 		reachable := t.reaches(to)
@@ -63,6 +66,9 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
 			response := httptest.NewRecorder()
 			(*handler).ServeHTTP(response, received)
+			if err := req.Context().Err(); err != nil { // A real client would have stopped waiting for the response.
+				return nil, err
+			}
 			return response.Result(), nil
 		}
 	}

@@ -91,6 +91,33 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	return p
 }
 
+// ReplacedValueWarnings returns a warning for each parameter in d whose value the members replace with another.
+func ReplacedValueWarnings(d dynconfig.Dynamic) (warnings []string) {
+	parameters := Merge(postgres.Settings{}, d.PostgreSQL).Parameters
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		value := parameters[name]
+		forced, isForced := postgres.ForcedParameter(name)
+		protected, isProtected := postgres.ProtectedParameter(name)
+		switch {
+		case isForced && !isSameValue(value, forced.Value):
+			warnings = append(warnings, fmt.Sprintf("%s is %s, but pgregent always sets it to %s", name, value, forced.Value))
+		case isProtected && !protected.Accept(value):
+			warnings = append(warnings, fmt.Sprintf("%s is %s, which is not allowed; using the default, %s", name, value, protected.Default))
+		}
+	}
+	return warnings
+}
+
+// isSameValue reports whether a and b are equal, or are spellings of the same boolean.
+func isSameValue(a, b string) bool {
+	x, aIsBool := postgres.ParseBool(a)
+	y, bIsBool := postgres.ParseBool(b)
+	if aIsBool && bIsBool {
+		return x == y
+	}
+	return a == b
+}
+
 // addParameterChanges adds the changed PostgreSQL parameters.
 func (p *Plan) addParameterChanges(was, next postgres.Settings, server map[string]Parameter) {
 	for _, name := range sortedKeyUnion(was.Parameters, next.Parameters) {

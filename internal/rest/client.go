@@ -24,6 +24,8 @@ import (
 type Client struct {
 	http    http.Client
 	options ClientOptions
+	// lifetime, if not nil, limits all requests.
+	lifetime context.Context
 }
 
 // maxResponseSize limits the size of a response body.
@@ -40,6 +42,14 @@ func NewClient(o ClientOptions) *Client {
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,
 	}, CheckRedirect: noRedirect}}
+}
+
+// WithLifetime returns a copy of c whose requests are canceled when ctx is done. Later requests are not sent, and fail
+// with the cause of ctx.
+func (c *Client) WithLifetime(ctx context.Context) *Client {
+	limited := *c
+	limited.lifetime = ctx
+	return &limited
 }
 
 // CloseIdleConnections closes the connections that no request is using.
@@ -173,6 +183,16 @@ func (c *Client) newRequest(ctx context.Context, method, url string, body []byte
 
 func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	limit int64) (text string, code int, err error) {
+	if c.lifetime != nil {
+		if err := context.Cause(c.lifetime); err != nil {
+			return "", 0, err
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		stop := context.AfterFunc(c.lifetime, cancel)
+		defer stop()
+	}
 	req, withheld, err := c.newRequest(ctx, method, url, body)
 	if err != nil {
 		return "", 0, err

@@ -153,7 +153,8 @@ func (c *Client) fetchDiagnostics(ctx context.Context, apiURL, query string) (Di
 		return d, err
 	}
 	if err := json.Unmarshal([]byte(text), &d); err != nil {
-		return Diagnostics{}, fmt.Errorf("rest: GET %s: cannot decode the response (HTTP status %d) as diagnostics: %s", u, code, truncate(text))
+		return Diagnostics{}, &api.Refusal{Err: &ResponseError{URL: u, Code: code, Text: text},
+			Text: fmt.Sprintf("rest: GET %s: cannot decode the response (HTTP status %d) as diagnostics: %s", u, code, truncate(text))}
 	}
 	if d.Member == "" { // an unknown path is served as a health check
 		return Diagnostics{}, ErrNoDiagnostics

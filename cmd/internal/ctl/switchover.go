@@ -192,6 +192,10 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange) (
 			a.printLine("  %s: %s", c.Name, c.Reason)
 		}
 	}
+	if errors.Is(err, admin.ErrUnauthorized) { // The members would refuse the request too.
+		a.printDryRun("refuse the %s: %v", m.action, err)
+		return nil
+	}
 	return a.printStepsOrRefusal(plan.Plan, err, m.action)
 }
 

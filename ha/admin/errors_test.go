@@ -1,0 +1,76 @@
+package admin_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+func onlyError[T any](_ T, err error) error { return err }
+
+func TestInvalidArguments(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		dryRun, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{DryRun: true})
+		require.NoError(t, err)
+		other := c.newClient(t, func(config *admin.Config) { config.Cluster, config.OpenDCS = "other", nil })
+		for _, err := range []error{
+			onlyError(c.client.WaitForRollingRestart(ctx, admin.RollingRestart{}, nil)),
+			onlyError(c.client.WaitForRollingRestart(ctx, dryRun, nil)),
+			onlyError(c.client.PlanSwapClusters(ctx, nil, admin.SwapOptions{})),
+			c.client.SwapClusters(ctx, nil, admin.SwapOptions{}),
+			onlyError(other.Status(ctx)),
+			onlyError(other.LastKnownStatus(ctx)),
+			onlyError(other.Check(ctx, admin.CheckOptions{})),
+			other.WaitUntilSettled(ctx),
+		} {
+			requireOnlyClass(t, err, admin.ErrInvalid)
+		}
+	})
+}
+
+func TestPlanWarnsOfReplacedParameter(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		warnings := func(value any) []string {
+			patch := map[string]any{"postgresql": map[string]any{"parameters": map[string]any{"max_connections": value}}}
+			plan, err := c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: patch}, admin.ConfigPlanOptions{})
+			require.NoError(t, err)
+			return plan.Warnings
+		}
+		require.Equal(t, []string{"max_connections is lots, which is not allowed; using the default, 100"}, warnings("lots"))
+		require.Len(t, warnings(-1), 1)
+		require.Empty(t, warnings(200))
+	})
+}
+
+func TestPlansWithWrongPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := operated{config: hatest.Start(t, hatest.Options{REST: rest.Options{ProtectReads: true}}).AdminConfig()}
+		client := c.newClient(t, func(config *admin.Config) { config.Password = "wrong" })
+		for _, err := range []error{
+			onlyError(client.PlanSwitchover(ctx, admin.SwitchoverOptions{})),
+			onlyError(client.PlanFailover(ctx, admin.FailoverOptions{Candidate: "pg2"})),
+			onlyError(client.PlanRollingRestart(ctx, admin.RollingRestartOptions{})),
+			client.Poll(ctx, admin.Member{APIURL: "http://pg1/patroni"})[0].Err,
+		} {
+			requireOnlyClass(t, err, admin.ErrUnauthorized)
+		}
+		plan, err := client.PlanDemoteCluster(ctx, admin.DemoteOptions{Host: "remote", Port: 5432})
+		require.NoError(t, err)
+		require.Contains(t, plan.Warnings[0], "withholds its status")
+	})
+}
+
+func TestCheckThroughMembersWithWrongPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := operated{config: hatest.Start(t, hatest.Options{}).AdminConfig()}
+		client := c.newClient(t, func(config *admin.Config) { config.Password, config.OpenDCS = "wrong", nil })
+		requireOnlyClass(t, onlyError(client.Check(t.Context(), admin.CheckOptions{})), admin.ErrUnauthorized)
+	})
+}
