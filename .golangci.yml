@@ -31,7 +31,7 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/check, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/forecast, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/dcs, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the command line reaches a cluster through ha/admin" }
         operations:
           files: ["**/internal/ops/*.go", "!$test"]
           deny:

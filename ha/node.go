@@ -15,10 +15,14 @@ import (
 
 // Node is one member of a cluster. Its methods are safe for concurrent use.
 type Node struct {
+	handle
 	agent       *agent.Node
 	subscribers *subscribers
 	started     atomic.Bool
 }
+
+// handle lets other packages of this project reach the agent. The alias keeps the embedded field unexported.
+type handle = nodeaccess.Handle
 
 // New returns a node that is not running yet. It contacts neither the DCS nor PostgreSQL. The error lists every missing
 // or invalid field of c.
@@ -32,7 +36,7 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{agent: a, subscribers: subscribers}, nil
+	return &Node{handle: nodeaccess.NewHandle(a), agent: a, subscribers: subscribers}, nil
 }
 
 // Run runs the member until ctx is done. It then hands leadership over, stops PostgreSQL unless the cluster is paused,
@@ -69,7 +73,3 @@ func (n *Node) Reload(ctx context.Context) (messages []string, err error) { retu
 //
 // Call it once, because each handler has its own caches and limits. It may be served before Run is called.
 func (n *Node) Handler(o rest.Options) rest.Handler { return internalrest.NewHandler(n.agent, o) }
-
-func init() {
-	nodeaccess.Agent = func(node any) *agent.Node { return node.(*Node).agent }
-}

@@ -25,6 +25,8 @@ const (
 func severityRank(s Severity) int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
 
 // The results of a check. Package health documents them.
+//
+//nolint:revive // The comment applies to the whole group.
 type (
 	Result   = health.CheckResult
 	Finding  = health.Finding

@@ -35,7 +35,7 @@ type caller struct {
 func passwordUsers(o Options) (users []user) {
 	all := o.Credentials
 	if o.Username != "" {
-		all = append([]Credential{{o.Username, o.Password, RoleAdmin}}, all...)
+		all = append([]Credential{{Name: o.Username, Password: o.Password, Role: RoleAdmin}}, all...)
 	}
 	for _, u := range all {
 		users = append(users, user{sha256.Sum256([]byte(u.Name)), sha256.Sum256([]byte(u.Password)), u.Name, u.Role})

@@ -20,7 +20,7 @@ import (
 
 func roles() Options {
 	return Options{Username: "root", Password: "root-secret", Credentials: []Credential{
-		{"monitor", "monitor-secret", RoleRead}, {"ops", "ops-secret", RoleOperator}, {"dba", "dba-secret", RoleAdmin}}}
+		{Name: "monitor", Password: "monitor-secret", Role: RoleRead}, {Name: "ops", Password: "ops-secret", Role: RoleOperator}, {Name: "dba", Password: "dba-secret", Role: RoleAdmin}}}
 }
 
 // For every endpoint and role, a request without the required role is rejected and changes nothing.
@@ -262,7 +262,7 @@ func TestCanary(t *testing.T) {
 	const canary = "c4nary"
 	var audit, log bytes.Buffer
 	o := Options{Username: "root", Password: canary + "1",
-		Credentials: []Credential{{"ops", canary + "2", RoleOperator}}, Audit: &audit,
+		Credentials: []Credential{{Name: "ops", Password: canary + "2", Role: RoleOperator}}, Audit: &audit,
 		Log: slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
 	n := primaryNode()
 	n.then = func(n *fakeNode) { n.setLeader("b", "primary") }

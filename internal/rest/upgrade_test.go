@@ -34,7 +34,7 @@ func upgradeServer(t *testing.T) (node *fakeNode, url string, as func(user strin
 	node = &fakeNode{cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Initialize: cluster.Initialize{SystemID: "7711086890896456014"},
 		Members: []cluster.Member{{Name: "a", Role: cluster.RolePrimary, State: cluster.StateRunning, Pgregent: "0.1"}}}}
 	server := httptest.NewServer(NewHandler(node, Options{Username: "admin", Password: "secret",
-		Credentials: []Credential{{"operator", "secret", RoleOperator}}}))
+		Credentials: []Credential{{Name: "operator", Password: "secret", Role: RoleOperator}}}))
 	t.Cleanup(server.Close)
 	return node, server.URL, func(user string) *Client { return NewClient(ClientOptions{Username: user, Password: "secret"}) }
 }

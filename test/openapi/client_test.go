@@ -22,8 +22,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-func init() {
+func TestMain(m *testing.M) {
 	openapi3filter.RegisterBodyDecoder("text/html", openapi3filter.PlainBodyDecoder)
+	m.Run()
 }
 
 const password = "secret"
