@@ -2,6 +2,7 @@ package ha
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/pgregent/pgregent/ha/health"
@@ -15,14 +16,10 @@ import (
 
 // Node is one member of a cluster. Its methods are safe for concurrent use.
 type Node struct {
-	handle
 	agent       *agent.Node
 	subscribers *subscribers
 	started     atomic.Bool
 }
-
-// handle lets other packages of this project reach the agent. The alias keeps the embedded field unexported.
-type handle = nodeaccess.Handle
 
 // New returns a node that is not running yet. It contacts neither the DCS nor PostgreSQL. The error lists every missing
 // or invalid field of c.
@@ -36,7 +33,8 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{handle: nodeaccess.NewHandle(a), agent: a, subscribers: subscribers}, nil
+	exposeAgents()
+	return &Node{agent: a, subscribers: subscribers}, nil
 }
 
 // Run runs the member until ctx is done. It then hands leadership over, stops PostgreSQL unless the cluster is paused,
@@ -73,3 +71,8 @@ func (n *Node) Reload(ctx context.Context) (messages []string, err error) { retu
 //
 // Call it once, because each handler has its own caches and limits. It may be served before Run is called.
 func (n *Node) Handler(o rest.Options) rest.Handler { return internalrest.NewHandler(n.agent, o) }
+
+// exposeAgents lets other packages of this project reach the agent of a node.
+var exposeAgents = sync.OnceFunc(func() {
+	nodeaccess.Agent = func(node any) *agent.Node { return node.(*Node).agent }
+})

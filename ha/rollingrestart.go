@@ -58,7 +58,7 @@ func (n *Node) CancelRollingRestart(ctx context.Context) error {
 }
 
 func newRollingRestart(s api.RollingRestartStatus) RollingRestart {
-	r := RollingRestart{State: admin.RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
+	r := RollingRestart{ID: s.ID, State: admin.RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
 		ScheduledAt: s.ScheduledAt, Restarted: s.Restarted,
 		Current: admin.RestartStep{Member: s.Current.Member, Method: admin.RestartMethod(s.Current.Method)}}
 	for _, step := range s.Remaining {

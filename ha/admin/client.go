@@ -17,8 +17,9 @@ import (
 
 // Config tells a [Client] how to reach a cluster. It needs Members, OpenDCS or both.
 type Config struct {
-	// Cluster is the name of the cluster, Patroni's scope. It is required with OpenDCS. Otherwise it is optional, and the
-	// client refuses members of a cluster with another name, with [ErrInvalid].
+	// Cluster is the name of the cluster, Patroni's scope. With OpenDCS it is required, but only labels the results,
+	// because the store selects the cluster. Otherwise it is optional, and the client refuses members of a cluster with
+	// another name, with [ErrInvalid].
 	Cluster string
 	// Members holds the URLs of the REST APIs of some members, such as "https://db1.example.com:8008". One is enough,
 	// but the client cannot find the cluster while all of them are down.

@@ -86,7 +86,9 @@ func (c *Client) checkConfigChange(ctx context.Context, change ConfigChange) (s 
 	isPatch, isReplacement := len(change.Patch) > 0, change.Replace != nil
 	switch {
 	case isPatch == isReplacement:
-		return s, nil, newError(ErrInvalid, "set exactly one of ConfigChange.Patch and ConfigChange.Replace")
+		return s, nil, newError(ErrInvalid, "set exactly one of ConfigChange.Patch and ConfigChange.Replace, with at least one setting")
+	case isReplacement && len(change.Replace) == 0 && change.IfVersion == 0: // PUT /config refuses it too.
+		return s, nil, newError(ErrInvalid, "ConfigChange.Replace is empty; to delete all settings, also set ConfigChange.IfVersion")
 	case change.IfVersion != 0 && !c.hasDCS():
 		return s, nil, ErrNoDCS // The REST API has no conditional write.
 	}

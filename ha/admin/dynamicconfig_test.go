@@ -100,6 +100,7 @@ func TestInvalidConfigChanges(t *testing.T) {
 		before := c.dynamicConfig(t)
 		for name, change := range map[string]admin.ConfigChange{
 			"empty":               {},
+			"empty replacement":   {Replace: map[string]any{}},
 			"both":                {Patch: map[string]any{"ttl": 40}, Replace: map[string]any{"ttl": 40}},
 			"invalid value":       {Patch: map[string]any{"ttl": "soon"}},
 			"unsupported setting": {Patch: map[string]any{"citus": map[string]any{"group": 0}}},

@@ -150,3 +150,17 @@ func TestReloadMember(t *testing.T) {
 		require.Empty(t, result.Warnings)
 	})
 }
+
+// Both requests are made at the same simulated instant, so only their IDs differ.
+func TestWaitIsForOneRollingRestart(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		canceled, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
+		require.NoError(t, err)
+		require.NoError(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}))
+		_, err = c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{})
+		require.NoError(t, err)
+		_, err = c.client.WaitForRollingRestart(ctx, canceled, nil)
+		requireOnlyClass(t, err, admin.ErrOutcomeUnknown)
+	})
+}

@@ -75,9 +75,10 @@ type RestartStep struct {
 
 // RollingRestart describes a rolling restart at one point in time.
 type RollingRestart struct {
+	ID          string // distinguishes it from the cluster's other rolling restarts
 	State       RollingRestartState
-	Error       string    // why it failed
-	RequestedAt time.Time // distinguishes it from other rolling restarts
+	Error       string // why it failed
+	RequestedAt time.Time
 	ScheduledAt time.Time // zero if it was not scheduled
 	Restarted   []string  // the members that have been restarted, in order
 	// Current is the step in progress. It is zero between two steps.
@@ -87,7 +88,7 @@ type RollingRestart struct {
 }
 
 func newRollingRestart(s api.RollingRestartStatus) RollingRestart {
-	r := RollingRestart{State: RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
+	r := RollingRestart{ID: s.ID, State: RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
 		ScheduledAt: s.ScheduledAt, Restarted: s.Restarted,
 		Current: RestartStep{Member: s.Current.Member, Method: RestartMethod(s.Current.Method)}}
 	for _, step := range s.Remaining {
@@ -221,14 +222,16 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 }
 
 // WaitForRollingRestart waits until the rolling restart that [Client.StartRollingRestart] has returned ends, and returns
-// its outcome. It reports each step to progress. The error wraps [ErrFailed] if the rolling restart failed or was canceled.
+// its outcome. It reports the steps to progress, but may miss one that takes less than a second. The error wraps [ErrFailed]
+// if the rolling restart failed or was canceled.
 //
-// The leader enforces the timeout of each step. WaitForRollingRestart outlasts a DCS outage, and gives up with
+// After a failover the new leader continues. If a member stays down, the rolling restart fails when the timeout of its step
+// has passed. WaitForRollingRestart outlasts a DCS outage, and gives up with
 // [ErrOutcomeUnknown] only if it sees no progress for twice that timeout plus 90 seconds, or if it cannot read the DCS at
 // all during the first ten minutes. Neither limit runs before the scheduled time. The error wraps [ErrInvalid] if started
 // is zero or the result of a dry run.
 func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingRestart, progress ProgressFunc) (RollingRestart, error) {
-	if started.RequestedAt.IsZero() || started.State == RollingRestartPlanned {
+	if started.ID == "" || started.State == RollingRestartPlanned {
 		return started, newError(ErrInvalid, "the rolling restart was not started; pass the result of StartRollingRestart without DryRun")
 	}
 	ctx, release := c.untilClosed(ctx)
@@ -244,7 +247,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 		readAt := time.Now()
 		if s, err := c.read(ctx); err == nil {
 			record := s.RollingRestart
-			if !record.RequestedAt.Equal(started.RequestedAt) {
+			if record.ID != started.ID {
 				return r, newError(ErrOutcomeUnknown, "the record of the rolling restart was removed or replaced; check `pgregent list`")
 			}
 			if r = latestRollingRestart(s); !record.Active() {

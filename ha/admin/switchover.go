@@ -52,7 +52,8 @@ type LeaderChange struct {
 //
 // If the leader is unreachable, Switchover writes the request to the DCS itself. Without [Config.OpenDCS] it sends the
 // request to another member instead. It waits while the leader prepares the switchover and shuts down, and then for at most
-// ttl plus 90 seconds. A request that no member has begun by then is withdrawn, and the error wraps [ErrOutcomeUnknown].
+// ttl plus 90 seconds. The error then wraps [ErrOutcomeUnknown]. A request that no member has begun is withdrawn if that is
+// safe. Otherwise, for example if the leader's key has expired, it remains in [Status.Switchover] until a member acts on it.
 //
 // If the candidate fails during the switchover, another member may be promoted. The error then wraps [ErrFailed], and the
 // result names that member.

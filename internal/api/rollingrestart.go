@@ -30,9 +30,10 @@ const (
 
 // RollingRestartStatus describes a rolling restart. It is the body of the responses of /rolling-restart.
 type RollingRestartStatus struct {
+	ID          string    `json:"id"` // distinguishes it from the cluster's other rolling restarts
 	State       string    `json:"state"`
 	Error       string    `json:"error,omitempty"`
-	RequestedAt time.Time `json:"requested_at"` // identifies the rolling restart
+	RequestedAt time.Time `json:"requested_at"`
 	ScheduledAt time.Time `json:"scheduled_at,omitzero"`
 	Restarted   []string  `json:"restarted,omitempty"`
 	// Current is the step in progress. Remaining lists the steps after it, as far as they can be foreseen.
@@ -50,7 +51,7 @@ type RestartStep struct {
 
 // NewRollingRestartStatus describes the record r in the cluster c.
 func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) RollingRestartStatus {
-	s := RollingRestartStatus{State: string(r.State), Error: r.Failure(), RequestedAt: r.RequestedAt, ScheduledAt: r.ScheduledAt,
+	s := RollingRestartStatus{ID: r.ID, State: string(r.State), Error: r.Failure(), RequestedAt: r.RequestedAt, ScheduledAt: r.ScheduledAt,
 		Restarted: r.Restarted, Current: RestartStep{Member: r.Step.Member, Method: r.Step.Method}}
 	if !r.Active() {
 		return s
