@@ -130,7 +130,7 @@ func testRestartWithoutEffect(t *testing.T, c *initrig.Cluster) {
 	restartWith := func(setting string) string {
 		pg3.Run("edit-config", "--force", "-p", setting)
 		name, _, _ := strings.Cut(setting, "=")
-		require.True(t, initrig.Await(func() bool { return strings.Count(pg3.Run("list"), name) == len(c.Members) }))
+		require.True(t, initrig.Await(func() bool { return strings.Count(pg3.Run("list"), "| "+name+": ") == len(c.Members) }))
 		out, _ := pg3.Command("restart", "pg3", "--force")
 		c.AwaitHealthy()
 		return out
