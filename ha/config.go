@@ -197,12 +197,12 @@ func (c Config) agentConfig() agent.Config {
 		Clock:                 c.Clock,
 	}
 	if c.OnReload != nil {
-		a.OnReload = func(ctx context.Context) (settings.Reloaded, error) {
+		a.OnReload = func(ctx context.Context) (settings.ReloadResult, error) {
 			r, err := c.OnReload(ctx)
 			if err == nil && r.Peers != nil {
 				peers.configure(*r.Peers)
 			}
-			return settings.Reloaded{
+			return settings.ReloadResult{
 				Tags:              cluster.Tags(r.Tags),
 				Local:             r.Local,
 				Waiting:           r.Waiting,

@@ -30,5 +30,5 @@ import (
 // returns nil if the lease no longer belongs to the ended epoch. It may be retried after an error; otherwise the lease
 // expires as usual.
 func Release(ctx context.Context, store dcs.Store, control postgres.Control, ended fence.ClosedEpoch) error {
-	return agent.Release(ctx, store, control, ended)
+	return agent.ReleaseLeaseForGuard(ctx, store, control, ended)
 }

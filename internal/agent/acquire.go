@@ -32,7 +32,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if err != nil {
 		return err
 	}
-	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
+	if err := n.addAcquireWrites(&step, a, fresh); err != nil {
 		return err
 	}
 	switchoverFrom := n.switchoverPredecessor()
@@ -46,17 +46,17 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	}
 	n.counters["lease_acquisitions_total"]++
 	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
-	n.store.MarkAcquired()
+	n.store.MarkLeaseAcquired()
 	n.server.OnLeaseAcquired()
 	n.slots.OnLeaseAcquired()
 	n.syncRep.OnLeaseAcquired(switchoverFrom)
 	v.MarkEpochOpening()
 	term := n.lease.GuardTerm(deadline, sent)
-	if err := sched.WithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
+	if err := sched.RunWithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
 		// The guard has not opened the epoch, so no primary runs in it and the lease can safely be released (rule R8).
-		n.closeEpoch()
+		n.recordEpochClosed()
 		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.Epoch(), err)
 	}
 	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
@@ -64,12 +64,12 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	return nil
 }
 
-// fillAcquireTxn adds the writes that must be atomic with an acquisition of the lease: the ID of the promotion that
+// addAcquireWrites adds the writes that must be atomic with an acquisition of the lease: the ID of the promotion that
 // this node is about to make, the sync key, a new cluster's first keys, and the removal of the failover request.
-func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) error {
+func (n *Node) addAcquireWrites(step *lease.Step, a policy.Acquire, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
 		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())
-		if metadata := n.leaderMetadata(p); metadata != nil {
+		if metadata := n.updatedLeaseMetadata(p); metadata != nil {
 			// Without metadata, a later renewal publishes the promotion's ID.
 			if err := step.SetMetadata(metadata); err != nil {
 				return err
@@ -79,7 +79,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	if a.RevertUpgrade {
 		u := n.store.Upgrade
 		u.State = cluster.UpgradeReverted
-		if err := n.changeSystemID(step, u, u.OldSystemID); err != nil {
+		if err := n.addSystemIDChange(step, u, u.OldSystemID); err != nil {
 			return err
 		}
 	}

@@ -95,14 +95,14 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.RaceInitialize:
 		return true, n.lease.ClaimInitializeKey(ctx)
 	case policy.DropInitialize:
-		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Delete(cluster.KeyInitialize)))
+		return true, n.lease.Commit(ctx, n.store.InitializeKeyTxn(dcs.Delete(cluster.KeyInitialize)))
 	case policy.WriteInitialize:
-		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
+		return true, n.lease.Commit(ctx, n.store.InitializeKeyTxn(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
 	case policy.ClearFailover:
 		n.log.Info("removing failover request from DCS", component.OmitEmptyAttrs("cause", a.Why)...)
 		return true, n.lease.Commit(ctx, n.store.ClearFailoverTxn(a.Why))
 	case policy.SwitchToSite:
-		return true, n.requestSwitchover(ctx, a)
+		return true, n.requestSiteSwitchover(ctx, a)
 	case policy.Follow:
 		err := n.followMember(ctx, a)
 		if err == nil && a.Member != "" {
@@ -110,12 +110,12 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		return false, err
 	case policy.StartWhilePaused:
-		return true, n.startForRestart()
+		return true, n.startStoppedServerInPause()
 	case policy.UpdateRollingRestart:
 		return true, n.updateRollingRestart(ctx, a.Record)
 	case policy.Refuse:
 		if a.Request == policy.RequestRolling {
-			return true, n.refuseRestartStep(ctx, a.Why)
+			return true, n.failRollingRestart(ctx, a.Why)
 		}
 		n.requests.refuseRequest(a)
 		if a.Request == policy.RequestRestart && v.Preparation.Request == a.Request {
@@ -130,11 +130,11 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		n.preparer.discard()
 		return false, nil
 	case policy.WriteUpgrade:
-		return true, n.writeUpgrade(ctx, a.Record)
+		return true, n.writeUpgradeRecord(ctx, a.Record)
 	case policy.CommitUpgrade:
 		return true, n.commitUpgrade(ctx, a.Record)
 	case policy.StartUpgradeJob:
-		n.upgrade.StartJob(ctx, a.Kind, n.maxFinalCheckpoint())
+		n.upgrade.StartJob(ctx, a.Kind, n.maxFinalCheckpointDuration())
 		return false, nil
 	case policy.CancelUpgradeJob:
 		n.upgrade.CancelJob()
@@ -188,7 +188,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.server.ExpectExit(true)
 		n.log.Warn("fencing PostgreSQL", "cause", a.Why)
 		if a.StepDown.Applies() {
-			n.tasks.stepDown(a.StepDown.String())
+			n.tasks.recordStepDown(a.StepDown.String())
 		}
 		epoch, head := n.lease.Epoch(), n.lease.Deadline()-n.host.Now()
 		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {
@@ -245,7 +245,7 @@ func (n *Node) beginStartPrimary(ctx context.Context, crash policy.Crash) {
 	epoch, limit := n.lease.Epoch(), n.config.StartTimeout()
 	n.server.ExpectExit(false)
 	started := n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, t *task) error {
-		defer n.server.TrackRecovery(crash, func(p postgres.Progress) { t.progress.Store(&p) })()
+		defer n.server.TrackCrashRecovery(crash, func(p postgres.Progress) { t.progress.Store(&p) })()
 		return n.startPrimary(ctx, epoch, limit)
 	})
 	started.longRecovery = crash.Flushed >= crash.Redo+longRecoveryBytes
@@ -253,7 +253,7 @@ func (n *Node) beginStartPrimary(ctx context.Context, crash policy.Crash) {
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.MarkUpstreamVerified()
-	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
+	up, settings, limit := n.upstreamFor(a.Member), n.config.Settings, time.Duration(0)
 	up.History = a.History
 	if _, isLeader := n.lease.LatestEpoch(); isLeader {
 		// The leader's standby is about to be promoted, so the cluster has no primary until it has started.
@@ -262,7 +262,7 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	if n.awaitsPromotion() {
 		// A former primary may have commits that no standby has received. As a hot standby it would show them to
 		// clients, although a failover could still lose them (hazard B4).
-		settings.RejectClients = n.syncRep.HoldClients(n.wasLastPrimary())
+		settings.RejectClients = n.syncRep.DecideRejectClientsAtStart(n.wasLastPrimary())
 	}
 	n.server.ExpectExit(false)
 	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, t *task) error {

@@ -13,7 +13,7 @@ import (
 // bare returns a node whose loop only drains the inbox, for tests of a single component.
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
-	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
+	n := NewWithDeps(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: fakepg.NewFake(),
 		Disk: dirDisk{dir: t.TempDir()}, DataDisk: dirDisk{dir: t.TempDir()}})
 	n.inbox.Open()
 	n.host.Go(func() {
@@ -24,8 +24,8 @@ func bare(t *testing.T, c Config) *Node {
 	return n
 }
 
-// confirms calls confirmPromotion under the host.
+// confirms calls recheckPromotionDecision under the host.
 func (n *Node) confirms(t *testing.T, task *task, from wal.Position) (err error) {
-	n.host.Do(func() { err = n.confirmPromotion(t.Context(), task, from) })
+	n.host.Do(func() { err = n.recheckPromotionDecision(t.Context(), task, from) })
 	return err
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// decisionProblems raises the problems that follow from the policy's decisions: data that needs an operator, a cluster
-// that stays without a leader, and a member that stays unable to join.
-type decisionProblems struct {
+// decisionProblemReporter raises the problems that follow from the policy's decisions: data that needs an operator, a
+// cluster that stays without a leader, and a member that stays unable to join.
+type decisionProblemReporter struct {
 	noLeader          stuckState
 	cannotJoin        stuckState
 	guardFailingSince time.Duration // 0 while the guard responds
@@ -27,10 +27,10 @@ type stuckState struct {
 	reportedReason policy.Reason // reason of the decision last reported
 }
 
-// shouldReport records that the member is in the state, and reports whether to raise or update the problem. That is
-// first the case after two ttls, which is longer than a failover takes. Updates are rate-limited, because the numbers
-// in a decision's detail may change in every cycle.
-func (s *stuckState) shouldReport(reason policy.Reason, now, ttl time.Duration) bool {
+// recordAndCheckReportDue records that the member is in the state, and reports whether to raise or update the problem.
+// That is first the case after two ttls, which is longer than a failover takes. Updates are rate-limited, because the
+// numbers in a decision's detail may change in every cycle.
+func (s *stuckState) recordAndCheckReportDue(reason policy.Reason, now, ttl time.Duration) bool {
 	if s.enteredAt == 0 {
 		s.enteredAt = max(now, 1)
 	}
@@ -93,13 +93,13 @@ var problemsExplainingJoinFailure = []problem.Code{
 }
 
 // update raises and clears the problems for one decision. While the DCS is unreachable, they stay as they are.
-func (b *decisionProblems) update(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+func (b *decisionProblemReporter) update(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
 	reportRestoredData(p, v, d)
 	if !v.Store.Known || v.Store.Failed {
 		return
 	}
 	if d.Reason == policy.ReasonForeignData {
-		p.SetFromExplanation(problem.SystemIDMismatch, d.Detail)
+		p.SetFromCauseAndRemedy(problem.SystemIDMismatch, d.Detail)
 	} else if d.Reason != policy.ReasonBusy {
 		p.Clear(problem.SystemIDMismatch)
 	}
@@ -112,7 +112,7 @@ const guardSilenceLimit = 5 * time.Second
 
 // reportUnresponsiveGuard reports a guard that does not respond. The standby under that guard keeps streaming, so the fault
 // would otherwise go unnoticed until the standby has to be promoted.
-func (b *decisionProblems) reportUnresponsiveGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
+func (b *decisionProblemReporter) reportUnresponsiveGuard(p *component.Problems, now time.Duration, guard *fencing.Guard) {
 	var found []problem.Problem
 	if guard.Err == nil {
 		b.guardFailingSince = 0
@@ -121,13 +121,13 @@ func (b *decisionProblems) reportUnresponsiveGuard(p *component.Problems, now ti
 	} else if now-b.guardFailingSince >= guardSilenceLimit && guard.PID > 0 {
 		found = append(found, problem.Problem{Code: problem.PromotionBlocked, Subject: "guard",
 			Cause:  "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
-			Remedy: guard.SilenceRemedy()})
+			Remedy: guard.UnresponsiveRemedy()})
 	}
 	p.ReplaceForSource(component.SourceGuard, found)
 }
 
 // reportNoLeader reports why this member does not take over. Every member does so, because the reasons differ.
-func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+func (b *decisionProblemReporter) reportNoLeader(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
 	claim := v.Cluster.Initialize
 	bootstrapping := claim.Present && claim.SystemID == ""
 	if v.Cluster.Leader.Name != "" || c.Dynamic.Pause || bootstrapping {
@@ -142,7 +142,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 	// An election alternates between polling the members and a more informative decision. Only the latter is reported.
 	polling := d.Reason == policy.ReasonNoLeader && d.PollPeers
 	leaderInFailsafe := v.Failsafe.GrantedTo != "" && v.Server.Streaming
-	if !stuck || polling || leaderInFailsafe || !b.noLeader.shouldReport(d.Reason, v.Now, c.Dynamic.TTL) {
+	if !stuck || polling || leaderInFailsafe || !b.noLeader.recordAndCheckReportDue(d.Reason, v.Now, c.Dynamic.TTL) {
 		return
 	}
 	cause := d.Detail
@@ -160,7 +160,7 @@ func (b *decisionProblems) reportNoLeader(p *component.Problems, v policy.View, 
 }
 
 // reportCannotJoin reports why this member does not follow the leader, unless a more specific problem does.
-func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
+func (b *decisionProblemReporter) reportCannotJoin(p *component.Problems, v policy.View, c policy.Config, d policy.Decision) {
 	leader := v.Cluster.Leader.Name
 	remedy, stuck := joinRemedies[d.Reason]
 	shouldFollow := leader != "" && leader != v.Self.Name && !v.Cluster.LeaderIsStarting()
@@ -169,7 +169,7 @@ func (b *decisionProblems) reportCannotJoin(p *component.Problems, v policy.View
 		p.Clear(problem.CannotJoin, problem.DataDirUnusable)
 		return
 	}
-	if !b.cannotJoin.shouldReport(d.Reason, v.Now, c.Dynamic.TTL) {
+	if !b.cannotJoin.recordAndCheckReportDue(d.Reason, v.Now, c.Dynamic.TTL) {
 		return
 	}
 	code, other := problem.CannotJoin, problem.DataDirUnusable
@@ -185,7 +185,7 @@ func reportRestoredData(p *component.Problems, v policy.View, d policy.Decision)
 	r := v.Server.Restore
 	switch {
 	case d.Reason == policy.ReasonRestored:
-		p.SetFromExplanation(problem.BackupRestored, d.Detail)
+		p.SetFromCauseAndRemedy(problem.BackupRestored, d.Detail)
 		p.Clear(problem.RecoveryFailed)
 	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
 		p.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,

@@ -136,7 +136,7 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 		why = fmt.Errorf("%w; the data directory is preserved in %s", why, kept)
 	}
 	err = n.inbox.RunInLoop(ctx, func() error {
-		n.closeEpoch()
+		n.recordEpochClosed()
 		n.bootstrap.recordFailure(why)
 		return n.lineage.RecordBootstrapAbandoned(preserved)
 	})

@@ -28,12 +28,12 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source) error {
 		if src.SystemID != "" {
 			// Set the new system identifier now. Otherwise the next observation would see it change and discard the
 			// record of where the data came from.
-			n.lineage.SetSystemID(src.SystemID)
+			n.lineage.ResetIfSystemIDChanged(src.SystemID)
 		}
-		n.peers.ForgetComparison()
+		n.peers.ForgetTimelineComparison()
 		fromRemote := src.Remote && src.Host != ""
 		if fromRemote {
-			n.peers.ResetProbe()
+			n.peers.ResetTimelineProbe()
 			n.publisher.markClonedFromRemote()
 		}
 		return n.lineage.RecordDataReplaced(fromRemote)

@@ -37,8 +37,8 @@ type comparisonClient interface {
 	Comparison(ctx context.Context, apiURL string) (api.Comparison, error)
 }
 
-// comparisonState describes the latest comparison.
-type comparisonState struct {
+// leaderComparisonState describes the latest comparison.
+type leaderComparisonState struct {
 	running   bool
 	startedAt time.Duration
 	replayed  wal.LSN
@@ -58,7 +58,7 @@ func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
 		isDue := n.store.Leader.Name != n.cfg.Name && n.host.Now()-c.startedAt >= interval
 		hasNewLeader := n.store.Leader.Name != "" && n.store.Leader.Name != c.leader.Name
 		if n.server.Responding && (isDue || hasNewLeader) {
-			n.refreshComparison(ctx)
+			n.refreshLeaderComparison(ctx)
 		}
 	}
 }
@@ -70,14 +70,14 @@ func (n *Node) Comparison(ctx context.Context) (result api.Comparison) {
 	}
 	n.host.Do(func() {
 		// Other requests share the result, so this one must not cancel it.
-		n.refreshComparison(context.WithoutCancel(ctx))
+		n.refreshLeaderComparison(context.WithoutCancel(ctx))
 		result = n.comparison.result
 	})
 	return result
 }
 
-// refreshComparison completes a comparison that begins after the call, or waits until another activity has.
-func (n *Node) refreshComparison(ctx context.Context) {
+// refreshLeaderComparison completes a comparison that begins after the call, or waits until another activity has.
+func (n *Node) refreshLeaderComparison(ctx context.Context) {
 	c := &n.comparison
 	requestedAt := n.host.Now()
 	if wait := c.startedAt + minComparisonInterval - requestedAt; wait > 0 {
@@ -99,7 +99,7 @@ func (n *Node) refreshComparison(ctx context.Context) {
 // the last known result, so that a failure does not make a degraded member look healthy.
 func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	c := &n.comparison
-	profile, err := n.localProfile(ctx)
+	profile, err := n.queryLocalProfile(ctx)
 	if err != nil {
 		return api.Comparison{Member: n.cfg.Name, Differences: c.result.Differences, Error: err.Error()}
 	}
@@ -131,11 +131,11 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	return result
 }
 
-func (n *Node) localProfile(ctx context.Context) (postgres.Profile, error) {
+func (n *Node) queryLocalProfile(ctx context.Context) (postgres.Profile, error) {
 	if !n.server.Responding || n.tasks.Current != nil { // A new session could delay a shutdown.
 		return postgres.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
 	}
-	ctx, cancel := n.host.Within(ctx, profileTimeout)
+	ctx, cancel := n.host.WithTimeout(ctx, profileTimeout)
 	defer cancel()
 	profile, err := n.postgres.Profile(ctx)
 	if err != nil {
@@ -151,7 +151,7 @@ func (n *Node) requestComparison(ctx context.Context, m cluster.Member) (api.Com
 	if !ok || m.Pgregent == "" {
 		return api.Comparison{}, errors.ErrUnsupported
 	}
-	ctx, cancel := n.host.Within(ctx, profileTimeout)
+	ctx, cancel := n.host.WithTimeout(ctx, profileTimeout)
 	defer cancel()
 	return sched.CallUserCode(ctx, n.host, peerRequestGrace, func() (api.Comparison, error) { return client.Comparison(ctx, m.APIURL) })
 }
@@ -168,7 +168,7 @@ func (n *Node) publishDegradation(ctx context.Context, differences []problem.Pro
 	}
 	// Wait for the loop twice. The first call returns before the cycle that writes the member key, and the second after
 	// it.
-	ctx, cancel := n.host.Within(ctx, time.Second)
+	ctx, cancel := n.host.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for range 2 {
 		_ = n.inbox.RunInLoop(ctx, func() error { return nil })

@@ -131,7 +131,7 @@ type Config struct {
 	StopOnExit bool
 	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
 	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
-	OnReload func(context.Context) (settings.Reloaded, error)
+	OnReload func(context.Context) (settings.ReloadResult, error)
 	// Ready, if not nil, is called once, in its own goroutine, after the first HA cycle.
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
@@ -223,7 +223,7 @@ func (c *Config) applyDefaultsAndValidate() error {
 	if isNil(c.Postgres) {
 		refuse("Config.Postgres is required: open one, for example with local.Open")
 	} else {
-		c.checkPaths(refuse)
+		c.checkAndDefaultPaths(refuse)
 	}
 	if u, err := url.Parse(c.ConnURL); c.ConnURL == "" || err != nil || u.Host == "" {
 		refuse("invalid Config.ConnURL %q: must be postgres://host:port/postgres, reachable by the other members",
@@ -252,15 +252,15 @@ func (c *Config) applyDefaultsAndValidate() error {
 	if c.StopTimeout < 0 {
 		refuse("invalid Config.StopTimeout %v: must not be negative; 0 means %v", c.StopTimeout, time.Minute)
 	}
-	c.checkBootstrap(refuse)
+	c.normalizeAndCheckBootstrap(refuse)
 	if !isNil(c.Postgres) {
 		c.checkCapabilities(refuse)
 	}
 	return errors.Join(errs...)
 }
 
-// checkBootstrap normalizes and validates Bootstrap.
-func (c *Config) checkBootstrap(refuse func(string, ...any)) {
+// normalizeAndCheckBootstrap normalizes and validates Bootstrap.
+func (c *Config) normalizeAndCheckBootstrap(refuse func(string, ...any)) {
 	if c.Bootstrap != nil {
 		c.Bootstrap = normalizeJSON(c.Bootstrap).(map[string]any)
 	}
@@ -300,9 +300,10 @@ func normalizeJSON(v any) any {
 	return v
 }
 
-// checkPaths validates the Controller's paths and fills in defaults from them. Without the data directory, the guard
-// could not adopt a postmaster that it did not start, and a primary without a lease would keep accepting writes.
-func (c *Config) checkPaths(refuse func(string, ...any)) {
+// checkAndDefaultPaths validates the Controller's paths and fills in defaults from them. Without the data directory,
+// the guard could not adopt a postmaster that it did not start, and a primary without a lease would keep accepting
+// writes.
+func (c *Config) checkAndDefaultPaths(refuse func(string, ...any)) {
 	p := c.Postgres.Paths()
 	if !filepath.IsAbs(p.DataDir) {
 		refuse("invalid Config.Postgres: Paths().DataDir is %q, but the guard needs an absolute path", p.DataDir)

@@ -10,18 +10,18 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// dataDisk detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the
+// dataDiskMonitor detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the
 // status query, which writes nothing. Without a periodic test write, the leader would keep its lease while all commits
 // hang.
-type dataDisk struct {
+type dataDiskMonitor struct {
 	host     sched.Host
 	write    func() // writes to the disks; see Deps.ProbeDataDisk
 	progress diskwait.Progress
 	probedAt time.Duration
 }
 
-// probe starts a write in the background, if the last one has returned and is at least interval old.
-func (d *dataDisk) probe(interval time.Duration) {
+// startProbeIfDue starts a write in the background, if the last one has returned and is at least interval old.
+func (d *dataDiskMonitor) startProbeIfDue(interval time.Duration) {
 	began := d.host.Now()
 	isDue := d.progress.Idle() && began-d.probedAt >= interval
 	if d.write == nil || !isDue {
@@ -35,7 +35,7 @@ func (d *dataDisk) probe(interval time.Duration) {
 	})
 }
 
-func (d *dataDisk) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
+func (d *dataDiskMonitor) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
 
 // diskProblems reports the disks of the state directory, the data directory and the WAL that are slow or have failed.
 func (n *Node) diskProblems() []problem.Problem {

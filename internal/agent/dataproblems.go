@@ -92,17 +92,17 @@ func (n *Node) reportChangedScope() {
 // invalidPassword is the SQLSTATE for a wrong or expired password.
 const invalidPassword = "28P01"
 
-// reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
-// that is needed to compare timelines.
-func (n *Node) reportRefusedRejoin() {
+// reportRefusedReplicationConnection publishes that PostgreSQL stays stopped because the leader refuses the replication
+// connection that is needed to compare timelines.
+func (n *Node) reportRefusedReplicationConnection() {
 	leader, refused, unverified := n.store.Leader.Name, "", ""
 	waiting := !n.guard.Postmaster.Running && leader != n.cfg.Name
-	if refusal := connectionRefusalReason(n.peers.ProbeError(leader)); waiting && refusal != "" {
+	if refusal := connectionRefusalReason(n.peers.TimelineProbeError(leader)); waiting && refusal != "" {
 		refused = "this member cannot join because the leader refuses its replication connection (" + refusal + ")"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
 	redirecting := leader != n.cfg.Name && !n.server.UpstreamMember().Is(leader)
-	if cause := certificateRejectionReason(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
+	if cause := certificateRejectionReason(n.peers.TimelineProbeError(leader)); cause != "" && (waiting || redirecting) {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
 	remedy := "check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"

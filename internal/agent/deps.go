@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Deps holds a node's dependencies. Their methods may block: NewOn wraps them in adapters that yield the Host during
-// each call.
+// Deps holds a node's dependencies. Their methods may block: NewWithDeps wraps them in adapters that yield the Host
+// during each call.
 type Deps struct {
 	Host     sched.Host
 	Store    dcsstate.Client

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// duplicateMember detects another node that runs under this node's name. Run finds such a node through its REST API. If
-// that is not served, both nodes write the member key, and replicas and clients alternate between them.
-type duplicateMember struct {
+// duplicateMemberDetector detects another node that runs under this node's name. Run finds such a node through its REST
+// API. If that is not served, both nodes write the member key, and replicas and clients alternate between them.
+type duplicateMemberDetector struct {
 	lastKeyVersion uint64        // version of the other node's last write to this member's key
 	writeCount     int           // number of the other node's writes
 	lastWriteAt    time.Duration // time of the other node's last write
@@ -33,7 +33,7 @@ func (t *publisher) detectDuplicateMember(m cluster.Member, session string) {
 				"stop one of the two nodes and give it another name")
 		}
 	case r.writeCount > 0 && now-r.lastWriteAt >= duplicateProblemRetention:
-		*r = duplicateMember{}
+		*r = duplicateMemberDetector{}
 		t.problems.Clear(problem.DuplicateMember)
 	}
 }

@@ -28,7 +28,7 @@ func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 func (n *Node) FenceOptions() fence.Options { return n.cfg.Fence }
 
 // WriteConfigCopy is the default function for that.
-var WriteConfigCopy = writeConfigCopy
+var WriteConfigCopy = writeDynamicConfigFile
 
 // hung is a disk on which event writes block.
 type hung struct {

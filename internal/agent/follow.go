@@ -16,11 +16,12 @@ import (
 func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 	defer n.postgres.Lock()()
 	member := a.Member
-	up := n.upstreamOf(member)
+	up := n.upstreamFor(member)
 	up.History = a.History
-	call, cancel := n.host.Within(ctx, 2*time.Second)
+	call, cancel := n.host.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica,
+		n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica)))
 	done, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, up)
 	if err != nil {
 		return err
@@ -28,7 +29,7 @@ func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 	if !done.Changed && !n.walAvailability.ShouldRetryReceiver() {
 		return nil
 	}
-	n.server.RequestRefresh()
+	n.server.RequestObservation()
 	if !done.Changed {
 		// A reload also cuts short the WAL receiver's wait after a failed connection (wal_retrieve_retry_interval).
 		return n.postgres.Reload(call)
@@ -38,12 +39,12 @@ func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 	} else {
 		n.log.Info("updated primary_conninfo", "upstream", member)
 	}
-	n.publisher.notifyCallbacks(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
+	n.publisher.notifyCallbacks(callbacks.OnReload, n.settingsRoleName(postgres.RoleReplica), 0)
 	return nil
 }
 
-// upstreamOf returns the connection details for streaming from a member.
-func (n *Node) upstreamOf(member string) postgres.Upstream {
+// upstreamFor returns the connection details for streaming from a member.
+func (n *Node) upstreamFor(member string) postgres.Upstream {
 	r, _, _, _ := n.lease.Record()
 	// A Patroni member may have replaced the lease holder under the same name. Patroni never changes the lease record,
 	// so this replica would stay disconnected forever. Reconnecting is safe, because Patroni's leader key prevents any
@@ -54,7 +55,7 @@ func (n *Node) upstreamOf(member string) postgres.Upstream {
 		// the holder could acknowledge commits that the next leader lacks (rule R15).
 		member = ""
 	}
-	up := postgres.Upstream{Name: member, Remote: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
+	up := postgres.Upstream{Name: member, Remote: n.settingsRoleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
 	if member == "" {
 		return up
 	}
@@ -79,7 +80,7 @@ func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 	case s.Responding && s.Role == postgres.RoleReplica && n.server.UpstreamMember() == policy.UnknownUpstream:
 		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
 	case s.Responding:
-		return s.Role, n.upstreamOf(n.postgres.ExpectedUpstream(n.server.UpstreamMember()))
+		return s.Role, n.upstreamFor(n.postgres.ExpectedUpstream(n.server.UpstreamMember()))
 	case !p.Running || p.Adopted || errors.Is(s.Err, postgres.ErrNotRunning):
 		return postgres.RoleUnknown, postgres.Upstream{}
 	case p.Primary:
@@ -88,8 +89,8 @@ func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 	return postgres.RoleReplica, postgres.Upstream{Keep: true}
 }
 
-// roleName returns the role name that selects the server's role-specific settings.
-func (n *Node) roleName(r postgres.Role) string {
+// settingsRoleName returns the role name that selects the server's role-specific settings.
+func (n *Node) settingsRoleName(r postgres.Role) string {
 	switch _, isLeader := n.lease.LatestEpoch(); {
 	case r == postgres.RolePrimary:
 		return cluster.RolePrimary
@@ -107,14 +108,14 @@ func (n *Node) roleName(r postgres.Role) string {
 // the WAL receiver is stopped. Only then is the end of the WAL read, so that the published position is final.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
-	stamp := n.peers.CurrentStamp()
+	stamp := n.peers.CurrentLeaseStamp()
 	running := n.guard.Postmaster.Running
 	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
 		if err := n.failsafe.Voter().RecordDisconnect(ctx, stamp, n.server.Data == postgres.DataReady); err != nil {
 			return err
 		}
-		if running { // A stopped server gets its upstream from upstreamOf when it starts.
-			if err := n.stopReceiving(ctx); err != nil {
+		if running { // A stopped server gets its upstream from upstreamFor when it starts.
+			if err := n.stopWALReceiver(ctx); err != nil {
 				return err
 			}
 		}
@@ -126,12 +127,13 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 	})
 }
 
-// stopReceiving removes the upstream of the running replica, and returns once it can receive no more WAL.
-func (n *Node) stopReceiving(ctx context.Context) error {
+// stopWALReceiver removes the upstream of the running replica, and returns once it can receive no more WAL.
+func (n *Node) stopWALReceiver(ctx context.Context) error {
 	defer n.postgres.Lock()()
-	call, cancel := n.host.Within(ctx, 2*time.Second)
+	call, cancel := n.host.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica,
+		n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica)))
 	if _, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
 		return err
 	}

@@ -21,8 +21,9 @@ func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
 	return api.Probes{Member: r.Name, Results: n.probePostgres(ctx, r, options)}
 }
 
-// checkMembersCanFollow refuses a switchover to a candidate that other members could not follow; see api.CheckFollowers.
-func (n *Node) checkMembersCanFollow(ctx context.Context, candidate string) error {
+// checkMembersCanStreamFrom refuses a switchover to a candidate that other members could not follow; see
+// api.CheckFollowers.
+func (n *Node) checkMembersCanStreamFrom(ctx context.Context, candidate string) error {
 	client, hasClient := n.cfg.Peers.(replicationProbeClient)
 	canProbe := hasClient && n.deps.Postgres.Capabilities().Probe != nil
 	if !canProbe || n.store.Failover.AllowDegraded {

@@ -15,19 +15,19 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Release releases the lease of an epoch that the guard closed while no agent was running (rule R8). It is meant for
-// the program named in fence.Options.Release. control is the current content of pg_control. After a clean shutdown, the
-// release records the end of the WAL, so that no member with less WAL becomes the leader.
+// ReleaseLeaseForGuard releases the lease of an epoch that the guard closed while no agent was running (rule R8). It is
+// meant for the program named in fence.Options.Release. control is the current content of pg_control. After a clean
+// shutdown, the release records the end of the WAL, so that no member with less WAL becomes the leader.
 //
-// Release returns nil if the lease no longer belongs to the epoch. After an error it can be called again; until then
-// the lease runs toward expiry.
+// ReleaseLeaseForGuard returns nil if the lease no longer belongs to the epoch. After an error it can be called again;
+// until then the lease runs toward expiry.
 //
 //	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
 //		err = ha.Release(ctx, store, control, ended)
 //	}
-func Release(ctx context.Context, store interface {
+func ReleaseLeaseForGuard(ctx context.Context, store interface {
 	Read(ctx context.Context) (dcs.Snapshot, error)
 	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
 }, control postgres.Control, ended fence.ClosedEpoch) error {
@@ -59,16 +59,16 @@ func Release(ctx context.Context, store interface {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	withFinalOptime(&step, cluster.FromSnapshot(snap).Status, metadata.End.LSN, control)
+	addFinalOptime(&step, cluster.FromSnapshot(snap).Status, metadata.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
 		return fmt.Errorf("ha: release lease: %w", err)
 	}
 	return nil
 }
 
-// withFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their
+// addFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their
 // lag. The unused rest of a segment that the shutdown switched does not count as lag.
-func withFinalOptime(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
+func addFinalOptime(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
 	if end != 0 {
 		s.Optime = min(end, cmp.Or(control.SwitchLSN, end))
 		step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(s)))

@@ -47,7 +47,7 @@ func TestRelease(t *testing.T) {
 			require.NoError(t, err)
 
 			control := postgres.Control{State: c.control, Checkpoint: end}
-			require.NoError(t, agent.Release(t.Context(), store, control, ended))
+			require.NoError(t, agent.ReleaseLeaseForGuard(t.Context(), store, control, ended))
 
 			snap, err := store.Read(t.Context())
 			require.NoError(t, err)

@@ -85,7 +85,7 @@ var decisionMessages = map[policy.Reason]string{
 func (r *report) logDecision(v policy.View, d policy.Decision) {
 	previous := r.lastDecision
 	r.lastDecision = d
-	if d.Reason == previous.Reason && sameActions(d.Actions, previous.Actions) {
+	if d.Reason == previous.Reason && equalIgnoringRenewals(d.Actions, previous.Actions) {
 		return
 	}
 	level, leader, detail := slog.LevelInfo, "", d.Detail
@@ -98,7 +98,7 @@ func (r *report) logDecision(v policy.View, d policy.Decision) {
 		detail = ""
 	}
 	args := component.OmitEmptyAttrs("reason", string(d.Reason), "leader", leader, "detail", detail,
-		"actions", strings.Join(withoutRenewals(d.Actions), ", "))
+		"actions", strings.Join(actionNamesWithoutRenewals(d.Actions), ", "))
 	if v.Lease.Open {
 		args = append(args, "epoch", v.Lease.Epoch)
 	}

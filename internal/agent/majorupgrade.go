@@ -52,9 +52,9 @@ func (n *Node) lastPrimaryRunID() string {
 	return fmt.Sprintf("%s/%d/%d", n.guard.Nonce, n.guard.Epoch, n.guard.Postmaster.PID)
 }
 
-// trackManualPromotion remembers that another member has been a primary while the local one was stopped. That member may
-// have commits that this one lacks, even after it has stopped too.
-func (n *Node) trackManualPromotion() {
+// trackOtherPrimaryWhileStopped remembers that another member has been a primary while the local one was stopped. That
+// member may have commits that this one lacks, even after it has stopped too.
+func (n *Node) trackOtherPrimaryWhileStopped() {
 	m := n.lineage.Maintenance
 	switch {
 	case !n.config.Pause:
@@ -74,7 +74,7 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 	if !n.postgres.CanSetStandbySignal() || n.guard.Err != nil || !n.store.HasRead {
 		return
 	}
-	n.trackManualPromotion()
+	n.trackOtherPrimaryWhileStopped()
 	if n.guard.Postmaster.Running && !n.server.RunsAsPrimary() {
 		return // A starting server may be about to read the file.
 	}
@@ -101,9 +101,9 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 	})
 }
 
-// unconfirmedDataMajor returns the major version of the data directory if its system identifier differs from the one in
+// manuallyUpgradedMajor returns the major version of the data directory if its system identifier differs from the one in
 // the initialize key, as after a manual pg_upgrade. Otherwise it returns 0. See cluster.Member.DataMajor.
-func (n *Node) unconfirmedDataMajor() int {
+func (n *Node) manuallyUpgradedMajor() int {
 	if n.server.Data != postgres.DataReady || n.server.Control.SystemID == n.store.Initialize.SystemID {
 		return 0
 	}

@@ -46,8 +46,8 @@ type Node struct {
 	counters     component.Counters
 	logLimiter   component.LogLimiter
 	stateDir     *statedir.Dir
-	dataDisk     dataDisk
-	tracer       *journal.Tracer
+	dataDisk     dataDiskMonitor
+	tracer       *journal.OperationTracer
 	writeTracker *journal.WriteTracker
 
 	// The DCS, the configuration and the local processes.
@@ -65,20 +65,20 @@ type Node struct {
 
 	// The other members and the history of the WAL.
 	peers         *peers.Poller
-	reachability  *peers.Reachability
+	reachability  *peers.ReachabilityMonitor
 	preferredSite preferredSiteTimer
-	comparison    comparisonState
-	revocation    *peers.Revocation
+	comparison    leaderComparisonState
+	revocation    *peers.LeaseRevoker
 	lineage       *lineage.Tracker
-	rollback      *lineage.Rollback
-	formerRemote  *lineage.FormerRemote
+	rollback      *lineage.RollbackDetector
+	formerRemote  *lineage.FormerRemoteMonitor
 
 	// Replication and failsafe mode.
 	syncRep         *replication.Sync
-	archive         *replication.Archive
+	archive         *replication.BacklogArchiver
 	slots           *replication.Slots
-	walAvailability *replication.WALAvailability
-	replay          *replication.Replay
+	walAvailability *replication.WALRemovalDetector
+	replay          *replication.ReplayMonitor
 	failsafe        *failsafe.Mode
 
 	// Prewarming.
@@ -96,7 +96,7 @@ type Node struct {
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
-	dataReplaced bool // an operator has restored or upgraded the local data; see observeReplacedData
+	dataReplaced bool // an operator has restored or upgraded the local data; see detectRestoredOrUpgradedData
 
 	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
 
@@ -106,9 +106,9 @@ type Node struct {
 	detaching       bool          // Run is to return without stopping anything
 }
 
-// NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
+// NewWithDeps is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
 // corresponding fields of c.
-func NewOn(c Config, deps Deps) *Node {
+func NewWithDeps(c Config, deps Deps) *Node {
 	deps = deps.withAdapters()
 	if deps.Decide == nil {
 		deps.Decide = policy.Decide
@@ -117,7 +117,7 @@ func NewOn(c Config, deps Deps) *Node {
 		Instance: deps.Instance, PID: deps.PID}
 	stateDir := statedir.New(deps.Host, deps.Disk)
 	env := component.NewEnv(self, deps.Host, c.Log.With("member", c.Name), stateDir)
-	env.LoopDisk = stateDir.ForLoop()
+	env.LoopDisk = stateDir.LoopDisk()
 	env.DataDisk = deps.DataDisk
 	n := &Node{
 		cfg:          c,
@@ -128,8 +128,8 @@ func NewOn(c Config, deps Deps) *Node {
 		problems:     env.Problems,
 		counters:     env.Counters,
 		stateDir:     stateDir,
-		dataDisk:     dataDisk{host: env.Host, write: deps.ProbeDataDisk},
-		tracer:       journal.NewTracer(env.Host),
+		dataDisk:     dataDiskMonitor{host: env.Host, write: deps.ProbeDataDisk},
+		tracer:       journal.NewOperationTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 	}
 
@@ -146,18 +146,18 @@ func NewOn(c Config, deps Deps) *Node {
 	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
 
 	n.peers = peers.NewPoller(env, n.store, n.config, n.postgres, n.server, n.lease, deps.Peers)
-	n.reachability = peers.NewReachability(env, n.store, n.server, n.peers)
-	n.revocation = peers.NewRevocation(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers,
+	n.reachability = peers.NewReachabilityMonitor(env, n.store, n.server, n.peers)
+	n.revocation = peers.NewLeaseRevoker(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers,
 		n.report.setLeaderUnreachable)
 	n.lineage = lineage.NewTracker(env, n.server, n.guard)
-	n.rollback = lineage.NewRollback(env, n.store, n.config, n.postgres, n.server, n.guard, n.lease, n.peers, n.lineage)
-	n.formerRemote = lineage.NewFormerRemote(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
+	n.rollback = lineage.NewRollbackDetector(env, n.store, n.config, n.postgres, n.server, n.guard, n.lease, n.peers, n.lineage)
+	n.formerRemote = lineage.NewFormerRemoteMonitor(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
 
 	n.syncRep = replication.NewSync(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
-	n.archive = replication.NewArchive(env, n.store, n.config, n.postgres, n.server, n.lease)
+	n.archive = replication.NewBacklogArchiver(env, n.store, n.config, n.postgres, n.server, n.lease)
 	n.slots = replication.NewSlots(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers, n.archive)
-	n.walAvailability = replication.NewWALAvailability(env, n.store, n.config, n.postgres, n.server)
-	n.replay = replication.NewReplay(env, n.store, n.config, n.postgres, n.server)
+	n.walAvailability = replication.NewWALRemovalDetector(env, n.store, n.config, n.postgres, n.server)
+	n.replay = replication.NewReplayMonitor(env, n.store, n.config, n.postgres, n.server)
 	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, n.publisher.notifyLeaseDeadline)
 
 	n.pageSender = prewarm.NewSender(env, n.store, n.config, n.postgres, n.server, deps.Peers)
@@ -215,7 +215,7 @@ func (n *Node) Stop() {
 func (n *Node) serve(ctx context.Context) error {
 	defer n.releaseMemberName()
 	// The loop outlives ctx, because a graceful shutdown needs the DCS and PostgreSQL.
-	runCtx, end := n.host.Within(context.WithoutCancel(ctx), sched.NoTimeout)
+	runCtx, end := n.host.WithTimeout(context.WithoutCancel(ctx), sched.NoTimeout)
 	defer end()
 	// Connect to the guard first. A new guard kills the PostgreSQL processes that a dead one has left, which must not
 	// wait for the DCS.
@@ -269,7 +269,7 @@ func (n *Node) loadStateAndConnect(ctx, runCtx context.Context) error {
 		return err
 	}
 	n.failsafe.Open()
-	n.lease.Reset()
+	n.lease.ResetFromGuard()
 	if _, open := n.lease.LatestEpoch(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
 		n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	}
@@ -342,7 +342,7 @@ func (n *Node) storeClosedError() error {
 // start immediately.
 func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
-	n.awaitPromotionConfirmation(ctx)
+	n.awaitPromotionRecheck(ctx)
 	// Most cycles of an early failover only wait for a poll or a task, and a DCS read in each would prolong the outage.
 	// Any action is still decided again on a new read. The last cycle before an exit must write the member key.
 	v := n.observe(ctx, n.revocation.LeaderUnreachable() && !n.stopping && !n.detaching)
@@ -358,15 +358,15 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 			break
 		}
 		isConfirmed = isDestructive(d)
-		n.store.ForceRead()
-		n.store.AllowCache(false)
+		n.store.ForceReadNextCycle()
+		n.store.AllowWatchCache(false)
 		v = n.observe(ctx, false)
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}
 	// After a decision that changes nothing, the next cycle may use the watch cache, unless a write fails in between. A
 	// rolling restart needs real reads, because it waits for member keys, which are not watched.
-	n.store.AllowCache(onlyRenewsOrWaits(d) && !n.store.RollingRestart.InProgress())
+	n.store.AllowWatchCache(onlyRenewsOrWaits(d) && !n.store.RollingRestart.InProgress())
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)
@@ -381,19 +381,19 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		t.cause = d.Detail
 	}
 	n.server.SetLoopIdle(isIdle(d) && outcome == "" && n.store.ReadErr == nil && n.tasks.Current == nil)
-	n.requests.expireRestart(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
+	n.requests.failRestartIfTimedOut(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()
-	n.store.Tracker.Save(ctx)
+	n.store.Tracker.SaveInBackground(ctx)
 	// A new promotion task waits for this cycle to end. Publishing would prolong the outage, so it is left to the next
 	// cycle.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publishMemberState(ctx)
 	}
-	n.stateDir.Probe(n.config.LoopWait * 9 / 10)
-	n.dataDisk.probe(n.config.LoopWait * 9 / 10)
+	n.stateDir.StartProbeIfDue(n.config.LoopWait * 9 / 10)
+	n.dataDisk.startProbeIfDue(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
-	n.probeMonitor.reconcile(ctx, n.runProbes)
-	n.monitor.reconcile(ctx)
+	n.probeMonitor.retryFailedIfDue(ctx, n.runProbes)
+	n.monitor.evaluateIfDue(ctx)
 	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again
 }
@@ -424,7 +424,7 @@ func isIdle(d policy.Decision) bool { return d.Service.IsSteady() && onlyRenewsO
 
 // waitForEvent blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles int) bool {
-	n.store.ForceRead()
+	n.store.ForceReadNextCycle()
 	eventCount := 0
 	if busyCycles > 0 {
 		// A cycle that changed something is followed by another immediately. A long run of them is throttled, so that
@@ -444,7 +444,7 @@ func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles 
 		}
 	}
 	if eventCount += n.inbox.Drain(); eventCount != 1 {
-		n.store.ForceRead()
+		n.store.ForceReadNextCycle()
 	}
 	return !n.stopping || n.host.Now() < n.stopRequestedAt+n.cfg.StopTimeout
 }

@@ -93,7 +93,7 @@ type bubbleNode struct {
 	prepare   func(*agent.Node)   // if not nil, called before Run
 	tags      cluster.Tags
 	local     postgres.Settings
-	reload    func(context.Context) (settings.Reloaded, error)
+	reload    func(context.Context) (settings.ReloadResult, error)
 	logged    bubbleLog
 	log       *slog.Logger // defaults to writing to logged
 }

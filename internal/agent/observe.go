@@ -16,14 +16,14 @@ import (
 // mayReuseRead is set, a recent DCS read is not repeated.
 func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	asked := n.host.Now()
-	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatched() && n.server.StatusAge() < time.Second {
+	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatchingForExit() && n.server.StatusAge() < time.Second {
 		// The cycle that renewed the lease has just observed PostgreSQL, so that observation is accepted.
 		asked -= n.server.StatusAge()
 	} else {
-		n.server.RequestRefresh()
+		n.server.RequestObservation()
 	}
 	n.refreshGuardState(ctx) // The guard comes first, so that a dead one is replaced without waiting for the DCS.
-	if reused := mayReuseRead && n.store.ReuseLastRead(); !reused {
+	if reused := mayReuseRead && n.store.TryReuseLastRead(); !reused {
 		if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
 			n.applySnapshot(snap, sent)
 		}
@@ -33,7 +33,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	if n.tasks.Current != nil && n.tasks.Current.hasReturned {
 		after = n.tasks.Current.observationsAtEnd
 	}
-	if t := n.tasks.collectFinishedTask(n.server.Refresh(ctx, asked, after)); t != nil && t.kind == policy.TaskClone &&
+	if t := n.tasks.collectFinishedTask(n.server.UseLatestObservation(ctx, asked, after)); t != nil && t.kind == policy.TaskClone &&
 		t.err == nil {
 		n.requests.setPendingReinit(nil)
 	}
@@ -53,13 +53,13 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	}
 	_, isLeader := n.lease.LatestEpoch()
 	n.server.TrackDowntime(isLeader, n.guard.Postmaster.Running)
-	n.server.TrackProcesses(n.guard.ProcessView())
+	n.server.TrackAllProcessesExited(n.guard.ProcessView())
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()
 	n.problems.ReplaceForSource(component.SourceDiskProbes, n.diskProblems())
 	n.reportAbandonedBootstrap()
-	n.tasks.trackPromotion()
+	n.tasks.trackPromotionProgress()
 	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Responding && n.tasks.Current == nil && n.requests.PendingReinit == nil {
 		n.requests.markServerResponding()
@@ -69,18 +69,18 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.lineage.Observe(isLeader, metadata)
 	n.rollback.Observe()
 	n.upgrade.Observe()
-	n.observeReplacedData()
+	n.detectRestoredOrUpgradedData()
 	return n.buildPolicyView()
 }
 
-// observeReplacedData determines whether an operator has restored or upgraded the local data. If the DCS is empty, such
-// a member starts the cluster again from that data. Any other member writes its saved copy of the DCS keys back and
-// waits for the others to confirm the lease record (rules R16, R17).
+// detectRestoredOrUpgradedData determines whether an operator has restored or upgraded the local data. If the DCS is
+// empty, such a member starts the cluster again from that data. Any other member writes its saved copy of the DCS keys
+// back and waits for the others to confirm the lease record (rules R16, R17).
 //
 // A replica or a crashed leader that was promoted by hand looks like a recovered backup, but another member may be
 // running as the leader. Such data counts as restored only if this member's last lease was released or could not
 // expire.
-func (n *Node) observeReplacedData() {
+func (n *Node) detectRestoredOrUpgradedData() {
 	known, control := n.store.Tracker, n.server.Control
 	hasData := n.server.Data == postgres.DataReady
 	isSameSystem := known.MatchesSystemID(control.SystemID)
@@ -93,7 +93,7 @@ func (n *Node) observeReplacedData() {
 		previous := known.LeaseMetadata().Flushed.Major
 		n.dataReplaced = previous != 0 && control.CatalogMajor > previous
 	default:
-		recovered := n.lineage.RecoveredManually(string(known.Lease.Metadata))
+		recovered := n.lineage.WasRecoveredManually(string(known.Lease.Metadata))
 		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.ResumedPausedEpoch())
 		// Some tools remove the DCS keys of a stopped cluster and then start its primary first. With asynchronous
 		// replication, a leader that shut down last may do so without waiting for the other members.
@@ -106,7 +106,7 @@ func (n *Node) observeReplacedData() {
 // refreshGuardState refreshes the guard's state. A new guard cannot continue the old one's lease, so the lease state is
 // then reset.
 func (n *Node) refreshGuardState(ctx context.Context) {
-	other := n.guard.Refresh(ctx, n.handleGuardEvent)
+	other := n.guard.RefreshState(ctx, n.handleGuardEvent)
 	if n.guard.Err != nil {
 		return
 	}
@@ -114,13 +114,13 @@ func (n *Node) refreshGuardState(ctx context.Context) {
 		if !n.guard.Postmaster.Running {
 			n.publisher.notifyLeaseReleased(n.lease.Epoch()) // The old guard's server has died with it.
 		}
-		n.lease.Reset()
+		n.lease.ResetFromGuard()
 		n.lease.Observe(n.store.Snapshot, n.host.Now())
 		n.lease.SetFailsafe(n.config.FailsafeMode, n.host.Now())
 	}
 	if epoch, open := n.lease.LatestEpoch(); open && (!n.guard.Open || n.guard.Epoch != epoch) {
 		// The guard closed the epoch by itself, because the deadline passed or no agent was connected.
-		n.closeEpoch()
+		n.recordEpochClosed()
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
 			return // The demotion or fence task asked the guard to close the epoch.
 		}
@@ -153,15 +153,15 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	n.publisher.detectDuplicateMember(me, n.lease.SessionID())
 	if was := n.config.Remote; n.config.ApplyFromDCS() {
 		if now := n.config.Remote; now.Host != was.Host || now.Port != was.Port {
-			n.config.SetFallbackHost("")
-			n.peers.ResetProbe()
+			n.config.SetRemoteFallbackHost("")
+			n.peers.ResetTimelineProbe()
 		}
 		n.lease.SetConfiguredTTL(n.config.TTL)
 		n.scripts.configureScripts()
 	}
 	record, _, _, _ := n.lease.Record()
-	confirmed := n.lease.ConfirmRecordCurrent(snap)
-	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WALMayBeReplaced(record))
+	confirmed := n.lease.ConfirmRecordByObservedWrite(snap)
+	n.server.RequireWALCheckAfterStall(sent, n.store.Tracker.WALMayBeReplaced(record))
 	if record.Epoch != 0 && record.RestoredAt != n.store.Tracker.Lease.RestoredAt {
 		n.publisher.forgetWrittenKeys() // The restore of the DCS has reverted the keys that this member had written.
 	}

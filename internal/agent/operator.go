@@ -72,7 +72,7 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 func (n *Node) CancelRestart() (existed bool) {
 	_ = n.inbox.RunInLoopExternal(func() error {
 		wasScheduled := n.requests.setScheduledRestart(nil)
-		existed = n.preparer.cancelRequest(policy.RequestRestart) || wasScheduled
+		existed = n.preparer.abortIfPreparing(policy.RequestRestart) || wasScheduled
 		return nil
 	})
 	return existed
@@ -81,7 +81,7 @@ func (n *Node) CancelRestart() (existed bool) {
 // CancelSwitchover cancels the switchover that this node is preparing, and reports whether there was one. The loop then
 // refuses the request. Once the demotion has begun, it is too late.
 func (n *Node) CancelSwitchover() (existed bool) {
-	_ = n.inbox.RunInLoopExternal(func() error { existed = n.preparer.cancelRequest(policy.RequestSwitchover); return nil })
+	_ = n.inbox.RunInLoopExternal(func() error { existed = n.preparer.abortIfPreparing(policy.RequestSwitchover); return nil })
 	return existed
 }
 
@@ -103,7 +103,7 @@ func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 		return err
 	}
 	n.host.Do(func() {
-		err = sched.WithTimeout(context.Background(), n.host, checkCloneTimeout, func(ctx context.Context) error {
+		err = sched.RunWithTimeout(context.Background(), n.host, checkCloneTimeout, func(ctx context.Context) error {
 			return n.postgres.CheckClone(ctx, from)
 		})
 	})
@@ -144,7 +144,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	case n.requests.PendingReinit != nil && !r.Force:
 		return &api.Refusal{Text: string(policy.RequestReinit) + msgAlreadyInProgress}
 	case n.tasks.Current != nil && !r.Force:
-		return &api.Refusal{Text: n.taskName() + msgAlreadyInProgress}
+		return &api.Refusal{Text: n.currentTaskName() + msgAlreadyInProgress}
 	}
 	return nil
 }
@@ -169,7 +169,7 @@ func (n *Node) CancelReinitialize() (existed bool) {
 // CheckConfigSupported implements rest.Operator.
 func (n *Node) CheckConfigSupported(before, after map[string]any) error {
 	var why string
-	n.host.Do(func() { why = n.config.WhyUnsupported(before, after) })
+	n.host.Do(func() { why = n.config.WhyChangeUnsupported(before, after) })
 	if why != "" {
 		return &api.Refusal{Text: why, Err: ops.ErrUnsupportedSetting}
 	}
@@ -205,7 +205,7 @@ func (n *Node) CheckName(ctx context.Context) (err error) {
 			given = guardAdapter{n.cfg.Guard, n.host}
 		}
 		if !n.guard.TriggerOrphanCleanup(ctx, given) {
-			err = n.peers.AwaitNameCheck(ctx, n.report.reportWaitingForDCS)
+			err = n.peers.CheckNameWaitingForDCS(ctx, n.report.reportWaitingForDCS)
 		}
 	})
 	return err

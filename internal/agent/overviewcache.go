@@ -87,7 +87,7 @@ func (c *overviewCache) compute(ctx context.Context) (o health.Overview, err err
 	if c.store.ReadErr != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
 	}
-	call, cancel := c.host.Within(ctx, limit)
+	call, cancel := c.host.WithTimeout(ctx, limit)
 	defer cancel()
 	snap, dcsErr := c.store.Read(call)
 	dcsDown := dcsErr != nil
@@ -115,9 +115,9 @@ func (c *overviewCache) compute(ctx context.Context) (o health.Overview, err err
 	if err != nil {
 		return o, err
 	}
-	c.eventCache.SetReport(report)
+	c.eventCache.SetIncidentReport(report)
 	if c.monitor.judge != nil {
-		o.SetVerdict(c.monitor.evaluate(ctx, snap, dcsErr, statuses))
+		o.SetVerdict(c.monitor.evaluateAndPublish(ctx, snap, dcsErr, statuses))
 	}
 	return o, nil
 }
@@ -134,7 +134,7 @@ func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Membe
 		}
 		left++
 		c.host.Go(func() {
-			call, cancel := c.host.Within(ctx, component.PeerTimeout)
+			call, cancel := c.host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			fetch := func(since time.Time, newest int) (events.Lines, error) {
 				return c.memberEvents(call, members[at], since, newest)

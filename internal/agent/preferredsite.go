@@ -19,7 +19,7 @@ type preferredSiteTimer struct {
 	running  bool
 	since    time.Duration
 	attempts int
-	flaps    siteFlaps
+	flaps    siteFlapCounter
 }
 
 // addToView records one HA cycle and sets the view's fields for the preferred site.
@@ -35,9 +35,9 @@ func (t *preferredSiteTimer) addToView(v *policy.View, c policy.Config) {
 	v.PreferredSiteAttempts = t.attempts + t.flaps.count
 }
 
-// siteFlaps counts how often in a row the preferred site has lost the leadership soon after regaining it. Every member
-// counts, because any of them can be the next leader.
-type siteFlaps struct {
+// siteFlapCounter counts how often in a row the preferred site has lost the leadership soon after regaining it. Every
+// member counts, because any of them can be the next leader.
+type siteFlapCounter struct {
 	preferred  string
 	wasAway    bool // another site has had the leadership
 	returned   bool // the preferred site has regained the leadership
@@ -46,10 +46,10 @@ type siteFlaps struct {
 }
 
 // observe records the site of the last leader.
-func (f *siteFlaps) observe(preferred, current string, now time.Duration) {
+func (f *siteFlapCounter) observe(preferred, current string, now time.Duration) {
 	stable := f.returned && now-f.returnedAt >= stableSiteDuration
 	if stable || preferred != f.preferred {
-		*f = siteFlaps{preferred: preferred}
+		*f = siteFlapCounter{preferred: preferred}
 	}
 	switch {
 	case current == "": // The DCS has not been read yet, or has lost its contents.
@@ -65,8 +65,8 @@ func (f *siteFlaps) observe(preferred, current string, now time.Duration) {
 	}
 }
 
-// requestSwitchover carries out policy.SwitchToSite. It does not overwrite a request that an operator has just made.
-func (n *Node) requestSwitchover(ctx context.Context, a policy.SwitchToSite) error {
+// requestSiteSwitchover carries out policy.SwitchToSite. It does not overwrite a request that an operator has just made.
+func (n *Node) requestSiteSwitchover(ctx context.Context, a policy.SwitchToSite) error {
 	n.preferredSite.running = false
 	n.preferredSite.attempts++
 	n.log.Info("requesting switchover to preferred site", "site", a.Site, "attempt", n.preferredSite.attempts)

@@ -63,7 +63,7 @@ func (n *Node) prepareCandidate(ctx context.Context, p *preparation, candidate c
 		return err
 	}
 	p.setStep("testing replication connections to the candidate")
-	if err := n.checkMembersCanFollow(ctx, candidate.Name); err != nil {
+	if err := n.checkMembersCanStreamFrom(ctx, candidate.Name); err != nil {
 		return err
 	}
 	p.setStep("prewarming the candidate")
@@ -72,7 +72,7 @@ func (n *Node) prepareCandidate(ctx context.Context, p *preparation, candidate c
 }
 
 func (n *Node) checkpointBeforeSwitchover(ctx context.Context, p *preparation) error {
-	err := n.server.CheckpointUntilShort(ctx, n.maxFinalCheckpoint(), p.setStep)
+	err := n.server.CheckpointUntilShort(ctx, n.maxFinalCheckpointDuration(), p.setStep)
 	switch {
 	case errors.Is(err, pgserver.ErrSlowCheckpoints):
 		return fmt.Errorf("%w, so the primary keeps running; %s", err, slowCheckpointRemedy)
@@ -88,7 +88,7 @@ const slowCheckpointRemedy = "reduce the write load, or accept a longer outage b
 // prepareRestart shortens the shutdown checkpoint, or a standby's last restartpoint. It refuses the restart only for
 // slowness: if checkpoints fail, the restart may be the remedy.
 func (n *Node) prepareRestart(ctx context.Context, p *preparation) error {
-	err := n.server.CheckpointUntilShort(ctx, n.maxFinalCheckpoint(), p.setStep)
+	err := n.server.CheckpointUntilShort(ctx, n.maxFinalCheckpointDuration(), p.setStep)
 	if errors.Is(err, pgserver.ErrSlowCheckpoints) {
 		return fmt.Errorf("%w, so PostgreSQL keeps running; %s", err, slowCheckpointRemedy)
 	}
@@ -98,8 +98,8 @@ func (n *Node) prepareRestart(ctx context.Context, p *preparation) error {
 	return nil
 }
 
-// maxFinalCheckpoint returns the longest final checkpoint with which a requested shutdown proceeds.
-func (n *Node) maxFinalCheckpoint() time.Duration {
+// maxFinalCheckpointDuration returns the longest final checkpoint with which a requested shutdown proceeds.
+func (n *Node) maxFinalCheckpointDuration() time.Duration {
 	if n.config.PrimaryStopTimeout > 0 {
 		return n.config.PrimaryStopTimeout
 	}

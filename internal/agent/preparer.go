@@ -41,7 +41,7 @@ func (p *preparation) setStep(step string) { p.step = step }
 // start runs f for at most policy.PreparationTimeout. It replaces an earlier preparation.
 func (r *preparer) start(ctx context.Context, a policy.Prepare, f func(context.Context, *preparation) error) {
 	r.discard()
-	call, cancel := r.host.Within(ctx, policy.PreparationTimeout)
+	call, cancel := r.host.WithTimeout(ctx, policy.PreparationTimeout)
 	p := &preparation{Prepare: a, cancel: cancel, startedAt: r.host.Now(), step: "starting"}
 	r.current = p
 	r.host.Go(func() {
@@ -82,8 +82,8 @@ func (r *preparer) abort(why string) {
 	}
 }
 
-// cancelRequest aborts the preparation for an operator if it is of the given kind, and reports whether it is.
-func (r *preparer) cancelRequest(request policy.Request) bool {
+// abortIfPreparing aborts the preparation for an operator if it is of the given kind, and reports whether it is.
+func (r *preparer) abortIfPreparing(request policy.Request) bool {
 	if r.current == nil || r.current.Request != request {
 		return false
 	}
@@ -118,8 +118,8 @@ func (r *preparer) view() policy.Preparation {
 // costs no write to the DCS.
 const publishPreparationAfter = 500 * time.Millisecond
 
-// progress returns the description of a running preparation for the member key, or "".
-func (r *preparer) progress() string {
+// progressText returns the description of a running preparation for the member key, or "".
+func (r *preparer) progressText() string {
 	if v := r.view(); v.Running() && v.For >= publishPreparationAfter {
 		return v.String()
 	}

@@ -16,7 +16,7 @@ import (
 func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
 	return sched.Do(n.host, func() (postgres.Warmth, error) {
 		if n.tasks.Current != nil {
-			return postgres.Warmth{}, errors.New(n.taskName() + msgAlreadyInProgress)
+			return postgres.Warmth{}, errors.New(n.currentTaskName() + msgAlreadyInProgress)
 		}
 		return n.pageLoader.Load(ctx, q)
 	})

@@ -33,25 +33,25 @@ type probeMonitor struct {
 	report *report
 
 	failed       []postgres.ProbeResult
-	server       probedServer // the server on which those probes failed
+	server       postmasterRun // the server on which those probes failed
 	backoff      time.Duration
 	dueAt        time.Duration
 	requested    bool               // a request is being served
 	cancelRepeat context.CancelFunc // nil unless a repetition is running
 }
 
-// probedServer identifies one run of PostgreSQL in one role.
-type probedServer struct {
+// postmasterRun identifies one run of PostgreSQL in one role.
+type postmasterRun struct {
 	startedAt int64
 	isLeader  bool
 }
 
-func probedServerOf(r *api.Report) probedServer {
-	return probedServer{startedAt: r.Server.PostmasterStart.UnixMicro(), isLeader: r.Cluster.Leader.Name == r.Name}
+func postmasterRunOf(r *api.Report) postmasterRun {
+	return postmasterRun{startedAt: r.Server.PostmasterStart.UnixMicro(), isLeader: r.Cluster.Leader.Name == r.Name}
 }
 
-// runRequested runs all probes. It cancels a repetition, which would use up the time of the request.
-func (m *probeMonitor) runRequested(ctx context.Context, probe probeFunc) []postgres.ProbeResult {
+// runOnRequest runs all probes. It cancels a repetition, which would use up the time of the request.
+func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []postgres.ProbeResult {
 	m.requested = true
 	defer func() { m.requested = false }()
 	if m.cancelRepeat != nil {
@@ -64,8 +64,8 @@ func (m *probeMonitor) runRequested(ctx context.Context, probe probeFunc) []post
 	return m.run(ctx, probe, false)
 }
 
-// reconcile runs the probes again in the background if one has failed and the backoff has elapsed.
-func (m *probeMonitor) reconcile(ctx context.Context, probe probeFunc) {
+// retryFailedIfDue runs the probes again in the background if one has failed and the backoff has elapsed.
+func (m *probeMonitor) retryFailedIfDue(ctx context.Context, probe probeFunc) {
 	canPass := slices.ContainsFunc(m.failed, func(r postgres.ProbeResult) bool { return r.Kind != postgres.ProbeCommit })
 	isDue := canPass && m.host.Now() >= m.dueAt
 	isProbing := m.requested || m.cancelRepeat != nil
@@ -73,7 +73,7 @@ func (m *probeMonitor) reconcile(ctx context.Context, probe probeFunc) {
 	if !isDue || isBusy {
 		return
 	}
-	ctx, m.cancelRepeat = m.host.Within(ctx, probeRepeatTimeout)
+	ctx, m.cancelRepeat = m.host.WithTimeout(ctx, probeRepeatTimeout)
 	m.backoff = min(2*m.backoff, probeMaxBackoff)
 	m.host.Go(func() {
 		m.run(ctx, probe, true)
@@ -83,7 +83,7 @@ func (m *probeMonitor) reconcile(ctx context.Context, probe probeFunc) {
 }
 
 func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) (results []postgres.ProbeResult) {
-	server := probedServerOf(m.report.Load())
+	server := postmasterRunOf(m.report.Load())
 	err := sched.CallErr(m.host, func() error {
 		return sched.RecoverPanic(func() error { results = probe(ctx, repeated); return nil })
 	})
@@ -91,13 +91,13 @@ func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) 
 		results = untestedProbeResults(postgres.ProbeUnknown, err.Error(), "report this defect of the controller")
 	}
 	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
-		m.record(results, server)
+		m.recordFailures(results, server)
 	}
 	return results
 }
 
-// record replaces the failures with those of a run. It keeps the earlier ones that the run could not test.
-func (m *probeMonitor) record(results []postgres.ProbeResult, server probedServer) {
+// recordFailures replaces the failures with those of a run. It keeps the earlier ones that the run could not test.
+func (m *probeMonitor) recordFailures(results []postgres.ProbeResult, server postmasterRun) {
 	var failed []postgres.ProbeResult
 	for _, r := range results {
 		if r.Outcome != postgres.ProbeFailed || !slices.Contains(criticalProbes, r.Kind) {
@@ -142,7 +142,7 @@ func supersedesProbeFailure(old postgres.ProbeResult, results []postgres.ProbeRe
 // they have failed again.
 func (m *probeMonitor) fillReport(r *api.Report) {
 	r.FailedProbes = nil
-	if probedServerOf(r) == m.server {
+	if postmasterRunOf(r) == m.server {
 		r.FailedProbes = m.failed
 	}
 }

@@ -20,10 +20,10 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		returning := func(results ...postgres.ProbeResult) probeFunc {
 			return func(context.Context, bool) []postgres.ProbeResult { runs++; return results }
 		}
-		request := func(probe probeFunc) { n.host.Do(func() { m.runRequested(t.Context(), probe) }) }
+		request := func(probe probeFunc) { n.host.Do(func() { m.runOnRequest(t.Context(), probe) }) }
 		repeat := func(probe probeFunc) {
 			<-time.After(probeMaxBackoff)
-			n.host.Do(func() { m.reconcile(t.Context(), probe) })
+			n.host.Do(func() { m.retryFailedIfDue(t.Context(), probe) })
 			synctest.Wait()
 		}
 		commit := postgres.ProbeResult{Kind: postgres.ProbeCommit, Outcome: postgres.ProbeFailed}

@@ -16,7 +16,7 @@ import (
 // decision depends on its results. Calls must not overlap.
 func (n *Node) Probe(ctx context.Context) api.Probes {
 	probes := api.Probes{Member: n.cfg.Name}
-	n.host.Do(func() { probes.Results = n.probeMonitor.runRequested(ctx, n.runProbes) })
+	n.host.Do(func() { probes.Results = n.probeMonitor.runOnRequest(ctx, n.runProbes) })
 	return probes
 }
 
@@ -40,7 +40,7 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeRes
 		wg.Go(func() { guard = n.probeGuard(ctx) })
 		wg.Go(func() { dcsLinks = n.probeDCSPeers(ctx) })
 	}
-	wg.Go(func() { routes = n.probeRoutes(ctx) })
+	wg.Go(func() { routes = n.probeCallbackRoutes(ctx) })
 	results := n.probePostgres(ctx, r, options)
 	wg.Wait()
 	return slices.Concat(append(results, state), guard, links, dcsLinks, routes)
@@ -90,7 +90,7 @@ func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) 
 			return
 		}
 		_, err := n.guard.Client.State(ctx)
-		results = append(results, probeResultFromError(api.ProbeGuard, "", err, n.guard.SilenceRemedy()))
+		results = append(results, probeResultFromError(api.ProbeGuard, "", err, n.guard.UnresponsiveRemedy()))
 	})
 	return results
 }

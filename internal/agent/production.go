@@ -25,10 +25,10 @@ import (
 func newNode(c Config) *Node {
 	client := c.newDCSClient()
 	dataDir := c.Postgres.Paths().DataDir
-	return NewOn(c, Deps{
+	return NewWithDeps(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts,
-		Disk: dirDisk{c.StateDir, writeConfigCopy}, DataDisk: dirDisk{dataDir, writeConfigCopy},
+		Disk: dirDisk{c.StateDir, writeDynamicConfigFile}, DataDisk: dirDisk{dataDir, writeDynamicConfigFile},
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 		ProbeDataDisk: func() { probeDataDisk(dataDir, c.StateDir) },
@@ -143,9 +143,9 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	return atomicfile.WriteReserved(f.path(name), b)
 }
 
-// writeConfigCopy writes the copy of the dynamic configuration. The file is group-readable if its directory is. Nothing is
-// replaced after ctx is done.
-func writeConfigCopy(ctx context.Context, path string, b []byte) error {
+// writeDynamicConfigFile writes the copy of the dynamic configuration. The file is group-readable if its directory is.
+// Nothing is replaced after ctx is done.
+func writeDynamicConfigFile(ctx context.Context, path string, b []byte) error {
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640

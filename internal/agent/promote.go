@@ -24,7 +24,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.scripts.runPrePromote(ctx, limit); err != nil {
 			return err
 		}
-		if err := n.confirmPromotion(ctx, t, v.Server.Branch.End); err != nil {
+		if err := n.recheckPromotionDecision(ctx, t, v.Server.Branch.End); err != nil {
 			return err
 		}
 		n.slots.LogUnreadySlots()
@@ -51,15 +51,15 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.postgres.Promote(ctx, a.Promotion.ID); err != nil {
 			return err
 		}
-		n.tasks.endStepDown()
+		n.tasks.clearStepDown()
 		n.writeTracker.RecordWritesStarted(n.host.Now())
 		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
 }
 
-// trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
-func (t *tasks) trackPromotion() {
+// trackPromotionProgress records the replay progress of a running promotion, and reports one that is slow or stalled.
+func (t *tasks) trackPromotionProgress() {
 	stalled, slow := "", ""
 	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.hasReturned && c.askedToConfirm {
 		now := t.host.Now()
@@ -69,7 +69,7 @@ func (t *tasks) trackPromotion() {
 		}
 		timeout := policy.PromotionTimeout(policy.Config{Dynamic: t.config.Dynamic})
 		switch {
-		case c.stalledFor(now) > timeout/2:
+		case c.promotionStalledFor(now) > timeout/2:
 			stalled = "promotion is not making progress"
 		case now-c.startedAt > timeout:
 			slow = "promotion is waiting for WAL replay, which is making progress"
@@ -79,9 +79,9 @@ func (t *tasks) trackPromotion() {
 	t.problems.Set(problem.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
 }
 
-// stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
-// does not count.
-func (t *task) stalledFor(now time.Duration) time.Duration {
+// promotionStalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own
+// timeout, does not count.
+func (t *task) promotionStalledFor(now time.Duration) time.Duration {
 	if t.hasReturned || t.replayAdvancedAt == 0 {
 		return 0
 	}
@@ -94,12 +94,13 @@ var errTaskReplaced = errors.New("promotion was canceled by a more urgent task")
 // errWALPositionChanged ends a promotion if the server's WAL position has changed since the decision.
 var errWALPositionChanged = errors.New("the WAL position changed after the decision to promote")
 
-// confirmPromotion checks that the decision behind task t still holds. The promotion must not proceed unless it returns nil.
+// recheckPromotionDecision checks that the decision behind task t still holds. The promotion must not proceed unless it
+// returns nil.
 //
 // from is the position that the decision compared with the lease metadata and the other members. pre_promote may
 // have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
 // promotion is abandoned and decided again.
-func (n *Node) confirmPromotion(ctx context.Context, t *task, from wal.Position) error {
+func (n *Node) recheckPromotionDecision(ctx context.Context, t *task, from wal.Position) error {
 	return n.inbox.RunInLoop(ctx, func() error {
 		t.askedToConfirm = true
 		if n.tasks.Current != t || ctx.Err() != nil {
@@ -116,9 +117,9 @@ func (n *Node) confirmPromotion(ctx context.Context, t *task, from wal.Position)
 // confirmationTimeout is how long the loop waits for a new promotion task to ask for confirmation.
 const confirmationTimeout = 20 * time.Millisecond
 
-// awaitPromotionConfirmation lets a new promotion task get its confirmation before the loop reads the DCS again, which would
+// awaitPromotionRecheck lets a new promotion task get its confirmation before the loop reads the DCS again, which would
 // prolong the outage. A task that is delayed by pre_promote is waited for only once.
-func (n *Node) awaitPromotionConfirmation(ctx context.Context) {
+func (n *Node) awaitPromotionRecheck(ctx context.Context) {
 	t := n.tasks.Current
 	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.askedToConfirm || n.host.Now()-t.startedAt >= confirmationTimeout {
 		return
@@ -129,13 +130,13 @@ func (n *Node) awaitPromotionConfirmation(ctx context.Context) {
 		}
 		n.inbox.Drain()
 		// Events other than this node's own renewal have arrived, so the next cycle must read the DCS.
-		n.store.ForceRead()
+		n.store.ForceReadNextCycle()
 	}
 }
 
-// prePromoteRefusal returns the error of pre_promote if it refused a promotion less than a ttl ago, or "". During that
-// time this node leaves the lease to other members.
-func (n *Node) prePromoteRefusal() string {
+// recentPrePromoteFailure returns the error of pre_promote if it refused a promotion less than a ttl ago, or "". During
+// that time this node leaves the lease to other members.
+func (n *Node) recentPrePromoteFailure() string {
 	l := n.tasks.LastOutcome
 	if l.Kind != policy.TaskPromote || !l.Permanent || n.host.Now()-l.finishedAt >= n.config.TTL {
 		return ""
@@ -147,8 +148,8 @@ func (n *Node) prePromoteRefusal() string {
 // that the next leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block
 // until a synchronous standby is chosen.
 func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
-	if n.syncRep.HoldClients(n.wasLastPrimary()) {
-		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
+	if n.syncRep.DecideRejectClientsAtStart(n.wasLastPrimary()) {
+		s := n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica))
 		s.RejectClients = true
 		if _, err := n.postgres.ApplySettings(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
 			n.log.Warn("failed to reject client connections until synchronous standbys catch up", "error", err)
@@ -159,7 +160,7 @@ func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
 
 // wasLastPrimary reports whether this node may have accepted the cluster's latest writes.
 func (n *Node) wasLastPrimary() bool {
-	return strings.EqualFold(n.store.Sync.Leader, n.cfg.Name) || n.lineage.IsOwnTimeline()
+	return strings.EqualFold(n.store.Sync.Leader, n.cfg.Name) || n.lineage.CreatedCurrentTimeline()
 }
 
 // awaitsPromotion reports whether a replica on this node is going to be promoted.

@@ -32,7 +32,7 @@ type publisher struct {
 	callbacksNotified bool   // the callbacks have been notified of this server
 	notifiedRole      string // the role last sent to the callbacks
 	clonedFromRemote  bool   // this process cloned the data from a remote cluster
-	duplicateMember   duplicateMember
+	duplicateMember   duplicateMemberDetector
 	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
 }
@@ -134,7 +134,7 @@ func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 // settings. Failures are reported and retried, and do not affect the decision.
 func (n *Node) publishMemberState(ctx context.Context) {
 	defer n.syncRep.ReportBlockedCommits()
-	n.reportRefusedRejoin()
+	n.reportRefusedReplicationConnection()
 	n.reportChangedScope()
 	if n.store.ReadErr != nil {
 		if n.tasks.Current == nil && n.store.HasRead {
@@ -155,7 +155,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		}
 	}
 	if epoch, isLeader := n.lease.LatestEpoch(); n.tasks.Current == nil && n.server.Responding {
-		n.publisher.notifyCurrentRole(n.roleName(n.server.Role), epoch, isLeader)
+		n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)
 		n.resumeBootstrap(ctx)
 	}
 	n.lineage.RetryFailedSave()
@@ -173,14 +173,14 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.slots.Reconcile(ctx)
 	n.slots.FinishMemberRemoval(ctx)
 	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
-		settings := n.config.Settings.For(n.roleName(role))
+		settings := n.config.Settings.For(n.settingsRoleName(role))
 		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
 		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
 				epoch, _ = n.lease.LatestEpoch()
 			}
-			n.publisher.notifyCallbacks(callbacks.OnReload, n.roleName(role), epoch)
+			n.publisher.notifyCallbacks(callbacks.OnReload, n.settingsRoleName(role), epoch)
 		})
 	}
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
@@ -188,7 +188,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	}
 	_, isLeader := n.lease.LatestEpoch()
 	if isLeader {
-		n.server.CheckpointAfterPromotion(ctx, n.syncRep.NeedsCheckpointer())
+		n.server.CheckpointAfterPromotion(ctx, n.syncRep.ShouldPostponeCheckpoint())
 	}
 	n.pageSender.Reconcile(ctx, isLeader)
 	n.replay.UnblockStreaming(ctx)
@@ -220,7 +220,7 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 // leaderKeyOps returns the writes of the leader's changed keys, which are sent with a renewal.
 func (n *Node) leaderKeyOps() []dcs.Op {
 	ops := append(n.memberKeyOps(), n.dropSyncKeyOps()...)
-	if !n.runsInLeaderRole() {
+	if !n.postgresHasLeaderRole() {
 		return ops
 	}
 	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.LeaderStatus())); n.publisher.differsFromLastWrite(op) {
@@ -232,15 +232,15 @@ func (n *Node) leaderKeyOps() []dcs.Op {
 	return ops
 }
 
-// runsInLeaderRole reports whether PostgreSQL responds and has the role that the leader's server should have.
-func (n *Node) runsInLeaderRole() bool {
+// postgresHasLeaderRole reports whether PostgreSQL responds and has the role that the leader's server should have.
+func (n *Node) postgresHasLeaderRole() bool {
 	return n.server.Responding && (n.server.Role == postgres.RolePrimary || n.config.StandbyCluster)
 }
 
 // publishNewSlots writes the status key if the leader has a physical slot that the key does not list. The replicas take
 // the slot's position from that key, and the next renewal can be a whole loop_wait away.
 func (n *Node) publishNewSlots(ctx context.Context) {
-	if !n.slots.PublishesNewSlots() || !n.runsInLeaderRole() {
+	if !n.slots.PublishesNewSlots() || !n.postgresHasLeaderRole() {
 		return
 	}
 	status, hasNewSlot := n.slots.LeaderStatus(), false
@@ -306,8 +306,8 @@ func (n *Node) localMember() cluster.Member {
 	}
 	// Upgrade tools stop the agent once the member key shows the pause, so standby.signal must be gone by then.
 	m.Pause = m.Pause && !n.mustRemoveStandbySignal()
-	m.DataMajor = n.unconfirmedDataMajor()
-	m.Preparing = n.preparer.progress()
+	m.DataMajor = n.manuallyUpgradedMajor()
+	m.Preparing = n.preparer.progressText()
 	m.Recovering = n.tasks.Current != nil && n.tasks.Current.longRecovery && !s.Responding
 	m.Upgrade = n.upgrade.Progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
@@ -323,7 +323,7 @@ func (n *Node) localMember() cluster.Member {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
 		m.ReplicationState = n.walAvailability.ReplicationState()
 		m.ApplyDelay = s.ApplyDelay
-		m.ReplayPaused = n.replay.StaysPaused()
+		m.ReplayPaused = n.replay.IsPausedByOperator()
 	}
 	return m
 }
@@ -342,7 +342,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		role = cluster.RoleDemoted
 	}
 	if _, isLeader := n.lease.LatestEpoch(); isLeader && role == cluster.RoleReplica {
-		role = n.roleName(postgres.RoleReplica)
+		role = n.settingsRoleName(postgres.RoleReplica)
 	}
 	kind := policy.TaskNone
 	if n.tasks.Current != nil {
@@ -397,7 +397,7 @@ func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 	n.syncRep.RecordSyncKeyWrite(err)
 	if err != nil {
 		n.log.Log(ctx, n.logLimiter.Level(err.Error(), n.host.Now()), "failed to update sync state in DCS", "error", err)
-		n.store.ForceRead()
+		n.store.ForceReadNextCycle()
 		return
 	}
 	n.applySnapshot(n.store.Snapshot.Apply(txn, res), sent)

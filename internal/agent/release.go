@@ -18,7 +18,7 @@ import (
 // releaseLease marks the lease as released in the DCS, with the end of the WAL from pg_control. Another member may then
 // take over at once, so nothing is written until the guard has closed the epoch and no primary can run in it (rule R8).
 func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.Proof) error {
-	call, cancel := n.host.Within(ctx, fencing.CallTimeout)
+	call, cancel := n.host.WithTimeout(ctx, fencing.CallTimeout)
 	defer cancel()
 	st, err := n.guard.Client.State(call)
 	if err != nil {
@@ -32,10 +32,10 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 			return fmt.Errorf("close epoch %d in the guard: %w", st.Epoch, err)
 		}
 	}
-	n.closeEpoch()
+	n.recordEpochClosed()
 	n.publisher.notifyLeaseReleased(n.lease.Epoch()) // Whether or not the DCS responds, another member may take over at once.
 	metadata, _ := n.lease.Metadata()
-	if p, b := metadata.Promotion, n.lineage.LocalBranch(); n.lineage.IsOnlyAnnounced(p.ID) &&
+	if p, b := metadata.Promotion, n.lineage.LocalBranch(); n.lineage.IsPromotionOnlyAnnounced(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
 		// The promotion that was published in the lease metadata never happened. Remove it, or members would compare
 		// their WAL with a timeline that does not exist.
@@ -47,7 +47,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	if n.server.Control.State == postgres.ControlShutDown && metadata.End.LSN == 0 && !a.Unable {
 		metadata.End = n.server.Control.Checkpoint
 	}
-	metadata = n.rollback.ReleaseMetadata(metadata, policy.IsRolledBack(n.buildPolicyView()))
+	metadata = n.rollback.MetadataForRelease(metadata, policy.IsRolledBack(n.buildPolicyView()))
 	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	if err != nil {
 		return err
 	}
-	withFinalOptime(&step, n.store.Status, metadata.End.LSN, n.server.Control)
+	addFinalOptime(&step, n.store.Status, metadata.End.LSN, n.server.Control)
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	n.lease.RecordOutcome(step, res, err)
 	if err == nil {
@@ -65,9 +65,9 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	return err
 }
 
-// closeEpoch records that the guard has closed the epoch, and updates the report immediately. Another member may become
-// the leader before this node's next cycle, and health checks must not find two primaries.
-func (n *Node) closeEpoch() {
+// recordEpochClosed records that the guard has closed the epoch, and updates the report immediately. Another member may
+// become the leader before this node's next cycle, and health checks must not find two primaries.
+func (n *Node) recordEpochClosed() {
 	n.lease.MarkEpochClosed()
 	n.store.ExpectOwnRenewalEvent(false)
 	n.report.update(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })

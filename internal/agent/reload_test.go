@@ -15,11 +15,11 @@ import (
 // Pending changes and an invalid file are reported until a later reload clears them. After an error the old settings
 // stay in effect.
 func TestReload(t *testing.T) {
-	var next settings.Reloaded
+	var next settings.ReloadResult
 	var failure error
-	n := bare(t, Config{OnReload: func(context.Context) (settings.Reloaded, error) { return next, failure }})
+	n := bare(t, Config{OnReload: func(context.Context) (settings.ReloadResult, error) { return next, failure }})
 	ctx := t.Context()
-	next = settings.Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Messages: []string{"citus is ignored"}}
+	next = settings.ReloadResult{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Messages: []string{"citus is ignored"}}
 	messages, err := n.Reload(ctx)
 	require.NoError(t, err)
 	require.Equal(t, []string{"name waits", "citus is ignored"}, messages)
@@ -34,7 +34,7 @@ func TestReload(t *testing.T) {
 	require.Equal(t, problem.LocalConfigInvalid, n.problems.All()[1].Code)
 	require.Contains(t, n.problems.All()[1].Cause, "scope is missing; name is missing")
 
-	next, failure = settings.Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
+	next, failure = settings.ReloadResult{Tags: cluster.Tags{"a": "1"}}, nil
 	messages, err = n.Reload(ctx)
 	require.NoError(t, err)
 	require.Empty(t, messages)
@@ -45,10 +45,10 @@ func TestReload(t *testing.T) {
 // A reload that waits for a hung one returns when its context is done.
 func TestReloadBehindHungReload(t *testing.T) {
 	began, release := make(chan struct{}), make(chan struct{})
-	n := bare(t, Config{OnReload: func(context.Context) (settings.Reloaded, error) {
+	n := bare(t, Config{OnReload: func(context.Context) (settings.ReloadResult, error) {
 		close(began)
 		<-release
-		return settings.Reloaded{}, errors.New("over")
+		return settings.ReloadResult{}, errors.New("over")
 	}})
 	first := make(chan error, 1)
 	go func() { _, err := n.Reload(t.Context()); first <- err }()
@@ -64,8 +64,8 @@ func TestReloadBehindHungReload(t *testing.T) {
 func TestWarningsAreProblemsUntilReloaded(t *testing.T) {
 	n := bare(t, Config{
 		Warnings: []string{"first; remedy", "second; remedy"},
-		OnReload: func(context.Context) (settings.Reloaded, error) {
-			return settings.Reloaded{Warnings: []string{"second; remedy"}}, nil
+		OnReload: func(context.Context) (settings.ReloadResult, error) {
+			return settings.ReloadResult{Warnings: []string{"second; remedy"}}, nil
 		},
 	})
 	n.config.ReportWarnings()

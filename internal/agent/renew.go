@@ -39,7 +39,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.hasReturned {
 		ttl = min(ttl, leaseholder.PausedClientsTTL)
 	}
-	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderMetadata(a.Announce))
+	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.updatedLeaseMetadata(a.Announce))
 	if err != nil {
 		return err
 	}
@@ -83,9 +83,9 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	return nil
 }
 
-// pauseClients calls Config.BeforeDemotion, after shortening the lease for the rest of the task. If the DCS is slow,
-// the lease is left unchanged, because a graceful stop matters more.
-func (n *Node) pauseClients(ctx context.Context) {
+// shortenLeaseAndPauseClients calls Config.BeforeDemotion, after shortening the lease for the rest of the task. If the
+// DCS is slow, the lease is left unchanged, because a graceful stop matters more.
+func (n *Node) shortenLeaseAndPauseClients(ctx context.Context) {
 	if n.cfg.BeforeDemotion == nil {
 		return
 	}
@@ -99,13 +99,13 @@ func (n *Node) pauseClients(ctx context.Context) {
 	if err != nil {
 		n.log.Warn("failed to shorten lease before pausing clients", "error", err)
 	}
-	n.scripts.runDemotionHook(ctx)
+	n.scripts.runBeforeDemotion(ctx)
 }
 
-// leaderMetadata returns the new lease metadata, or nil if it is unchanged. The metadata holds the ID of the promotion
-// that this node is about to make or has made. Members need it because two independent promotions can choose the same
-// timeline ID (hazard B10).
-func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
+// updatedLeaseMetadata returns the new lease metadata, or nil if it is unchanged. The metadata holds the ID of the
+// promotion that this node is about to make or has made. Members need it because two independent promotions can choose
+// the same timeline ID (hazard B10).
+func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata, ok := n.lease.Metadata()
 	if !ok {
 		metadata = cluster.LeaseMetadata{}
@@ -120,7 +120,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata = n.standbyLeaderMetadata(metadata)
 	changed = changed || last.StandbyLeader != metadata.StandbyLeader || !ancestry.SameLineage(last, metadata)
 	if announce.ID != "" {
-		n.lineage.RecordAnnouncement(announce.ID)
+		n.lineage.RecordPromotionAnnounced(announce.ID)
 		metadata, changed = ancestry.WithPromotion(metadata, announce, n.lineage.LocalBranch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
@@ -128,7 +128,7 @@ func (n *Node) leaderMetadata(announce cluster.Promotion) json.RawMessage {
 		changed = changed || !ancestry.SameLineage(metadata, actual)
 		metadata = actual
 	}
-	if flushed := n.rollback.FlushedWAL(metadata, announce); metadata.RolledBack || !flushed.Equal(metadata.Flushed) {
+	if flushed := n.rollback.FlushedWALToPublish(metadata, announce); metadata.RolledBack || !flushed.Equal(metadata.Flushed) {
 		metadata.Flushed = flushed
 		metadata.RolledBack = false
 		changed = true

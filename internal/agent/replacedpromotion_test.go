@@ -18,7 +18,7 @@ func TestReplacedPromotionIsNotConfirmed(t *testing.T) {
 	require.ErrorIs(t, n.confirms(t, &task{}, wal.Position{}), errTaskReplaced)
 }
 
-// intending returns a node with a current task that is ready for confirmPromotion.
+// intending returns a node with a current task that is ready for recheckPromotionDecision.
 func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())

@@ -33,7 +33,7 @@ type report struct {
 	task atomic.Pointer[task] // the task that the published status names, or nil
 	decisionRing
 	lastDecision     policy.Decision
-	decisionProblems decisionProblems
+	decisionProblems decisionProblemReporter
 	planned          plannedOperationTracker
 }
 
@@ -89,7 +89,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.Set(problem.LogBlocked, describeBlockedLogHandler(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant()
-	slots, archived := n.slots.Positions()
+	slots, archived := n.slots.PositionsToPublish()
 	problems := n.problems.All()
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
@@ -116,15 +116,15 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)
 	n.probeMonitor.fillReport(r)
-	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
+	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastLeaderContact(n.store.Leader.Name)
 	r.Disqualified = d.Obstacle.Disqualifies()
 	r.HasForeignData = d.Finding == policy.FindingForeign
 	r.RolledBack = policy.IsRolledBack(v)
 	r.DiskStalled = n.stateDir.Stalled()
 	r.Superseded = n.lineage.Superseded
 	r.ReceiveRate = n.server.ReceiveRate()
-	r.Warmth = n.pageLoader.Warmth()
-	r.ConsumerDelays = n.slots.ObserveConsumers()
+	r.Warmth = n.pageLoader.LatestResidency()
+	r.ConsumerDelays = n.slots.UpdateConsumerBacklogAges()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom
@@ -143,7 +143,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	}
 	r.Store = new(n.store.Stats())
 	if t := n.tasks.Current; t != nil {
-		r.Task, r.Progress = n.taskName(), t.progress.Load()
+		r.Task, r.Progress = n.currentTaskName(), t.progress.Load()
 		if t.kind == policy.TaskStartPrimary && d.Reason == policy.ReasonBusy {
 			// The task's cause says why the leader recovers instead of failing over.
 			r.Detail = cmp.Or(t.cause, r.Detail)
@@ -170,20 +170,20 @@ func describeBlockedLogHandler(log *slog.Logger) string {
 	return "log output is blocked, so log records will be lost"
 }
 
-// taskName returns the display name of the running task. All steps of a reinitialization share one name.
-func (n *Node) taskName() string {
+// currentTaskName returns the display name of the running task. All steps of a reinitialization share one name.
+func (n *Node) currentTaskName() string {
 	if k := n.tasks.Current.kind; n.requests.PendingReinit == nil || k != policy.TaskStop && k != policy.TaskClone {
 		return string(k)
 	}
 	return string(policy.RequestReinit)
 }
 
-// sameActions compares two lists of actions, ignoring renewals.
-func sameActions(a, b []policy.Action) bool {
-	return slices.Equal(withoutRenewals(a), withoutRenewals(b))
+// equalIgnoringRenewals compares two lists of actions, ignoring renewals.
+func equalIgnoringRenewals(a, b []policy.Action) bool {
+	return slices.Equal(actionNamesWithoutRenewals(a), actionNamesWithoutRenewals(b))
 }
 
-func withoutRenewals(actions []policy.Action) []string {
+func actionNamesWithoutRenewals(actions []policy.Action) []string {
 	return slices.DeleteFunc(actionNames(actions), func(name string) bool { return name == (policy.Renew{}).String() })
 }
 
@@ -285,7 +285,7 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
 // recordEvents passes an HA cycle to the event log. ended is the operation that the decision completed, or nil.
 func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Operation) {
 	record, _, _, _ := n.lease.Record()
-	n.eventLog.RecordCycle(ctx, journal.Cycle{
+	n.eventLog.RecordCycle(ctx, journal.CycleSnapshot{
 		View:                 v,
 		Config:               policy.Config{Dynamic: n.config.Dynamic},
 		Decision:             d,
@@ -297,7 +297,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
 		GrantedAt:            n.failsafe.Voter().Snapshot().LastGrantedAt(),
 		UnreadySlots:         n.slots.SlotsLostByPromotion(),
-		CommitsWait:          n.syncRep.CommitsWait(),
+		CommitsWait:          n.syncRep.CommitsAreBlocked(),
 	})
 }
 

@@ -109,9 +109,9 @@ func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error
 	return own.err
 }
 
-// claimRestart claims the request for a restart that is starting. It returns the request's timeout and whether a caller
-// is waiting.
-func (w *requests) claimRestart(scheduled bool) (timeout time.Duration, awaited bool) {
+// markRestartInProgress claims the request for a restart that is starting. It returns the request's timeout and whether
+// a caller is waiting.
+func (w *requests) markRestartInProgress(scheduled bool) (timeout time.Duration, awaited bool) {
 	switch r := w.pendingRestart; {
 	case scheduled && w.ScheduledRestart != nil:
 		timeout, w.ScheduledRestart = w.ScheduledRestart.Timeout, nil
@@ -168,9 +168,9 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 	}
 }
 
-// expireRestart fails a restart that has not started or completed in time, because its caller is waiting. The time of its
-// preparation, which has its own timeout, does not count.
-func (w *requests) expireRestart(d policy.Decision, preparing bool) {
+// failRestartIfTimedOut fails a restart that has not started or completed in time, because its caller is waiting. The
+// time of its preparation, which has its own timeout, does not count.
+func (w *requests) failRestartIfTimedOut(d policy.Decision, preparing bool) {
 	if w.host.Now()-w.droppedAt > droppedRequestRetention {
 		w.clearDroppedRequest()
 	}

@@ -28,7 +28,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	n.tracer.StartPhase(api.StepRewind)
 	expectedEnd := n.host.Date().Add(a.Estimate)
 	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
-		if a.Estimate > 0 && showsEstimatedWALEnd(p) {
+		if a.Estimate > 0 && stepUsesEstimatedWALEnd(p) {
 			p.EstimatedEnd = expectedEnd
 		}
 		t.progress.Store(&p)
@@ -47,16 +47,16 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	return n.inbox.RunInLoop(ctx, func() error {
 		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
-			n.peers.ResetProbe()
+			n.peers.ResetTimelineProbe()
 		}
 		return n.lineage.RecordDataReplaced(src.Remote)
 	})
 }
 
-// showsEstimatedWALEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That applies to
-// crash recovery and the scan of the WAL, which report no progress. A step that copies files is estimated from its own
-// rate.
-func showsEstimatedWALEnd(p postgres.Progress) bool {
+// stepUsesEstimatedWALEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That
+// applies to crash recovery and the scan of the WAL, which report no progress. A step that copies files is estimated
+// from its own rate.
+func stepUsesEstimatedWALEnd(p postgres.Progress) bool {
 	return p.EstimatedEnd.IsZero() && p.TotalBytes == 0 && p.Method != stepBaseBackup
 }
 

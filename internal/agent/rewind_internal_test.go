@@ -9,8 +9,8 @@ import (
 )
 
 func TestUsesPlannedEnd(t *testing.T) {
-	require.True(t, showsEstimatedWALEnd(postgres.Progress{Method: "crash recovery"}))
-	require.True(t, showsEstimatedWALEnd(postgres.Progress{Method: "pg_rewind"}))
-	require.False(t, showsEstimatedWALEnd(postgres.Progress{Method: "pg_rewind", TotalBytes: 1 << 30}))
-	require.False(t, showsEstimatedWALEnd(postgres.Progress{Method: "basebackup"}))
+	require.True(t, stepUsesEstimatedWALEnd(postgres.Progress{Method: "crash recovery"}))
+	require.True(t, stepUsesEstimatedWALEnd(postgres.Progress{Method: "pg_rewind"}))
+	require.False(t, stepUsesEstimatedWALEnd(postgres.Progress{Method: "pg_rewind", TotalBytes: 1 << 30}))
+	require.False(t, stepUsesEstimatedWALEnd(postgres.Progress{Method: "basebackup"}))
 }

@@ -51,8 +51,8 @@ func (n *Node) updateRollingRestart(ctx context.Context, r cluster.RollingRestar
 	return nil
 }
 
-// refuseRestartStep stops the rolling restart because this member cannot carry out its step.
-func (n *Node) refuseRestartStep(ctx context.Context, why string) error {
+// failRollingRestart stops the rolling restart because this member cannot carry out its step.
+func (n *Node) failRollingRestart(ctx context.Context, why string) error {
 	return n.updateRollingRestart(ctx, n.store.RollingRestart.Failed(n.cfg.Name+": "+why))
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// probeRoutes tests whether the callbacks' routes lead to this member. It returns nil unless the member is the primary
-// throughout the test, because the routes are expected to move otherwise. It runs outside the HA loop.
-func (n *Node) probeRoutes(ctx context.Context) []postgres.ProbeResult {
+// probeCallbackRoutes tests whether the callbacks' routes lead to this member. It returns nil unless the member is the
+// primary throughout the test, because the routes are expected to move otherwise. It runs outside the HA loop.
+func (n *Node) probeCallbackRoutes(ctx context.Context) []postgres.ProbeResult {
 	r := n.Report()
 	if !r.Writable || !r.Server.Responding {
 		return nil

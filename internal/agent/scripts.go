@@ -116,7 +116,9 @@ func (s *scripts) runPrePromote(ctx context.Context, timeout time.Duration) erro
 	if timeout <= 0 {
 		timeout = prePromoteTimeout
 	}
-	err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.runWhenConfigured(ctx, s.PrePromote) })
+	err := sched.RunWithTimeout(ctx, s.host, timeout, func(ctx context.Context) error {
+		return s.runWhenConfigured(ctx, s.PrePromote)
+	})
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -128,7 +130,9 @@ func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
 	}
-	if err := sched.WithTimeout(ctx, s.host, timeout, func(ctx context.Context) error { return s.runWhenConfigured(ctx, s.BeforeStop) }); err != nil {
+	if err := sched.RunWithTimeout(ctx, s.host, timeout, func(ctx context.Context) error {
+		return s.runWhenConfigured(ctx, s.BeforeStop)
+	}); err != nil {
 		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }
@@ -156,12 +160,14 @@ func (s *scripts) findUnexecutable(ctx context.Context) (broken []postgres.Broke
 // beforeDemotionTimeout limits Config.BeforeDemotion.
 const beforeDemotionTimeout = 10 * time.Second
 
-// runDemotionHook calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
-func (s *scripts) runDemotionHook(ctx context.Context) {
+// runBeforeDemotion calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
+func (s *scripts) runBeforeDemotion(ctx context.Context) {
 	if s.demotionHook == nil || ctx.Err() != nil {
 		return
 	}
-	err := sched.WithTimeout(ctx, s.host, beforeDemotionTimeout, func(ctx context.Context) error { return s.callUserCode(ctx, s.demotionHook) })
+	err := sched.RunWithTimeout(ctx, s.host, beforeDemotionTimeout, func(ctx context.Context) error {
+		return s.callUserCode(ctx, s.demotionHook)
+	})
 	if err != nil {
 		s.log.Warn("failed to pause clients before demotion; stopping PostgreSQL anyway", "error", err)
 	}

@@ -23,7 +23,7 @@ import (
 // open and its deadline has not passed (rule R7).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
-	settings := n.settingsBetweenCycles(ctx, postgres.RolePrimary, true)
+	settings := n.readSettingsInLoop(ctx, postgres.RolePrimary, true)
 	if n.store.Sync.Leader != "" || n.config.SynchronousModeStrict {
 		if err := n.syncRep.SetStandbyNamesToVoters(ctx); err != nil {
 			return err
@@ -53,7 +53,7 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 	if err := n.startWithTimeout(ctx, cmp.Or(timeout, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
-	n.publisher.notifyReplicaStarted(n.roleName(postgres.RoleReplica))
+	n.publisher.notifyReplicaStarted(n.settingsRoleName(postgres.RoleReplica))
 	return nil
 }
 
@@ -68,7 +68,7 @@ var errStandbyCluster = errors.New("the cluster has become a standby cluster")
 // startWithTimeout is configureAndStart with a timeout. A server that is not ready by then keeps starting.
 func (n *Node) startWithTimeout(ctx context.Context, timeout time.Duration, role postgres.Role, s postgres.Settings,
 	up postgres.Upstream, epoch uint64) error {
-	call, cancel := n.host.Within(ctx, timeout)
+	call, cancel := n.host.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := n.configureAndStart(call, role, s, up, epoch)
 	if err != nil && call.Err() != nil && ctx.Err() == nil {
@@ -81,7 +81,7 @@ func (n *Node) startWithTimeout(ctx context.Context, timeout time.Duration, role
 // server exits and the Controller falls back to the last working settings, it is started once more.
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
-	s = s.For(n.roleName(role))
+	s = s.For(n.settingsRoleName(role))
 	n.tracer.StartPhase(api.StepConfigure)
 	if _, err := n.postgres.ApplySettings(ctx, s, role, up); err != nil {
 		return classifyStartError(ctx, err)
@@ -130,7 +130,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	if err != nil {
 		return classifyStartError(ctx, err)
 	}
-	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestRefresh() })
+	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestObservation() })
 	n.tracer.StartPhase(api.StepAwaitConnections)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
@@ -154,17 +154,17 @@ func classifyStartError(ctx context.Context, err error) error {
 	return &postgres.StartError{Err: err}
 }
 
-// startForRestart carries out a requested restart of a server that is down while the cluster is paused.
-func (n *Node) startForRestart() error {
-	err := n.markRestartDue()
+// startStoppedServerInPause carries out a requested restart of a server that is down while the cluster is paused.
+func (n *Node) startStoppedServerInPause() error {
+	err := n.persistRestartDue()
 	if err == nil {
 		n.requests.markRestartOfStoppedServer()
 	}
 	return err
 }
 
-// markRestartDue durably records that PostgreSQL must be started again. If that fails, so does the restart request.
-func (n *Node) markRestartDue() error {
+// persistRestartDue durably records that PostgreSQL must be started again. If that fails, so does the restart request.
+func (n *Node) persistRestartDue() error {
 	err := n.lineage.MarkRestartDue()
 	if err != nil {
 		n.requests.completeRestart(&api.Refusal{Text: msgRestartFailed, Err: api.ErrFailed})
@@ -174,13 +174,14 @@ func (n *Node) markRestartDue() error {
 
 // beginRestart starts the restart task, for an operator or because a parameter requires it.
 func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
-	limit, awaited := n.requests.claimRestart(a.Scheduled)
-	if err := n.markRestartDue(); err != nil {
+	limit, awaited := n.requests.markRestartInProgress(a.Scheduled)
+	if err := n.persistRestartDue(); err != nil {
 		return err
 	}
 	n.server.ExpectExitOf(n.guard.Postmaster.PID)
-	r := restartParams{role: postgres.RoleReplica, upstream: n.upstreamOf(a.Member), startTimeout: n.requests.setStartTimeout(limit),
-		stopTimeout: n.config.PrimaryStopTimeout}
+	r := restartParams{role: postgres.RoleReplica, upstream: n.upstreamFor(a.Member),
+		startTimeout: n.requests.setStartTimeout(limit),
+		stopTimeout:  n.config.PrimaryStopTimeout}
 	if a.Primary {
 		r.role, r.upstream, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.Epoch()
 	}
@@ -222,8 +223,8 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	}
 	n.tracer.StartPhase(api.StepConfigure)
 	// Validate recently changed settings while the server is still running.
-	try, cancel := n.host.Within(ctx, pgserver.ApplyTimeout)
-	if _, err := n.postgres.ApplySettings(try, n.settingsBetweenCycles(ctx, r.role, false), r.role, r.upstream); err != nil {
+	try, cancel := n.host.WithTimeout(ctx, pgserver.ApplyTimeout)
+	if _, err := n.postgres.ApplySettings(try, n.readSettingsInLoop(ctx, r.role, false), r.role, r.upstream); err != nil {
 		n.log.Warn("failed to apply settings before restart", "error", err)
 	}
 	cancel()
@@ -236,7 +237,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	n.tracer.StartPhase(api.StepBeforeStop)
 	n.scripts.runBeforeStop(ctx, r.stopTimeout)
 	if r.role == postgres.RolePrimary {
-		n.pauseClients(ctx)
+		n.shortenLeaseAndPauseClients(ctx)
 	}
 	n.tracer.StartPhase(api.StepStop)
 	if err := n.stopPostgres(ctx, n.server.PlanShutdown(ctx, "")); err != nil {
@@ -245,7 +246,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	if r.role == postgres.RoleReplica {
 		n.slots.CopyMissingSlots(ctx)
 	}
-	settings := n.settingsBetweenCycles(ctx, r.role, true)
+	settings := n.readSettingsInLoop(ctx, r.role, true)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -257,17 +258,17 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	if err := n.startWithTimeout(ctx, r.startTimeout, r.role, settings, r.upstream, r.epoch); err != nil {
 		return err
 	}
-	n.publisher.notifyCallbacks(callbacks.OnRestart, n.roleName(r.role), r.epoch)
+	n.publisher.notifyCallbacks(callbacks.OnRestart, n.settingsRoleName(r.role), r.epoch)
 	return nil
 }
 
-// settingsBetweenCycles returns the settings for a role, read between two HA cycles. starts reports whether a server is
+// readSettingsInLoop returns the settings for a role, read between two HA cycles. starts reports whether a server is
 // about to be started with them.
-func (n *Node) settingsBetweenCycles(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
+func (n *Node) readSettingsInLoop(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
 	_ = n.inbox.RunInLoop(ctx, func() error {
-		s = n.config.Settings.For(n.roleName(role))
+		s = n.config.Settings.For(n.settingsRoleName(role))
 		if role == postgres.RolePrimary {
-			s.RejectClients = starts && n.syncRep.HoldClients(true) || !starts && n.lineage.RejectClients
+			s.RejectClients = starts && n.syncRep.DecideRejectClientsAtStart(true) || !starts && n.lineage.RejectClients
 		}
 		return nil
 	})

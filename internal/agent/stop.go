@@ -37,7 +37,8 @@ type demotionParams struct {
 	prepared       bool          // the checkpoints have already been run; see policy.Demote
 	stepTimeout    time.Duration // timeout of the checkpoints and of before_stop
 	stopTimeout    time.Duration // primary_stop_timeout; 0 if it is not set
-	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see AwaitPatroniCandidate.
+	// patroniCandidate is a Patroni candidate, which must have all WAL before the release; see
+	// AwaitPatroniCandidateCatchUp.
 	patroniCandidate cluster.Member
 	targetMember     cluster.Member
 	logicalSlotLSNs  map[string]wal.LSN // positions of the logical slots
@@ -73,7 +74,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	}
 	n.tracer.StartPhase(api.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
-	// Retire returns once the shutdown checkpoint is written. awaitArchiverAndSenders waits for the remaining
+	// Retire returns once the shutdown checkpoint is written. awaitArchiverAndSendersExit waits for the remaining
 	// processes.
 	stop, cancel := n.server.SuperviseShutdown(ctx, plan, d.stopTimeout, func([]string) {})
 	stopBegan := n.host.Now()
@@ -96,16 +97,16 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	clean := err == nil && status.Control.State == postgres.ControlShutDown
 	if err == nil && !clean && d.unhealthyReason != "" {
 		// PostgreSQL crashed in its shutdown checkpoint. Starting it again here would only repeat that.
-		n.tasks.stepDown(d.unhealthyReason)
+		n.tasks.recordStepDown(d.unhealthyReason)
 	}
 	kept := error(nil)
 	if clean {
-		kept = n.peers.AwaitPatroniCandidate(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout)
+		kept = n.peers.AwaitPatroniCandidateCatchUp(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout)
 	}
 	var unreleased error
 	err = n.inbox.RunInLoop(ctx, func() error {
 		n.server.SetStatus(status)
-		n.closeEpoch()
+		n.recordEpochClosed()
 		if proof == fence.ProofShutdown && clean && kept == nil && d.target != cluster.RemotePrimary {
 			unreleased = n.releaseLease(ctx, policy.Release{Target: d.target}, proof)
 		}
@@ -118,13 +119,13 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 		// The lease was not released, so this node reacquires it before any other member can.
 		return errors.Join(kept, n.guard.StopImmediate(ctx))
 	case d.target == cluster.RemotePrimary: // The remote cluster must get all WAL, however slow it is.
-		if err := n.guard.StopServer(ctx); err != nil {
+		if err := n.guard.StopFastThenEscalate(ctx); err != nil {
 			return err
 		}
 	case proof == fence.ProofShutdown:
 		n.retryRelease(ctx, d.target, unreleased)
 		n.tracer.StartPhase(api.StepDrain)
-		if err := n.awaitArchiverAndSenders(ctx); err != nil {
+		if err := n.awaitArchiverAndSendersExit(ctx); err != nil {
 			return err
 		}
 	}
@@ -144,7 +145,7 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	checkpointed := d.prepared && n.host.Now()-began <= maxCheckpointAge
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
 	if (why == nil || d.targetOptional) && d.unhealthyReason == "" && !checkpointed {
-		err := sched.WithTimeout(ctx, n.host, d.stepTimeout, func(ctx context.Context) error {
+		err := sched.RunWithTimeout(ctx, n.host, d.stepTimeout, func(ctx context.Context) error {
 			return n.server.CheckpointUntilShort(ctx, d.stepTimeout, func(string) {})
 		})
 		if err != nil {
@@ -173,7 +174,7 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.scripts.runBeforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary {
 		// If a remote cluster takes over, no member of this cluster would resume the clients.
-		n.pauseClients(ctx)
+		n.shortenLeaseAndPauseClients(ctx)
 	}
 	return ctx.Err() // A fence may have replaced this task and canceled the script.
 }
@@ -195,9 +196,9 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 	}
 }
 
-// awaitArchiverAndSenders waits for the archiver and WAL senders to exit after the lease has been released. If no
+// awaitArchiverAndSendersExit waits for the archiver and WAL senders to exit after the lease has been released. If no
 // member takes over, the standby that they wait for will not catch up, so they are terminated and this node can resume.
-func (n *Node) awaitArchiverAndSenders(ctx context.Context) error {
+func (n *Node) awaitArchiverAndSendersExit(ctx context.Context) error {
 	if err := n.guard.StopWithTimeout(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -208,7 +209,7 @@ func (n *Node) awaitArchiverAndSenders(ctx context.Context) error {
 		return n.guard.StopImmediate(ctx)
 	}
 	if successor == dcsstate.UnknownSuccessor { // The candidate may still need the rest of the WAL.
-		return n.guard.StopServer(ctx)
+		return n.guard.StopFastThenEscalate(ctx)
 	}
 	return n.stopPostgres(ctx, postgres.Shutdown{})
 }
@@ -227,7 +228,7 @@ func (n *Node) fencePrimary(ctx context.Context, epoch uint64, left time.Duratio
 		}
 	}
 	n.publisher.notifyCallbacks(callbacks.OnStop, cluster.RoleDemoted, epoch)
-	return n.inbox.RunInLoop(ctx, func() error { n.closeEpoch(); return nil })
+	return n.inbox.RunInLoop(ctx, func() error { n.recordEpochClosed(); return nil })
 }
 
 func (n *Node) stopReplica(ctx context.Context, _ *task) error {
@@ -248,7 +249,7 @@ func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 // Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
 // was not archived or sent stays in pg_wal.
 func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
-	untilDrained, drained := n.host.Within(ctx, sched.NoTimeout)
+	untilDrained, drained := n.host.WithTimeout(ctx, sched.NoTimeout)
 	defer drained()
 	fast, cancel := n.server.SuperviseShutdown(untilDrained, plan, 0, func(lingering []string) {
 		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)

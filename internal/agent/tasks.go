@@ -35,16 +35,16 @@ type tasks struct {
 	config   *settings.Config
 	server   *pgserver.Server
 	guard    *fencing.Guard
-	tracer   *journal.Tracer
+	tracer   *journal.OperationTracer
 
 	Current     *task // nil if no task is running
 	LastOutcome taskOutcome
 
-	lastStepDown stepDown
+	lastStepDown stepDownRecord
 }
 
 func newTasks(env component.Env, stateDir *statedir.Dir, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
-	trace *journal.Tracer) *tasks {
+	trace *journal.OperationTracer) *tasks {
 	return &tasks{
 		host:     env.Host,
 		log:      env.Log,
@@ -98,7 +98,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 		t.Current.cancel()
 		t.Current.callOnDone()
 	}
-	call, cancel := t.host.Within(ctx, sched.NoTimeout)
+	call, cancel := t.host.WithTimeout(ctx, sched.NoTimeout)
 	next := &task{kind: kind, member: member, startedAt: t.host.Now(), cancel: cancel}
 	t.Current = next
 	t.tracer.StartPhase(string(kind))
@@ -131,7 +131,7 @@ func (t *tasks) recordTaskEnd(old *task, err error) {
 	if t.Current != old {
 		old.callOnDone()
 	}
-	t.server.RequestRefresh()
+	t.server.RequestObservation()
 }
 
 // callOnDone calls onDone once for a finished task. For the current task, only collectFinishedTask calls it. If the

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// writeUpgrade carries out policy.WriteUpgrade.
-func (n *Node) writeUpgrade(ctx context.Context, u cluster.Upgrade) error {
+// writeUpgradeRecord carries out policy.WriteUpgrade.
+func (n *Node) writeUpgradeRecord(ctx context.Context, u cluster.Upgrade) error {
 	txn, sent := ops.UpgradeTxn(u), n.host.Now()
 	res, err := n.lease.CommitWithResult(ctx, txn)
 	if err == nil {
@@ -24,14 +24,14 @@ func (n *Node) writeUpgrade(ctx context.Context, u cluster.Upgrade) error {
 	return err
 }
 
-// changeSystemID extends a write of the lease so that it moves the cluster to another database system, and writes u.
+// addSystemIDChange extends a write of the lease so that it moves the cluster to another database system, and writes u.
 // The promotions, the timeline history and the WAL positions in the DCS describe the previous system and are discarded.
 // The sync key stays: a member that gets the new system's data has every commit that precedes it.
-func (n *Node) changeSystemID(step *lease.Step, u cluster.Upgrade, systemID string) error {
+func (n *Node) addSystemIDChange(step *lease.Step, u cluster.Upgrade, systemID string) error {
 	if err := step.SetMetadata([]byte("{}")); err != nil {
 		return err
 	}
-	for _, txn := range []dcs.Txn{ops.UpgradeTxn(u), n.store.InitializeTxn(dcs.Put(cluster.KeyInitialize, []byte(systemID)))} {
+	for _, txn := range []dcs.Txn{ops.UpgradeTxn(u), n.store.InitializeKeyTxn(dcs.Put(cluster.KeyInitialize, []byte(systemID)))} {
 		step.Txn.If = append(step.Txn.If, txn.If...)
 		step.Txn.Then = append(step.Txn.Then, txn.Then...)
 	}
@@ -50,7 +50,9 @@ func (n *Node) changeSystemID(step *lease.Step, u cluster.Upgrade, systemID stri
 // either acquired the lease before, in which case this transaction fails, or it reads the committed upgrade before it
 // can try to acquire the lease.
 func (n *Node) commitUpgrade(ctx context.Context, u cluster.Upgrade) error {
-	return n.renewLeaseWith(ctx, policy.Renew{}, func(step *lease.Step) error { return n.changeSystemID(step, u, u.NewSystemID) })
+	return n.renewLeaseWith(ctx, policy.Renew{}, func(step *lease.Step) error {
+		return n.addSystemIDChange(step, u, u.NewSystemID)
+	})
 }
 
 // OpenUpgradeStream returns the catalogs from which a standby is relinked. The error wraps fs.ErrNotExist unless this

@@ -33,7 +33,7 @@ const (
 
 // startUpgradeTask starts f as a task that has the data directory to itself.
 func (n *Node) startUpgradeTask(ctx context.Context, kind policy.TaskKind, member string, f func(context.Context) error) {
-	run := n.upgrade.BeginTask()
+	run := n.upgrade.ReserveForTask()
 	n.tasks.start(ctx, kind, member, func(ctx context.Context, _ *task) error {
 		return run(func() error { return f(ctx) })
 	})
@@ -59,7 +59,7 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
 	stopRefreshing := n.keepClientsPaused(ctx)
 	defer stopRefreshing()
-	drainErr := sched.WithTimeout(ctx, n.host, slotDrainTimeout, n.postgres.DrainSlots)
+	drainErr := sched.RunWithTimeout(ctx, n.host, slotDrainTimeout, n.postgres.DrainSlots)
 	if ctx.Err() != nil {
 		stopRefreshing()
 		if t := n.tasks.Current; t != nil && t.kind == policy.TaskUpgradePrimary { // No fence has replaced this task.
@@ -84,20 +84,20 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	}
 	n.tracer.StartPhase(string(policy.TaskUpgradePrimary))
 	timeout := max(upgradeTimeoutFactor*u.PredictedOutage, minUpgradeTimeout)
-	return sched.WithTimeout(ctx, n.host, timeout, func(ctx context.Context) error {
+	return sched.RunWithTimeout(ctx, n.host, timeout, func(ctx context.Context) error {
 		return n.postgres.UpgradePrimary(ctx, u.ID)
 	})
 }
 
 // keepClientsPaused calls Config.BeforeDemotion, and repeats that until stop is called, because connection poolers
-// resume their clients if they are paused for longer than an ordinary demotion takes. Unlike pauseClients, it does not
-// shorten the lease, which has to survive the I/O load of pg_upgrade.
+// resume their clients if they are paused for longer than an ordinary demotion takes. Unlike
+// shortenLeaseAndPauseClients, it does not shorten the lease, which has to survive the I/O load of pg_upgrade.
 func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
-	n.scripts.runDemotionHook(ctx)
+	n.scripts.runBeforeDemotion(ctx)
 	stopped, returned := false, false
 	n.host.Go(func() {
 		for !n.host.Await(ctx, pauseRefreshInterval, func() bool { return stopped }) && ctx.Err() == nil {
-			n.scripts.runDemotionHook(ctx)
+			n.scripts.runBeforeDemotion(ctx)
 		}
 		returned = true
 	})
@@ -115,7 +115,7 @@ func (n *Node) beginRelink(ctx context.Context, a policy.Relink) {
 		if source.APIURL == "" {
 			return fmt.Errorf("%s, which has the new catalogs, is not in the DCS", a.Member)
 		}
-		ctx, cancel := n.host.Within(ctx, relinkTimeout)
+		ctx, cancel := n.host.WithTimeout(ctx, relinkTimeout)
 		defer cancel()
 		stream, err := sched.Call(n.host, func() (io.ReadCloser, error) { return n.deps.openUpgradeStream(ctx, source.APIURL, id) })
 		if err != nil {
@@ -134,21 +134,21 @@ func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) e
 	u, id := n.store.Upgrade, n.server.Upgrade.ID
 	n.startUpgradeTask(ctx, policy.TaskSwitchVersion, "", func(ctx context.Context) (err error) {
 		if a.ForClone {
-			err = n.postgres.UpgradeByClone(ctx, u.ID, upgrade.Target(u))
+			err = n.postgres.UpgradeByClone(ctx, u.ID, upgrade.TargetVersion(u))
 		} else {
 			err = n.postgres.CommitUpgrade(ctx, id)
 		}
 		// Even a call that fails may have replaced the data.
 		return errors.Join(err, n.inbox.RunInLoop(context.WithoutCancel(ctx), func() error {
-			n.forgetStoppedServer()
+			n.resetWALEndAndDowntime()
 			n.rollback.ForgetFlushedPosition()
 			n.slots.MarkSyncDue()
 			n.walAvailability.ResetAfterClone()
-			n.peers.ResetProbe()
+			n.peers.ResetTimelineProbe()
 			if err == nil {
 				n.tasks.LastOutcome.retries = nil // Earlier failures do not apply to the new data.
 			}
-			n.syncRep.MarkUpgraded(err == nil && !a.ForClone && u.Leader == n.cfg.Name)
+			n.syncRep.SetJustUpgraded(err == nil && !a.ForClone && u.Leader == n.cfg.Name)
 			return nil
 		}))
 	})
@@ -160,13 +160,13 @@ func (n *Node) beginRollBackUpgrade(ctx context.Context) {
 		if err := n.postgres.RollBackUpgrade(ctx); err != nil {
 			return err
 		}
-		return n.inbox.RunInLoop(ctx, func() error { n.forgetStoppedServer(); return nil })
+		return n.inbox.RunInLoop(ctx, func() error { n.resetWALEndAndDowntime(); return nil })
 	})
 }
 
-// forgetStoppedServer discards the end of the WAL, which pg_upgrade has changed. It also keeps the time of pg_upgrade
+// resetWALEndAndDowntime discards the end of the WAL, which pg_upgrade has changed. It also keeps the time of pg_upgrade
 // from counting toward primary_start_timeout.
-func (n *Node) forgetStoppedServer() {
+func (n *Node) resetWALEndAndDowntime() {
 	n.lineage.SetWALEnd(wal.Position{})
 	n.server.ResetDowntime()
 }

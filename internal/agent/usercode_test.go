@@ -125,7 +125,7 @@ func TestBrokenStore(t *testing.T) {
 	})
 }
 
-// The node copies Config and Reloaded, so the caller may modify them afterwards.
+// The node copies Config and ReloadResult, so the caller may modify them afterwards.
 func TestConfigIsCopied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tags := cluster.Tags{"clonefrom": true}
@@ -141,8 +141,8 @@ func TestConfigIsCopied(t *testing.T) {
 		b.join("a")
 		a := b.nodes["a"]
 		a.tags, a.local = tags, local
-		a.reload = func(context.Context) (settings.Reloaded, error) {
-			return settings.Reloaded{Tags: tags, Local: local}, nil
+		a.reload = func(context.Context) (settings.ReloadResult, error) {
+			return settings.ReloadResult{Tags: tags, Local: local}, nil
 		}
 		a.prepare = func(*agent.Node) { corrupt() }
 		b.start("a")
@@ -167,7 +167,7 @@ func TestReloadThatFailsBadly(t *testing.T) {
 		a, end := b.nodes["a"], make(chan struct{})
 		defer close(end)
 		hangs := false
-		a.reload = func(context.Context) (settings.Reloaded, error) {
+		a.reload = func(context.Context) (settings.ReloadResult, error) {
 			if hangs {
 				<-end
 			}

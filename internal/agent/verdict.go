@@ -54,8 +54,8 @@ func newVerdictMonitor(env component.Env, store *dcsstate.Store, peers *peers.Po
 	return &verdictMonitor{self: env.Self, host: env.Host, store: store, peers: peers, report: report, judge: judge}
 }
 
-// reconcile evaluates the health of the cluster in the background, if that is due or the cluster has changed.
-func (m *verdictMonitor) reconcile(ctx context.Context) {
+// evaluateIfDue evaluates the health of the cluster in the background, if that is due or the cluster has changed.
+func (m *verdictMonitor) evaluateIfDue(ctx context.Context) {
 	enabled := m.judge != nil && m.store.HasRead
 	if !enabled || m.scheduled {
 		return
@@ -73,7 +73,7 @@ func (m *verdictMonitor) reconcile(ctx context.Context) {
 		m.lastDigest = m.dcsFingerprint()
 		snap := m.store.Snapshot
 		dcsErr := m.store.ReadErr
-		m.evaluate(ctx, snap, dcsErr, m.pollAllMembers(ctx, m.store.Cluster))
+		m.evaluateAndPublish(ctx, snap, dcsErr, m.pollAllMembers(ctx, m.store.Cluster))
 	})
 }
 
@@ -106,11 +106,12 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 	return append(statuses, own.WithUnreachable(api.UnreachableMembers(statuses)))
 }
 
-// evaluate publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
-func (m *verdictMonitor) evaluate(ctx context.Context, snap dcs.Snapshot, dcsErr error, statuses []api.PollResult) health.Verdict {
+// evaluateAndPublish publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
+func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapshot, dcsErr error,
+	statuses []api.PollResult) health.Verdict {
 	observation := api.Observation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
-	call, cancel := m.host.Within(ctx, m.scaleByClusterSize(judgeTimeout))
+	call, cancel := m.host.WithTimeout(ctx, m.scaleByClusterSize(judgeTimeout))
 	defer cancel()
 	// The health rules run without the host's lock and with panics recovered, so that they cannot delay or prevent a
 	// lease renewal.

@@ -25,7 +25,7 @@ func (n *Node) buildPolicyView() policy.View {
 			Bootstrap:             !n.cfg.NoBootstrap && n.config.BootstrapError == "",
 			BootstrapFailed:       policy.Cause(n.bootstrap.FailureReason),
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
-			CanReplaceRewind:      n.config.CanReplaceRewind(),
+			CanReplaceRewind:      n.config.AllowsBaseBackupForRewind(),
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
 			Ineligible:            policy.Cause(n.ineligibleReason()),
 			StepDown:              policy.Cause(n.preferOtherLeaderReason()),
@@ -67,12 +67,12 @@ func (n *Node) buildPolicyView() policy.View {
 	v.Cluster.Config.Dynamic = n.config.Dynamic
 	if n.tasks.Current != nil {
 		v.Task = policy.Task{Kind: n.tasks.Current.kind, Member: n.tasks.Current.member,
-			For: now - n.tasks.Current.startedAt, StalledFor: n.tasks.Current.stalledFor(now)}
+			For: now - n.tasks.Current.startedAt, StalledFor: n.tasks.Current.promotionStalledFor(now)}
 	}
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
-	v.Doubt = n.lease.Confirm(&v, n.dataReplaced)
+	v.Doubt = n.lease.ConfirmRecordWithPeers(&v, n.dataReplaced)
 	v.Lease = n.lease.View(now)
 	v.Failsafe = n.failsafe.View(now)
 	n.revocation.ApplyToView(&v, policy.Config{Dynamic: n.config.Dynamic})
@@ -108,7 +108,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		v.LastUpstream = n.postgres.LastUpstream()
 	}
 	if s.Role == postgres.RoleReplica {
-		ready, _ := n.slots.Positions()
+		ready, _ := n.slots.PositionsToPublish()
 		v.ReadySlots = len(ready)
 	}
 	v.Stopping = n.guard.Postmaster.Stopping
@@ -158,7 +158,8 @@ const (
 // ineligibleReason returns why this node must not be the leader, or "".
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
-	for _, w := range []string{n.guard.UnfencedReason(), n.prePromoteRefusal(), n.missingScriptsMessage(), n.server.IncompleteDataReason(),
+	for _, w := range []string{n.guard.UnfencedReason(), n.recentPrePromoteFailure(), n.missingScriptsMessage(),
+		n.server.IncompleteDataReason(),
 		n.config.MissingCapability, n.upgrade.IneligibleReason()} {
 		if w != "" {
 			why = append(why, w)

@@ -21,7 +21,7 @@ const walTransferTimeout = 2 * time.Second
 // sendWAL sends the last WAL of a crashed primary or a degraded standby to a standby, and waits until that standby's
 // position includes it.
 func (n *Node) sendWAL(ctx context.Context, a policy.SendWAL) error {
-	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
+	ctx, cancel := n.host.WithTimeout(ctx, walTransferTimeout)
 	defer cancel()
 	standby, _ := n.store.Member(a.Member)
 	url, err := api.EndpointURL(standby.APIURL, api.WALPath)
@@ -56,15 +56,15 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 	if err := n.checkMayAcceptWALFrom(q); err != nil {
 		return err
 	}
-	ctx, cancel := n.host.Within(ctx, walTransferTimeout)
+	ctx, cancel := n.host.WithTimeout(ctx, walTransferTimeout)
 	defer cancel()
 	// The lock keeps a promotion or a change of the upstream from overlapping with the write. One of them may have
 	// completed while this call waited for the lock, so the sender is checked again.
-	defer n.postgres.LockUntilCanceled(cancel)()
+	defer n.postgres.LockPreemptible(cancel)()
 	if err := n.checkMayAcceptWALFrom(q); err != nil {
 		return err
 	}
-	defer n.server.RequestRefresh()
+	defer n.server.RequestObservation()
 	if err := n.postgres.AppendWAL(ctx, wal.Position{Timeline: q.Timeline, LSN: q.From}, q.To, q.Data); err != nil {
 		return err
 	}
@@ -78,11 +78,11 @@ func (n *Node) appendWAL(ctx context.Context, q api.WALTransfer) error {
 func (n *Node) checkMayAcceptWALFrom(q api.WALTransfer) error {
 	isLeader := q.Scope == n.cfg.Scope && q.Leader != "" && q.Leader == n.store.Leader.Name
 	stamp := n.revocation.DisconnectedFrom
-	inElection := stamp != lease.Stamp{} && stamp == n.peers.CurrentStamp()
+	inElection := stamp != lease.Stamp{} && stamp == n.peers.CurrentLeaseStamp()
 	isFellowVoter := q.Scope == n.cfg.Scope && q.DisconnectedFrom == stamp
 	switch {
 	case n.tasks.Current != nil:
-		return errors.New(n.taskName() + msgAlreadyInProgress)
+		return errors.New(n.currentTaskName() + msgAlreadyInProgress)
 	case inElection && isFellowVoter:
 		return nil
 	case !isLeader || n.postgres.ExpectedUpstream(n.server.UpstreamMember()) != q.Leader:

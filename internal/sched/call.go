@@ -57,9 +57,9 @@ func RecoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// WithTimeout calls f with a context that expires after timeout on the host's clock.
-func WithTimeout(ctx context.Context, h Host, timeout time.Duration, f func(context.Context) error) error {
-	call, cancel := h.Within(ctx, timeout)
+// RunWithTimeout calls f with a context that expires after timeout on the host's clock.
+func RunWithTimeout(ctx context.Context, h Host, timeout time.Duration, f func(context.Context) error) error {
+	call, cancel := h.WithTimeout(ctx, timeout)
 	defer cancel()
 	return f(call)
 }

@@ -29,8 +29,8 @@ type Host interface {
 	// Await yields until done returns true, and evaluates done again whenever another activity has run. It returns
 	// false if timeout passes or ctx is done first. timeout may be NoTimeout.
 	Await(ctx context.Context, timeout time.Duration, done func() bool) bool
-	// Within is like context.WithTimeout on the host's clock. timeout may be NoTimeout.
-	Within(ctx context.Context, timeout time.Duration) (call context.Context, cancel context.CancelFunc)
+	// WithTimeout is like context.WithTimeout on the host's clock. timeout may be NoTimeout.
+	WithTimeout(ctx context.Context, timeout time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 
 // NoTimeout disables a timeout.
@@ -112,7 +112,7 @@ func (g *goroutineHost) Await(ctx context.Context, timeout time.Duration, done f
 	return false
 }
 
-func (g *goroutineHost) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func (g *goroutineHost) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == NoTimeout {
 		return context.WithCancel(ctx)
 	}

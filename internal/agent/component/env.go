@@ -28,7 +28,7 @@ type Env struct {
 	Host     sched.Host
 	Log      *slog.Logger
 	Disk     Disk // the state directory
-	LoopDisk Disk // the state directory, for writes from the HA loop; see statedir.Dir.ForLoop
+	LoopDisk Disk // the state directory, for writes from the HA loop; see statedir.Dir.LoopDisk
 	DataDisk Disk // the data directory
 	Inbox    *Inbox
 	Problems *Problems

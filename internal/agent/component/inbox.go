@@ -92,7 +92,7 @@ func (in *Inbox) SubmitRequest(f func() error) error {
 
 // RunInLoopExternal is like RunInLoop for callers that do not run under the host. It fails immediately before Open.
 func (in *Inbox) RunInLoopExternal(f func() error) error {
-	ctx, cancel := in.host.Within(context.Background(), requestTimeout)
+	ctx, cancel := in.host.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	_, err := sched.Do(in.host, func() (any, error) {
 		if !in.opened {

@@ -21,16 +21,16 @@ type Problems struct {
 
 type activeProblem struct {
 	problem.Problem
-	source   Source
+	source   ProblemSource
 	raisedAt time.Duration
 }
 
-// Source identifies a component that reports all of its problems at once; see Problems.ReplaceForSource.
-type Source int
+// ProblemSource identifies a component that reports all of its problems at once; see Problems.ReplaceForSource.
+type ProblemSource int
 
 // Sources of problems.
 const (
-	sourceNone Source = iota
+	sourceNone ProblemSource = iota
 	SourceCallbacks
 	SourceCommits
 	SourceComparison
@@ -54,8 +54,8 @@ func (p *Problems) Set(code problem.Code, cause, remedy string) {
 	p.raise(sourceNone, problem.Problem{Code: code, Cause: cause, Remedy: remedy})
 }
 
-// SetFromExplanation is like Set for an explanation that ends with its remedy.
-func (p *Problems) SetFromExplanation(code problem.Code, explanation string) {
+// SetFromCauseAndRemedy is like Set for an explanation that ends with its remedy.
+func (p *Problems) SetFromCauseAndRemedy(code problem.Code, explanation string) {
 	cause, remedy := SplitRemedy(explanation)
 	p.Set(code, cause, remedy)
 }
@@ -82,7 +82,7 @@ func (p *Problems) Clear(codes ...problem.Code) {
 }
 
 // ReplaceForSource makes found the only problems of a source. It ignores entries without a cause.
-func (p *Problems) ReplaceForSource(source Source, found []problem.Problem) {
+func (p *Problems) ReplaceForSource(source ProblemSource, found []problem.Problem) {
 	p.clearIf(func(a activeProblem) bool {
 		return a.source == source && !slices.ContainsFunc(found, func(f problem.Problem) bool {
 			return f.Cause != "" && compareProblems(a, f) == 0
@@ -95,7 +95,7 @@ func (p *Problems) ReplaceForSource(source Source, found []problem.Problem) {
 	}
 }
 
-func (p *Problems) raise(source Source, next problem.Problem) {
+func (p *Problems) raise(source ProblemSource, next problem.Problem) {
 	next.Cause = OneLine(next.Cause)
 	i, exists := slices.BinarySearchFunc(p.active, next, compareProblems)
 	if !exists {

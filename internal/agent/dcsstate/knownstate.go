@@ -30,12 +30,12 @@ var trackedKeys = []string{
 	cluster.KeyUpgrade,
 }
 
-// Tracker keeps a copy of the newest lease record and permanent keys that this member has read, and saves it in the
-// background. The copy is used to detect and repair a DCS that was restored from a backup.
+// KnownStateTracker keeps a copy of the newest lease record and permanent keys that this member has read, and saves it
+// in the background. The copy is used to detect and repair a DCS that was restored from a backup.
 //
-// Tracker does not save every renewal. It saves when the content changes, and once more at the next write of the lease
-// record. The saved record then has a higher epoch or counter than any backup that lacks the change.
-type Tracker struct {
+// KnownStateTracker does not save every renewal. It saves when the content changes, and once more at the next write of
+// the lease record. The saved record then has a higher epoch or counter than any backup that lacks the change.
+type KnownStateTracker struct {
 	self component.Identity
 	host sched.Host
 	log  *slog.Logger
@@ -55,9 +55,9 @@ type Tracker struct {
 	saving         bool
 }
 
-// newTracker returns a tracker that knows nothing until Load or Observe is called.
-func newTracker(env component.Env) *Tracker {
-	return &Tracker{
+// newKnownStateTracker returns a tracker that knows nothing until Load or Observe is called.
+func newKnownStateTracker(env component.Env) *KnownStateTracker {
+	return &KnownStateTracker{
 		self: env.Self,
 		host: env.Host,
 		log:  env.Log,
@@ -66,7 +66,7 @@ func newTracker(env component.Env) *Tracker {
 }
 
 // Load reads the state that an earlier process saved. Without a usable file the member starts with no state.
-func (t *Tracker) Load() {
+func (t *KnownStateTracker) Load() {
 	b, err := t.disk.Load(knownstate.File)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -87,9 +87,9 @@ func (t *Tracker) Load() {
 
 // Observe records what the DCS holds. c is the decoded snap, and record is its lease record, or zero if there is none.
 // confirmed reports whether that record is known to be current. The caller has made sure that snap needs no repair.
-func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Record, confirmed bool) {
+func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Record, confirmed bool) {
 	if record.Void {
-		t.Forget()
+		t.ForgetSavedKeys()
 		return
 	}
 	if !c.Initialize.Valid() && record.Epoch == 0 {
@@ -123,10 +123,10 @@ func (t *Tracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, record lease.Re
 	}
 }
 
-// Forget discards the saved copy of the DCS keys, because the cluster is being created again. It keeps the last epoch
-// and the IDs of the cluster's earlier incarnations. The new cluster's lease record then counts as newer than the other
-// members' copies, so they do not write theirs back.
-func (t *Tracker) Forget() {
+// ForgetSavedKeys discards the saved copy of the DCS keys, because the cluster is being created again. It keeps the
+// last epoch and the IDs of the cluster's earlier incarnations. The new cluster's lease record then counts as newer
+// than the other members' copies, so they do not write theirs back.
+func (t *KnownStateTracker) ForgetSavedKeys() {
 	t.dirty = t.dirty || t.SystemID != ""
 	t.State = knownstate.State{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
 }
@@ -134,25 +134,25 @@ func (t *Tracker) Forget() {
 // SetHasClusterData sets whether the local data directory still belongs to the cluster whose DCS keys were saved. Only
 // then does this member write those keys back into an empty DCS. Tools that restore or upgrade a cluster replace the
 // data and delete the keys on purpose.
-func (t *Tracker) SetHasClusterData(has bool) { t.hasClusterData = has }
+func (t *KnownStateTracker) SetHasClusterData(has bool) { t.hasClusterData = has }
 
 // LeaseMetadata returns the metadata of the saved lease record.
-func (t *Tracker) LeaseMetadata() cluster.LeaseMetadata {
+func (t *KnownStateTracker) LeaseMetadata() cluster.LeaseMetadata {
 	metadata, _ := cluster.ParseLeaseMetadata(t.Lease.Metadata)
 	return metadata
 }
 
-// lineageChanged reports whether record differs from the saved lease record in its epoch or in its metadata, which
-// lists the cluster's promotions.
-func (t *Tracker) lineageChanged(record lease.Record) bool {
+// epochOrMetadataChanged reports whether record differs from the saved lease record in its epoch or in its metadata,
+// which lists the cluster's promotions.
+func (t *KnownStateTracker) epochOrMetadataChanged(record lease.Record) bool {
 	return record.Epoch != 0 && (record.Epoch != t.Lease.Epoch || !bytes.Equal(record.Metadata, t.Lease.Metadata))
 }
 
 // WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline ID between the saved
 // lease record and record. That requires a rewind, which happens only if the cluster has followed a remote cluster or
 // has had another leader in between.
-func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
-	if t.SystemID == "" || !t.lineageChanged(record) {
+func (t *KnownStateTracker) WALMayBeReplaced(record lease.Record) bool {
+	if t.SystemID == "" || !t.epochOrMetadataChanged(record) {
 		return false
 	}
 	before := t.LeaseMetadata()
@@ -168,7 +168,7 @@ func (t *Tracker) WALMayBeReplaced(record lease.Record) bool {
 
 // observeKeys copies trackedKeys and reports whether a change has to be saved. The status key changes with every
 // commit, so it is saved only along with the others.
-func (t *Tracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bool) {
+func (t *KnownStateTracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bool) {
 	if t.Keys == nil {
 		t.Keys = make(map[string]string)
 	}
@@ -181,7 +181,7 @@ func (t *Tracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bo
 			if !c.Config.Present || c.Config.Err != nil {
 				continue // The last configuration stays in effect.
 			}
-			t.warnIfAsynchronous(c.Config.Dynamic)
+			t.warnIfSyncModeDisabled(c.Config.Dynamic)
 		}
 		if len(item.Value) == 0 {
 			delete(t.Keys, key)
@@ -193,9 +193,9 @@ func (t *Tracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (changed bo
 	return changed
 }
 
-// warnIfAsynchronous logs that a new configuration ends synchronous replication. This also covers a restore that the
+// warnIfSyncModeDisabled logs that a new configuration ends synchronous replication. This also covers a restore that the
 // lease record does not reveal, such as one under a Patroni leader.
-func (t *Tracker) warnIfAsynchronous(next dynconfig.Dynamic) {
+func (t *KnownStateTracker) warnIfSyncModeDisabled(next dynconfig.Dynamic) {
 	previous := dynconfig.Parse(jsonObject(t.Keys[cluster.KeyConfig])).SynchronousMode
 	if previous != "" && next.SynchronousMode == "" && !next.StandbyCluster {
 		t.log.Warn("synchronous_mode was turned off in the DCS: a failover can now lose commits", "was", previous)
@@ -205,7 +205,7 @@ func (t *Tracker) warnIfAsynchronous(next dynconfig.Dynamic) {
 // observeMembers updates Members and reports whether the list changed. An absent member is dropped only while the
 // cluster has a leader, because it may otherwise be the one that knows the newest state. removed is the member that an
 // operator is removing, or "". It is not retained.
-func (t *Tracker) observeMembers(members []cluster.Member, removed string, hasLeader bool) (changed bool) {
+func (t *KnownStateTracker) observeMembers(members []cluster.Member, removed string, hasLeader bool) (changed bool) {
 	now := t.host.Now()
 	if t.memberLastSeenAt == nil {
 		t.memberLastSeenAt = make(map[string]time.Duration)
@@ -234,7 +234,7 @@ func (t *Tracker) observeMembers(members []cluster.Member, removed string, hasLe
 
 // StoppedAsLastLeader reports whether the last known lease record is this member's release after a clean shutdown, with
 // no successor named.
-func (t *Tracker) StoppedAsLastLeader() bool {
+func (t *KnownStateTracker) StoppedAsLastLeader() bool {
 	release := t.LeaseMetadata()
 	wasLastHolder := t.Lease.Holder == t.self.Name && !t.Lease.IsRestored()
 	stoppedCleanly := release.End.LSN != 0 && !release.Crashed
@@ -242,13 +242,13 @@ func (t *Tracker) StoppedAsLastLeader() bool {
 }
 
 // MatchesSystemID reports whether the saved state is that of the cluster with the given system identifier.
-func (t *Tracker) MatchesSystemID(systemID string) bool {
+func (t *KnownStateTracker) MatchesSystemID(systemID string) bool {
 	return systemID != "" && systemID == t.SystemID
 }
 
-// Save writes a changed state in the background, because a stalled disk must not delay a renewal (invariant I21).
-// After an error, the next call tries again.
-func (t *Tracker) Save(ctx context.Context) {
+// SaveInBackground writes a changed state in the background, because a stalled disk must not delay a renewal (invariant
+// I21). After an error, the next call tries again.
+func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 	if !t.dirty || t.saving {
 		return
 	}
@@ -272,7 +272,7 @@ func (t *Tracker) Save(ctx context.Context) {
 }
 
 // AwaitSave waits up to component.ExitSaveTimeout for a save in progress.
-func (t *Tracker) AwaitSave(ctx context.Context) {
+func (t *KnownStateTracker) AwaitSave(ctx context.Context) {
 	t.host.Await(ctx, component.ExitSaveTimeout, func() bool { return !t.saving })
 }
 

@@ -20,7 +20,7 @@ func TestWALMayBeReplaced(t *testing.T) {
 	}
 	first := cluster.Promotion{Timeline: 3, LSN: 0x100, ID: "4-b/s1"}
 	known := record(4, cluster.LeaseMetadata{Promotion: first})
-	tracker := Tracker{State: knownstate.State{SystemID: "1", Lease: known}}
+	tracker := KnownStateTracker{State: knownstate.State{SystemID: "1", Lease: known}}
 
 	sameTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 0x200, ID: "5-b/s1"}}
 	require.True(t, tracker.WALMayBeReplaced(record(5, sameTimeline)))

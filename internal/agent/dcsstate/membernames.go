@@ -11,8 +11,9 @@ import (
 // The agent and the DCS use member names. PostgreSQL uses postgres.ApplicationName of them, which differs for a name
 // that PostgreSQL would change. This file translates between the two.
 
-// MemberName returns the member that streams under an application_name, or that name if no member is known to.
-func (s *Store) MemberName(application string) string {
+// MemberNameForApplication returns the member that streams under an application_name, or that name if no member is
+// known to.
+func (s *Store) MemberNameForApplication(application string) string {
 	if !strings.Contains(application, "~") {
 		return application
 	}
@@ -32,7 +33,7 @@ func (s *Store) MemberName(application string) string {
 func (s *Store) WithMemberNames(status postgres.Status) postgres.Status {
 	status.Walsenders = slices.Clone(status.Walsenders)
 	for i, w := range status.Walsenders {
-		status.Walsenders[i].ApplicationName = s.MemberName(w.ApplicationName)
+		status.Walsenders[i].ApplicationName = s.MemberNameForApplication(w.ApplicationName)
 	}
 	return status
 }

@@ -41,7 +41,7 @@ func keyValue(snap dcs.Snapshot, key string) string {
 
 // needsRepair reports whether snap is older than this member's saved copy of the DCS keys, so that the copy must be
 // written back.
-func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
+func (t *KnownStateTracker) needsRepair(snap dcs.Snapshot) bool {
 	if hasRecord := t.Lease.Epoch != 0 && !t.Lease.Void; !hasRecord || t.isFromAnotherScope() {
 		return false
 	}
@@ -58,7 +58,7 @@ func (t *Tracker) needsRepair(snap dcs.Snapshot) bool {
 }
 
 // repairTxn returns the transaction that writes the saved keys back, provided that the DCS still holds snap.
-func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
+func (t *KnownStateTracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 	record := t.Lease
 	record.RestoredAt = record.Stamp()
 	txn, err := replaceRecordTxn(snap, record)
@@ -76,7 +76,7 @@ func (t *Tracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 // missingKeyOps returns the writes of the keys that snap lacks. An operator's request, such as a switchover, is never
 // written back, because it may have been carried out or withdrawn since. The initialize key is left to the next leader,
 // because tools delete it to announce an upgrade.
-func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
+func (t *KnownStateTracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 	for _, key := range trackedKeys {
 		isMissing := t.Keys[key] != "" && keyValue(snap, key) == ""
 		if isMissing && !t.isWithdrawableRequest(key) {
@@ -88,13 +88,13 @@ func (t *Tracker) missingKeyOps(snap dcs.Snapshot) (ops []dcs.Op) {
 
 // isWithdrawableRequest reports whether the saved value of key is a request that an operator can withdraw: a failover,
 // or an upgrade that is not committed yet.
-func (t *Tracker) isWithdrawableRequest(key string) bool {
+func (t *KnownStateTracker) isWithdrawableRequest(key string) bool {
 	return key == cluster.KeyFailover || key == cluster.KeyUpgrade && cluster.FromSnapshot(t.Snapshot()).Upgrade.Cancelable()
 }
 
 // outdatedKeyOps returns the writes that bring the keys of a restored DCS up to date with the saved copy. stored is the
 // outdated lease record in snap.
-func (t *Tracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []dcs.Op) {
+func (t *KnownStateTracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Record) (ops []dcs.Op) {
 	const cause = "the DCS was restored from a backup"
 	c := cluster.FromSnapshot(snap)
 	for _, key := range trackedKeys {

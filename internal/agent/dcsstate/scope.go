@@ -10,10 +10,12 @@ import (
 // docs/safety.md explains what happens to each saved file, and why.
 
 // isFromAnotherScope reports whether the known state was read under a scope other than this member's.
-func (t *Tracker) isFromAnotherScope() bool { return t.Scope != "" && t.Scope != t.self.Scope }
+func (t *KnownStateTracker) isFromAnotherScope() bool {
+	return t.Scope != "" && t.Scope != t.self.Scope
+}
 
 // FormerScope returns the other scope to which the known state belongs, or "".
-func (t *Tracker) FormerScope() string {
+func (t *KnownStateTracker) FormerScope() string {
 	if t.isFromAnotherScope() {
 		return t.Scope
 	}
@@ -27,7 +29,7 @@ func (t *Tracker) FormerScope() string {
 // The state is kept while this member could initialize the new scope from its own data and accept writes. The scope may
 // be mistyped, or the members may be moving one at a time, so the old cluster may have another leader or newer commits.
 // With the saved state, the member is as cautious as after the DCS has lost its keys.
-func (t *Tracker) DiscardFormerScope(c *cluster.Cluster, local dynconfig.Dynamic) {
+func (t *KnownStateTracker) DiscardFormerScope(c *cluster.Cluster, local dynconfig.Dynamic) {
 	if !t.isFromAnotherScope() {
 		return
 	}

@@ -44,7 +44,7 @@ type Store struct {
 	// While the key has this version, its content comes from a previous leader.
 	PreviousLeaderStatusVersion uint64
 	decode                      func(dcs.Snapshot) cluster.Cluster
-	Tracker                     *Tracker // the newest content that this member has read
+	Tracker                     *KnownStateTracker // the newest content that this member has read
 
 	// Roster holds the cluster's data members. It is current only while the DCS is uninitialized and this member has no
 	// saved state, and is empty if the cluster has no roster.
@@ -62,7 +62,7 @@ type Store struct {
 	// and no other key has changed since. FromCache reports whether the current cycle has used that cache or reused the
 	// last read.
 	cacheAllowed, FromCache bool
-	// ReadReused reports whether the current cycle has reused the last read; see ReuseLastRead.
+	// ReadReused reports whether the current cycle has reused the last read; see TryReuseLastRead.
 	ReadReused bool
 	// outdated reports whether a watch event or a failed write has followed the last read.
 	outdated bool
@@ -80,7 +80,7 @@ func New(env component.Env, client Client, roster RosterFunc, decode func(dcs.Sn
 		inbox:   env.Inbox,
 		Client:  client,
 		decode:  decode,
-		Tracker: newTracker(env),
+		Tracker: newKnownStateTracker(env),
 
 		readRoster: roster,
 		LastSites:  map[string]string{},
@@ -94,10 +94,10 @@ const fastRefusalThreshold = 100 * time.Millisecond
 // maxReuseAge is how long after it was sent a read may be reused. It limits the effect of a watch that has stalled.
 const maxReuseAge = 500 * time.Millisecond
 
-// ReuseLastRead reports whether the last read may take the place of Refresh in this cycle: it succeeded, it is recent,
-// and no change is known. If so, it sets FromCache, so that the cycle reads the DCS before any action other than a
-// renewal.
-func (s *Store) ReuseLastRead() bool {
+// TryReuseLastRead reports whether the last read may take the place of Refresh in this cycle: it succeeded, it is
+// recent, and no change is known. If so, it sets FromCache, so that the cycle reads the DCS before any action other
+// than a renewal.
+func (s *Store) TryReuseLastRead() bool {
 	recent := s.HasRead && s.ReadErr == nil && s.host.Now()-s.ReadSentAt < maxReuseAge
 	if !recent || s.outdated || s.JustAcquired {
 		return false
@@ -143,7 +143,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	}
 	sent = s.host.Now()
 	s.outdated = false
-	call, cancel := s.host.Within(ctx, timeout)
+	call, cancel := s.host.WithTimeout(ctx, timeout)
 	defer cancel()
 	snap, err := s.readAndRepair(call)
 	if err == nil {
@@ -229,8 +229,8 @@ func (s *Store) NotifyKeyChanged(record bool) {
 	})
 }
 
-// AllowCache sets whether the next cycle may use the watch cache.
-func (s *Store) AllowCache(allowed bool) { s.cacheAllowed = allowed }
+// AllowWatchCache sets whether the next cycle may use the watch cache.
+func (s *Store) AllowWatchCache(allowed bool) { s.cacheAllowed = allowed }
 
 // ExpectOwnRenewalEvent sets whether the next watch event is expected to be this node's own renewal.
 func (s *Store) ExpectOwnRenewalEvent(renewed bool) { s.renewedSinceWatchEvent = renewed }
@@ -238,12 +238,12 @@ func (s *Store) ExpectOwnRenewalEvent(renewed bool) { s.renewedSinceWatchEvent =
 // OnlyOwnRenewalSeen reports whether the watch event for this node's renewal is the only event since the last cycle.
 func (s *Store) OnlyOwnRenewalSeen() bool { return s.onlyOwnRenewalSeen }
 
-// MarkAcquired records that this node has acquired the lease and knows the resulting DCS content.
-func (s *Store) MarkAcquired() { s.JustAcquired = true }
+// MarkLeaseAcquired records that this node has acquired the lease and knows the resulting DCS content.
+func (s *Store) MarkLeaseAcquired() { s.JustAcquired = true }
 
-// ForceRead makes the next cycle refresh the DCS content, because there are events other than the watch event for this
-// node's own renewal.
-func (s *Store) ForceRead() { s.onlyOwnRenewalSeen = false }
+// ForceReadNextCycle makes the next cycle refresh the DCS content, because there are events other than the watch event
+// for this node's own renewal.
+func (s *Store) ForceReadNextCycle() { s.onlyOwnRenewalSeen = false }
 
 // ReadCluster reads and decodes the current content of the DCS. It does not change the result of the last read.
 func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
@@ -254,8 +254,8 @@ func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	return cluster.FromSnapshot(snap), nil
 }
 
-// InitializeTxn returns a transaction that changes the initialize key, provided that it is unchanged.
-func (s *Store) InitializeTxn(op dcs.Op) dcs.Txn {
+// InitializeKeyTxn returns a transaction that changes the initialize key, provided that it is unchanged.
+func (s *Store) InitializeKeyTxn(op dcs.Op) dcs.Txn {
 	return dcs.Txn{If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Version(s.Initialize.Version)}},
 		Then: []dcs.Op{op}}
 }
@@ -292,7 +292,7 @@ const UnknownSuccessor = "?"
 // NextLeaseHolder returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
 // UnknownSuccessor.
 func (s *Store) NextLeaseHolder(ctx context.Context) string {
-	call, cancel := s.host.Within(ctx, time.Second)
+	call, cancel := s.host.WithTimeout(ctx, time.Second)
 	defer cancel()
 	snap, err := s.Read(call)
 	if err != nil {

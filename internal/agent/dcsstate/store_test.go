@@ -34,7 +34,7 @@ func TestReuseLastRead(t *testing.T) {
 		"another key":        {after: func(s *Store, _ *manualHost) { s.NotifyKeyChanged(false) }},
 		"a write failed":     {after: func(s *Store, _ *manualHost) { s.MarkOutdated() }},
 		"a read failed":      {after: func(s *Store, _ *manualHost) { s.ReadErr = context.DeadlineExceeded }},
-		"acquired the lease": {after: func(s *Store, _ *manualHost) { s.MarkAcquired() }},
+		"acquired the lease": {after: func(s *Store, _ *manualHost) { s.MarkLeaseAcquired() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			host := &manualHost{now: time.Minute}
@@ -44,7 +44,7 @@ func TestReuseLastRead(t *testing.T) {
 			s.HasRead = true
 			tc.after(s, host)
 			env.Inbox.Drain()
-			require.Equal(t, tc.want, s.ReuseLastRead())
+			require.Equal(t, tc.want, s.TryReuseLastRead())
 			require.Equal(t, tc.want, s.FromCache, "an action must cause a new read")
 		})
 	}

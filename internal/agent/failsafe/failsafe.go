@@ -169,7 +169,7 @@ func (f *Mode) UpdateFromDCS() {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
 		f.forgetStampAheadOfRecord(r)
-		f.recordLeader()
+		f.recordLeaderForGrantAudit()
 	}
 	v.failsafeEnabled.Store(inEffect)
 	v.patroniLeaderTTL.Store(int64(f.config.TTL))
@@ -186,7 +186,7 @@ func (f *Mode) UpdateFromDCS() {
 		})
 		f.lease.SetDesiredList(lease.FailsafeList{Members: members, Unanimous: unanimous})
 		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
-		f.lease.SetMayRunPatroni(f.software.mayRunPatroni(f.self.Name, r.Members, f.store.Failsafe.Members))
+		f.lease.SetMayRunPatroni(f.software.possiblePatroniMembers(f.self.Name, r.Members, f.store.Failsafe.Members))
 	}
 }
 
@@ -206,7 +206,7 @@ func (f *Mode) forgetStampAheadOfRecord(record lease.Record) {
 	case f.recordBehind == lease.Stamp{}:
 		f.recordBehind = record.Stamp()
 	case f.recordBehind != record.Stamp():
-		f.Voter().forgetAfter(record.Stamp(), newest)
+		f.Voter().forgetStampsAfter(record.Stamp(), newest)
 		f.stampAhead = lease.Stamp{}
 	}
 }
@@ -226,7 +226,7 @@ func (f *Mode) UpdateVoter(restored bool) {
 	isListed := inKey || record.FailsafeList().Has(f.self.Name)
 	lacksOwnData := restored || f.server.Data == postgres.DataEmpty || f.server.Data == postgres.DataInterrupted
 	if isListed && lacksOwnData {
-		v.markPossibleReplacement()
+		v.markPossiblyReplacedMachine()
 	}
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
@@ -280,7 +280,7 @@ type recipient struct {
 }
 
 func (f *Mode) recipients(names []string) []recipient {
-	urls := f.lease.APIURLs()
+	urls := f.lease.MemberAPIURLs()
 	out := make([]recipient, 0, len(names))
 	for _, name := range names {
 		a := recipient{name: name, url: urls[name]}
@@ -323,7 +323,7 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 	limit := min(component.PeerTimeout, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.TTL())-sent, time.Millisecond))
 	for _, m := range members {
 		f.host.Go(func() {
-			call, cancel := f.host.Within(ctx, limit)
+			call, cancel := f.host.WithTimeout(ctx, limit)
 			defer cancel()
 			granted, accepted, reached := f.requestGrant(call, m, leader, r.Request)
 			f.inbox.Post(func() {
@@ -373,7 +373,7 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 		return
 	}
 	f.hadQuorum = true
-	f.saveRoundState(r)
+	f.cacheRoundState(r)
 	f.counters["failsafe_rounds_total"]++
 	if f.lease.HasNoDeadline() {
 		return
@@ -387,8 +387,8 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	f.onDeadlineExtended(f.host.Date().Add(deadline - f.host.Now()))
 }
 
-// saveRoundState saves the state of a round for View.
-func (f *Mode) saveRoundState(r *lease.GrantRound) {
+// cacheRoundState saves the state of a round for View.
+func (f *Mode) cacheRoundState(r *lease.GrantRound) {
 	f.grantedBy = r.GrantedMembers()
 	f.notGrantedBy = r.NotGrantedMembers()
 	f.grantsNeeded = len(f.grantedBy) + r.Shortfall()
@@ -399,7 +399,7 @@ func (f *Mode) endRound(r *lease.GrantRound) {
 		return
 	}
 	f.roundActive = false
-	f.saveRoundState(r)
+	f.cacheRoundState(r)
 	if !r.HasQuorum() {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
@@ -456,7 +456,7 @@ func (f *Mode) requestVote(ctx context.Context, m recipient, q lease.VoteRequest
 	if m.runsPatroni {
 		return lease.VoterResponse{Why: "it is a Patroni member"}
 	}
-	call, cancel := f.host.Within(ctx, component.PeerTimeout)
+	call, cancel := f.host.WithTimeout(ctx, component.PeerTimeout)
 	defer cancel()
 	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.newRequest(m.name), q)
 	if err != nil {

@@ -35,10 +35,10 @@ func (s *memberSoftware) observe(members []cluster.Member, renewedAt time.Durati
 	}
 }
 
-// mayRunPatroni returns the other members that are known to run Patroni, and those in the failsafe list or in the
-// failsafe key that are not known to run pgregent. Patroni takes its candidates from the key, which differs from the
-// list if a Patroni member was the last leader.
-func (s *memberSoftware) mayRunPatroni(self string, list []string, key map[string]string) []string {
+// possiblePatroniMembers returns the other members that are known to run Patroni, and those in the failsafe list or in
+// the failsafe key that are not known to run pgregent. Patroni takes its candidates from the key, which differs from
+// the list if a Patroni member was the last leader.
+func (s *memberSoftware) possiblePatroniMembers(self string, list []string, key map[string]string) []string {
 	var names []string
 	add := func(name string) {
 		if name != self && !s.runsPgregent[name] && !slices.Contains(names, name) {

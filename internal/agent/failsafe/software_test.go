@@ -17,12 +17,12 @@ func TestMayRunPatroni(t *testing.T) {
 	var s memberSoftware
 
 	s.observe([]cluster.Member{b, c}, time.Second)
-	require.Empty(t, s.mayRunPatroni("a", list, nil))
-	require.Equal(t, []string{"q"}, s.mayRunPatroni("a", list, map[string]string{"b": "", "q": ""}))
+	require.Empty(t, s.possiblePatroniMembers("a", list, nil))
+	require.Equal(t, []string{"q"}, s.possiblePatroniMembers("a", list, map[string]string{"b": "", "q": ""}))
 
 	s.observe([]cluster.Member{b, p}, time.Second)
-	require.Equal(t, []string{"p"}, s.mayRunPatroni("a", list, nil), "the key of c expired after the last renewal")
+	require.Equal(t, []string{"p"}, s.possiblePatroniMembers("a", list, nil), "the key of c expired after the last renewal")
 
 	s.observe([]cluster.Member{b}, 2*time.Second)
-	require.Equal(t, []string{"c"}, s.mayRunPatroni("a", list, nil), "c had no key at the last renewal")
+	require.Equal(t, []string{"c"}, s.possiblePatroniMembers("a", list, nil), "c had no key at the last renewal")
 }

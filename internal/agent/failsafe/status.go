@@ -18,7 +18,7 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 		Grants: f.lease.GrantsNeeded(), Required: f.lease.MayRunPatroni(),
 		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
-		VotesWithoutState: v.VoterStateLost && f.Voter().votesWithoutState(),
+		VotesWithoutState: v.VoterStateLost && f.Voter().mayVoteWithoutState(),
 	}
 	if len(record.Members) > 0 {
 		voter := f.Voter().Snapshot().State()

@@ -26,8 +26,8 @@ type grantAudit struct {
 	strangerSince time.Duration
 }
 
-// recordLeader must be called after each DCS read, so that no leader is missed.
-func (f *Mode) recordLeader() {
+// recordLeaderForGrantAudit must be called after each DCS read, so that no leader is missed.
+func (f *Mode) recordLeaderForGrantAudit() {
 	a := &f.audit
 	now := f.host.Now()
 	// A replaced leader may request grants for one ttl, and the last of them lasts for another.

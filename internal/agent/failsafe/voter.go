@@ -172,7 +172,7 @@ var errMayBeReplacement = errors.New("this member has neither failsafe voter sta
 // the same name, so that name would count for both the leader and the candidate (rule R14).
 func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	return v.respond(func(now time.Duration) lease.VoterResponse {
-		if !v.voter.HasJoined() && !v.votesWithoutState() {
+		if !v.voter.HasJoined() && !v.mayVoteWithoutState() {
 			return lease.VoterResponse{Why: errMayBeReplacement.Error()}
 		}
 		if q.TTL <= 0 || !v.voter.HasJoined() { // A lost consent to a Patroni leader lasts for the configured ttl.
@@ -182,12 +182,12 @@ func (v *Voter) HandleVoteRequest(q lease.VoteRequest) lease.VoterResponse {
 	})
 }
 
-// votesWithoutState reports whether this member may vote although it has no record of its earlier grants.
-func (v *Voter) votesWithoutState() bool { return v.hasOwnData.Load() && !v.mayBeReplacement.Load() }
+// mayVoteWithoutState reports whether this member may vote although it has no record of its earlier grants.
+func (v *Voter) mayVoteWithoutState() bool { return v.hasOwnData.Load() && !v.mayBeReplacement.Load() }
 
-// markPossibleReplacement records that this member may be a new machine under an old name. It then does not vote until it
-// has been added to the failsafe list again, even after it has been cloned.
-func (v *Voter) markPossibleReplacement() {
+// markPossiblyReplacedMachine records that this member may be a new machine under an old name. It then does not vote
+// until it has been added to the failsafe list again, even after it has been cloned.
+func (v *Voter) markPossiblyReplacedMachine() {
 	if !v.Snapshot().HasJoined() && !v.mayBeReplacement.Swap(true) {
 		v.saveInBackground()
 	}
@@ -249,8 +249,8 @@ func (v *Voter) MustNotStream(stamp lease.Stamp) bool {
 	return inDataDir || v.Snapshot().MustNotStream(stamp)
 }
 
-// forgetAfter calls lease.Voter.ForgetAfter, unless the voter's newest stamp has changed meanwhile.
-func (v *Voter) forgetAfter(current, newest lease.Stamp) {
+// forgetStampsAfter calls lease.Voter.ForgetAfter, unless the voter's newest stamp has changed meanwhile.
+func (v *Voter) forgetStampsAfter(current, newest lease.Stamp) {
 	v.mu.Lock()
 	if v.voter.NewestStamp() == newest {
 		v.voter.ForgetAfter(current)

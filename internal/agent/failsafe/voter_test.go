@@ -187,7 +187,7 @@ func TestClonedReplacementDoesNotVote(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	q := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}, TTL: lease.Seconds(8 * time.Second)}
 	v := openTestVoter(dir, "boot", clock)
-	v.markPossibleReplacement()
+	v.markPossiblyReplacedMachine()
 	for range 2 {
 		v.hasOwnData.Store(true)
 		clock.Advance(time.Minute)

@@ -66,7 +66,7 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) 
 // left, before the agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is
 // not nil, it uses that client instead and leaves it connected.
 func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client fence.Client) (busy bool) {
-	call, cancel := g.host.Within(ctx, CallTimeout)
+	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if client == nil {
 		var err error
@@ -122,7 +122,7 @@ func (g *Guard) killAll() {
 
 // RequestExit asks an idle guard to exit. If that fails, the guard exits by itself after a while.
 func (g *Guard) RequestExit(ctx context.Context) {
-	if err := sched.WithTimeout(ctx, g.host, time.Second, g.Shutdown); err != nil {
+	if err := sched.RunWithTimeout(ctx, g.host, time.Second, g.Shutdown); err != nil {
 		g.log.Debug("failed to stop idle guard; it will exit by itself", "error", err)
 	}
 }
@@ -154,10 +154,10 @@ func (g *Guard) ProcessView() policy.Process {
 	}
 }
 
-// Refresh fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died with it,
-// and reports whether the guard is a new one.
-func (g *Guard) Refresh(ctx context.Context, onEvent func(fence.Event)) (other bool) {
-	call, cancel := g.host.Within(ctx, CallTimeout)
+// RefreshState fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died
+// with it, and reports whether the guard is a new one.
+func (g *Guard) RefreshState(ctx context.Context, onEvent func(fence.Event)) (other bool) {
+	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if g.Err != nil {
 		if next, err := g.machine.OpenGuard(call); err == nil {
@@ -197,7 +197,9 @@ func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status
 	if !ok {
 		return false
 	}
-	if err := sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
+	if err := sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error {
+		return g.Adopt(ctx, pid)
+	}); err != nil {
 		g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
 		return false
 	}
@@ -210,11 +212,11 @@ const CallTimeout = 500 * time.Millisecond
 
 // SetDeadline sets the deadline of the open epoch, with a timeout.
 func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
-	return sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
+	return sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
-// SilenceRemedy is the remedy for a guard that does not respond.
-func (g *Guard) SilenceRemedy() string {
+// UnresponsiveRemedy is the remedy for a guard that does not respond.
+func (g *Guard) UnresponsiveRemedy() string {
 	return fmt.Sprintf("run `kill -CONT %d` on this member; if that does not help, read guard.log in the state "+
 		"directory and kill the guard, which restarts PostgreSQL", g.PID)
 }

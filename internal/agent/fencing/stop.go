@@ -18,11 +18,11 @@ const (
 // StopWithTimeout stops the server in the given mode, with a timeout.
 func (g *Guard) StopWithTimeout(ctx context.Context, timeout time.Duration, mode fence.Mode) error {
 	g.writeTracker.RecordStopRequest(g.host.Now())
-	return sched.WithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
+	return sched.RunWithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
-// StopServer performs a fast shutdown and escalates if it times out.
-func (g *Guard) StopServer(ctx context.Context) error {
+// StopFastThenEscalate performs a fast shutdown and escalates if it times out.
+func (g *Guard) StopFastThenEscalate(ctx context.Context) error {
 	err := g.StopWithTimeout(ctx, FastShutdownTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
 		err = g.StopImmediate(ctx)
@@ -36,7 +36,7 @@ func (g *Guard) StopImmediate(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if timeoutErr := sched.WithTimeout(ctx, g.host, immediateShutdownTimeout, func(ctx context.Context) error {
+	if timeoutErr := sched.RunWithTimeout(ctx, g.host, immediateShutdownTimeout, func(ctx context.Context) error {
 		_, err := g.Client.State(ctx)
 		return err
 	}); timeoutErr != nil {

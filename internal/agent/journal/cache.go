@@ -74,8 +74,8 @@ func (m *Cache) put(member string, r memberEvents) {
 	m.byMember[member], m.ChangedSinceReport = r, true
 }
 
-// SetReport stores the report for the currently cached events.
-func (m *Cache) SetReport(a forecast.History) { m.LastReport, m.ChangedSinceReport = a, false }
+// SetIncidentReport stores the report for the currently cached events.
+func (m *Cache) SetIncidentReport(a forecast.History) { m.LastReport, m.ChangedSinceReport = a, false }
 
 // Clone returns a copy that may be read without the host's lock.
 func (m *Cache) Clone() Cache { return Cache{byMember: maps.Clone(m.byMember)} }

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// conditions tracks the circumstances that explain why no failover took place.
-type conditions struct {
+// failoverObstacles tracks the circumstances that explain why no failover took place.
+type failoverObstacles struct {
 	pausedSince    time.Time // start of the current pause
 	dcsDownSince   time.Time // start of the current DCS outage
 	dcsFailedAt    time.Time // the last failed read of that outage
@@ -24,7 +24,7 @@ const (
 )
 
 // recordFailoverObstacles records the start and end of a pause, DCS outages, and absences of members.
-func (r *recorder) recordFailoverObstacles(m Cycle) {
+func (r *recorder) recordFailoverObstacles(m CycleSnapshot) {
 	now := m.wallTime.Round(time.Millisecond)
 	switch on := m.Dynamic.Pause; {
 	case on && r.pausedSince.IsZero():
@@ -44,7 +44,7 @@ func (r *recorder) recordFailoverObstacles(m Cycle) {
 }
 
 // recordDCSOutage tracks failed reads of the DCS, and records an outage when it ends.
-func (r *recorder) recordDCSOutage(m Cycle, now time.Time) {
+func (r *recorder) recordDCSOutage(m CycleSnapshot, now time.Time) {
 	// A gap that timeouts of DCS calls cannot explain means that the agent was stalled. It did not try to reach the DCS
 	// in that time, so the outage is known to have lasted only until the last failed read.
 	maxCycleGap := m.Dynamic.LoopWait + 3*m.Dynamic.RetryTimeout

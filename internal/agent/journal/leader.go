@@ -23,8 +23,8 @@ type observedLeader struct {
 	dcsOutageStart, dcsOutageEnd time.Time
 }
 
-// trackLeader updates the time of the leader's last sign of life.
-func (r *recorder) trackLeader(m Cycle) {
+// trackLeaderLiveness updates the time of the leader's last sign of life.
+func (r *recorder) trackLeaderLiveness(m CycleSnapshot) {
 	name := m.Cluster.Leader.Name
 	if name == "" || name == r.memberName {
 		return
@@ -80,7 +80,7 @@ func (r *recorder) trackLeader(m Cycle) {
 const evidenceReplicatedCommit = "a commit that was replicated"
 
 // previousLeader returns what is known about the previous leader.
-func (r *recorder) previousLeader(m Cycle) events.PreviousLeader {
+func (r *recorder) previousLeader(m CycleSnapshot) events.PreviousLeader {
 	l := events.PreviousLeader{Member: r.lastLeader.name, Epoch: r.lastLeader.epoch, Timeline: r.lastLeader.timeline, LastSeen: r.lastLeader.lastSeenAt,
 		By: r.lastLeader.livenessEvidence}
 	if l.Member == "" {

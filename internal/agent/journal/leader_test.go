@@ -18,7 +18,7 @@ func TestReleaseKeepsLastSignOfLife(t *testing.T) {
 		m.Cluster.Leader.Name = "a"
 		m.Cluster.Members = []cluster.Member{{Name: "a", Pgregent: "0.1", Role: cluster.RolePrimary, State: cluster.StateRunning}}
 		m.LeaseRecord = lease.Record{Holder: "a", State: state, Epoch: 7, Counter: uint64(i)}
-		r.trackLeader(m)
+		r.trackLeaderLiveness(m)
 	}
 	require.EqualValues(t, 7, r.lastLeader.epoch)
 	require.WithinDuration(t, time.Unix(101, 0), r.lastLeader.lastSeenAt, 0)

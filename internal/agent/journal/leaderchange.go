@@ -15,7 +15,7 @@ type takeover struct {
 
 // classifyTakeover classifies an acquisition from what the DCS shows of the previous leader. Only that member's own log
 // says why it stopped.
-func classifyTakeover(m Cycle, last events.PreviousLeader) takeover {
+func classifyTakeover(m CycleSnapshot, last events.PreviousLeader) takeover {
 	request := m.Cluster.Failover
 	requested := request.Requested() && request.ScheduledAt.Before(m.wallTime)
 	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.

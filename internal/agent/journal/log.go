@@ -81,7 +81,7 @@ func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
 }
 
 // RecordCycle records the events of an HA cycle.
-func (d *Log) RecordCycle(ctx context.Context, m Cycle) {
+func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
 	now := d.host.Now()
 	date := d.host.Date().Add(m.Now - now)
 	if !d.startRecorded {
@@ -124,8 +124,9 @@ func (d *Log) logSaveError(err error) {
 	d.lastWriteFailed = err != nil
 }
 
-// LastContact returns the last sign of life of another member that is the leader, or the zero time if there was none.
-func (d *Log) LastContact(leader string) time.Time {
+// LastLeaderContact returns the last sign of life of another member that is the leader, or the zero time if there was
+// none.
+func (d *Log) LastLeaderContact(leader string) time.Time {
 	if leader == "" || leader != d.lastLeader.name || leader == d.memberName {
 		return time.Time{}
 	}
@@ -152,7 +153,9 @@ func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) 
 	d.saving = true
 	defer func() { d.saving = false }()
 	date, known := d.host.Date(), d.recorderState
-	d.logSaveError(sched.WithTimeout(ctx, d.host, timeout, func(ctx context.Context) error { return d.save(ctx, date, known, cleanExit) }))
+	d.logSaveError(sched.RunWithTimeout(ctx, d.host, timeout, func(ctx context.Context) error {
+		return d.save(ctx, date, known, cleanExit)
+	}))
 }
 
 // Close records that the agent is exiting and flushes the log. When detaching it waits less, because the lease is not

@@ -18,7 +18,7 @@ import (
 type recorder struct {
 	memberName string
 	recorderState
-	conditions
+	failoverObstacles
 	cycleEvents []events.Event
 
 	lastLeader         observedLeader    // the last leader seen
@@ -50,8 +50,8 @@ type recorderState struct {
 	LastHistoryEntryAt time.Time `json:"last_history_entry_at,omitzero"`
 }
 
-// Cycle is what the recorder receives from one HA cycle.
-type Cycle struct {
+// CycleSnapshot is what the recorder receives from one HA cycle.
+type CycleSnapshot struct {
 	policy.View
 	policy.Config
 	Decision             policy.Decision
@@ -74,19 +74,19 @@ type Cycle struct {
 	previousHeartbeatAt time.Time // last heartbeat of the previous run
 }
 
-func (m Cycle) wallTimeOf(at time.Duration) time.Time {
+func (m CycleSnapshot) wallTimeOf(at time.Duration) time.Time {
 	return m.wallTime.Add(at - m.Now).Round(time.Millisecond)
 }
 
 // wasFenceDue reports whether the guard had to fence the open epoch by the given time. The view can show an open epoch
 // after a fence, because a cycle reads the guard's state before it waits for the DCS.
-func (m Cycle) wasFenceDue(at time.Duration) bool {
+func (m CycleSnapshot) wasFenceDue(at time.Duration) bool {
 	deadline := m.Now + m.Lease.Remaining
 	return !m.Dynamic.Pause && at >= deadline-m.Self.FenceHeadStart
 }
 
 // eventsForCycle returns the events of one HA cycle.
-func (r *recorder) eventsForCycle(m Cycle) []events.Event {
+func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	r.cycleEvents = nil
 	r.recordFailoverObstacles(m)
 	r.pendingTransitions = append(r.pendingTransitions, m.writeTransitions...)
@@ -115,7 +115,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
 		r.WritableWALEnd = m.Server.Branch.End
 	}
-	r.trackLeader(m)
+	r.trackLeaderLiveness(m)
 	if isSteadyState(m.Decision.Reason) {
 		// Any planned stop has not happened, because the member is in a steady state.
 		r.decisionCount, r.stopCause = 0, nil
@@ -124,7 +124,7 @@ func (r *recorder) eventsForCycle(m Cycle) []events.Event {
 		r.rememberActionDetails(m, a)
 	}
 	if !m.Dynamic.StandbyCluster && !m.Lease.Open {
-		r.recordOtherLeader(m)
+		r.recordObservedLeaderChange(m)
 	}
 	r.recordDecision(m)
 	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
@@ -160,7 +160,7 @@ func roundedPhases(op *api.Operation) []events.Phase {
 }
 
 // recordWritesStarted records that this node has started to accept writes.
-func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
+func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	if !m.Lease.Open { // A primary without the lease is fenced immediately.
 		return
 	}
@@ -201,7 +201,7 @@ func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
 
 // recordCommitsResumed records the end of a new primary's wait for its first synchronous standbys. During that wait,
 // commitsWaitedAt is when it was last observed.
-func (r *recorder) recordCommitsResumed(m Cycle) {
+func (r *recorder) recordCommitsResumed(m CycleSnapshot) {
 	observedAt := m.wallTimeOf(m.ObservedAt)
 	switch {
 	case r.commitsWaitedAt.IsZero() || r.WritableEpoch == 0 || m.Server.Role != policy.RolePrimary:
@@ -215,7 +215,7 @@ func (r *recorder) recordCommitsResumed(m Cycle) {
 }
 
 // recordWritesStopped records that this node has stopped accepting writes, and why.
-func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
+func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	if r.WritableEpoch == 0 {
 		return
 	}
@@ -239,7 +239,7 @@ func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
 }
 
 // rememberActionDetails remembers the details of an action that later events need.
-func (r *recorder) rememberActionDetails(m Cycle, a policy.Action) {
+func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 	order := &events.Event{Reason: string(m.Decision.Reason), Detail: m.Decision.Detail}
 	switch a := a.(type) {
 	case policy.Acquire:
@@ -284,7 +284,7 @@ func (r *recorder) rememberActionDetails(m Cycle, a policy.Action) {
 
 // leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not yet published the ID of its
 // promotion in the lease metadata.
-func leaderAwaitsPromotion(m Cycle) bool {
+func leaderAwaitsPromotion(m CycleSnapshot) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
 	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, leader.Name)
 	primary := leader.Role == cluster.RolePrimary
@@ -292,8 +292,8 @@ func leaderAwaitsPromotion(m Cycle) bool {
 		!m.Cluster.Config.StandbyCluster
 }
 
-// recordOtherLeader records that this node follows another leader, or that the cluster has no leader.
-func (r *recorder) recordOtherLeader(m Cycle) {
+// recordObservedLeaderChange records that this node follows another leader, or that the cluster has no leader.
+func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 	switch m.Decision.Reason {
 	case policy.ReasonFollower:
 		e := events.Event{Kind: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
@@ -334,7 +334,7 @@ func (r *recorder) recordOtherLeader(m Cycle) {
 
 // detectReplacedData detects that another tool, such as Patroni, has replaced the data since this node was the leader.
 // It returns nil if there is no sign of that.
-func (r *recorder) detectReplacedData(m Cycle) *events.Divergence {
+func (r *recorder) detectReplacedData(m CycleSnapshot) *events.Divergence {
 	if r.WritableWALEnd.LSN == 0 || m.Server.Branch.History.Contains(r.WritableWALEnd) || r.WritableWALEnd.Timeline == m.Server.Branch.End.Timeline {
 		return nil
 	}
@@ -342,7 +342,7 @@ func (r *recorder) detectReplacedData(m Cycle) *events.Divergence {
 }
 
 // recordPromotions records the new entries of the history key.
-func (r *recorder) recordPromotions(m Cycle) {
+func (r *recorder) recordPromotions(m CycleSnapshot) {
 	key := m.Cluster.History
 	if key.Version == r.historyKeyVersion || key.Err != nil {
 		return
@@ -365,7 +365,7 @@ const maxLearnedPromotions = 100
 
 // promotedAt returns when the leader in e was promoted according to the history key, or the zero time if it has no
 // entry.
-func promotedAt(m Cycle, e events.Event) time.Time {
+func promotedAt(m CycleSnapshot, e events.Event) time.Time {
 	lines := m.Cluster.History.Lines
 	if len(lines) == 0 {
 		return time.Time{}
@@ -379,7 +379,7 @@ func promotedAt(m Cycle, e events.Event) time.Time {
 }
 
 // recordDecision records the first maxRecordedDecisions decisions between two steady states.
-func (r *recorder) recordDecision(m Cycle) {
+func (r *recorder) recordDecision(m CycleSnapshot) {
 	d := m.Decision
 	switch {
 	case isSteadyState(d.Reason), d.Reason == r.lastReason, d.Reason == policy.ReasonBusy, r.decisionCount == maxRecordedDecisions:
@@ -393,7 +393,7 @@ func (r *recorder) recordDecision(m Cycle) {
 
 // timelineStartedBy returns the timeline that began with an entry of the history key. The entry does not name it, and a
 // promotion can skip numbers.
-func timelineStartedBy(m Cycle, ended cluster.HistoryEntry) wal.Timeline {
+func timelineStartedBy(m CycleSnapshot, ended cluster.HistoryEntry) wal.Timeline {
 	for _, p := range ancestry.Lineage(m.Lease.Metadata) {
 		if p.LSN == ended.LSN && p.Timeline > ended.Timeline {
 			return p.Timeline

@@ -11,8 +11,8 @@ import (
 )
 
 // cycleAt returns an HA cycle at the given second, with the default timing.
-func cycleAt(second int64) Cycle {
-	m := Cycle{wallTime: time.Unix(second, 0)}
+func cycleAt(second int64) CycleSnapshot {
+	m := CycleSnapshot{wallTime: time.Unix(second, 0)}
 	m.Now = time.Duration(second) * time.Second
 	m.Dynamic.LoopWait = 2 * time.Second
 	m.Dynamic.RetryTimeout = 3 * time.Second

@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// Tracer splits the time between two steady states into phases, from the reasons of decisions and the steps of tasks.
-// It affects no decision.
-type Tracer struct {
+// OperationTracer splits the time between two steady states into phases, from the reasons of decisions and the steps of
+// tasks. It affects no decision.
+type OperationTracer struct {
 	monotonicNow func() time.Duration
 	wallNow      func() time.Time
 
@@ -33,8 +33,10 @@ type Tracer struct {
 	Histograms map[string]api.Histogram
 }
 
-// NewTracer returns a Tracer that uses the host's clocks.
-func NewTracer(host sched.Host) *Tracer { return &Tracer{monotonicNow: host.Now, wallNow: host.Date} }
+// NewOperationTracer returns an OperationTracer that uses the host's clocks.
+func NewOperationTracer(host sched.Host) *OperationTracer {
+	return &OperationTracer{monotonicNow: host.Now, wallNow: host.Date}
+}
 
 const (
 	maxOperations = 50
@@ -54,7 +56,7 @@ func isSteadyState(r policy.Reason) bool {
 
 // RecordDecision records a decision made while no task is running. It returns the operation that the decision ends, or
 // nil.
-func (t *Tracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *api.Operation {
+func (t *OperationTracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *api.Operation {
 	if !isSteadyState(r) {
 		t.StartPhase(string(r))
 		if released {
@@ -82,7 +84,7 @@ func (t *Tracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *a
 }
 
 // StartPhase ends the current phase and starts the named one, unless it is the same.
-func (t *Tracer) StartPhase(name string) {
+func (t *OperationTracer) StartPhase(name string) {
 	now := t.monotonicNow()
 	if !t.inOperation {
 		t.inOperation, t.operationStartedAt, t.operationWallStart, t.seenPhases = true, now, t.wallNow(), map[string]bool{}
@@ -95,7 +97,7 @@ func (t *Tracer) StartPhase(name string) {
 	t.currentPhase, t.phaseStartedAt = name, now
 }
 
-func (t *Tracer) endPhase() {
+func (t *OperationTracer) endPhase() {
 	switch {
 	case t.currentPhase == "":
 	case len(t.phases) < maxPhases:
@@ -107,7 +109,7 @@ func (t *Tracer) endPhase() {
 }
 
 // operationKind classifies an operation that ends with r; see api.Operation.
-func (t *Tracer) operationKind(r policy.Reason) string {
+func (t *OperationTracer) operationKind(r policy.Reason) string {
 	isLeaderReason := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
 			r == policy.ReasonFailsafe
@@ -145,7 +147,7 @@ func histogramBuckets() []float64 {
 	return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60}
 }
 
-func (t *Tracer) observeDuration(name string, took time.Duration) {
+func (t *OperationTracer) observeDuration(name string, took time.Duration) {
 	h, ok := t.Histograms[name]
 	if !ok {
 		h = api.Histogram{Bounds: histogramBuckets(), Counts: make([]uint64, len(histogramBuckets())+1)}

@@ -22,7 +22,7 @@ type traceStep struct {
 func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 	t.Helper()
 	var now time.Duration
-	tr := &Tracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
+	tr := &OperationTracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
 	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, api.StepCheckpoint: true,
 		api.StepStop: true, api.StepRelease: true, api.StepObserve: true}
 	for _, l := range lines {
@@ -74,7 +74,7 @@ func TestTrace(t *testing.T) {
 
 // The list of operations is bounded, but the histograms count all of them.
 func TestTraceKept(t *testing.T) {
-	tr := &Tracer{monotonicNow: func() time.Duration { return 0 }, wallNow: time.Now}
+	tr := &OperationTracer{monotonicNow: func() time.Duration { return 0 }, wallNow: time.Now}
 	for range 3 * maxOperations {
 		tr.RecordDecision(policy.ReasonFollower, false, 0)
 		tr.RecordDecision(policy.ReasonRepointing, false, 0)

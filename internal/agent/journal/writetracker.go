@@ -61,13 +61,13 @@ func (s *WriteTracker) RecordObservation(begun time.Duration, seen postgres.Stat
 	}
 }
 
-// BeginWatch records that the server is not polled, because the exit of its processes is reported immediately. The last
-// observation stays valid until EndWatch. If EndWatch is called later than until, the agent was stalled, and the watch
-// does not prove that the server kept running.
-func (s *WriteTracker) BeginWatch(until time.Duration) { s.watchedUntil = until + watchLatency }
+// BeginExitWatch records that the server is not polled, because the exit of its processes is reported immediately. The
+// last observation stays valid until EndExitWatch. If EndExitWatch is called later than until, the agent was stalled,
+// and the watch does not prove that the server kept running.
+func (s *WriteTracker) BeginExitWatch(until time.Duration) { s.watchedUntil = until + watchLatency }
 
-// EndWatch records that polling resumes. It does nothing without a preceding BeginWatch.
-func (s *WriteTracker) EndWatch(now time.Duration) {
+// EndExitWatch records that polling resumes. It does nothing without a preceding BeginExitWatch.
+func (s *WriteTracker) EndExitWatch(now time.Duration) {
 	if now <= s.watchedUntil && s.stopRequestedAt == 0 {
 		s.confirmedAt = max(s.confirmedAt, now-watchLatency)
 	}
@@ -76,7 +76,7 @@ func (s *WriteTracker) EndWatch(now time.Duration) {
 
 // RecordStopRequest records a stop request. If the server does stop, writes ended at this time.
 func (s *WriteTracker) RecordStopRequest(now time.Duration) {
-	s.EndWatch(now)
+	s.EndExitWatch(now)
 	if s.stopRequestedAt == 0 {
 		s.stopRequestedAt = now
 	}
@@ -84,7 +84,7 @@ func (s *WriteTracker) RecordStopRequest(now time.Duration) {
 
 // RecordWritesStopped records that the server has exited or is a replica.
 func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
-	s.EndWatch(now)
+	s.EndExitWatch(now)
 	c := writeTransition{latestAt: now}
 	if s.stopRequestedAt != 0 {
 		// The shutdown takes time, but writes ended with the request.

@@ -9,10 +9,10 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// confirmation tracks whether this process knows that the lease record in the DCS is the newest. After a restore of the
-// DCS, the record may be older than that of a leader that is still running, so an unconfirmed record is not acquired at
-// once (rule R17).
-type confirmation struct {
+// recordConfirmation tracks whether this process knows that the lease record in the DCS is the newest. After a restore
+// of the DCS, the record may be older than that of a leader that is still running, so an unconfirmed record is not
+// acquired at once (rule R17).
+type recordConfirmation struct {
 	hasRead       bool
 	observed      bool          // this process has seen a member write the lease record
 	agreed        bool          // every member has confirmed this version of the lease record
@@ -22,13 +22,13 @@ type confirmation struct {
 	recordVersion dcs.Version   // version of the lease record in the last read
 }
 
-// ConfirmRecordCurrent processes the lease record that was just read. It reports whether this process has seen a member
-// write the record, which proves that it is not left over from a restore of the DCS.
+// ConfirmRecordByObservedWrite processes the lease record that was just read. It reports whether this process has seen
+// a member write the record, which proves that it is not left over from a restore of the DCS.
 //
 // A process that has not read the DCS for a ttl may have missed a change of leader and a restore, so the record counts
 // as unconfirmed again. The exception is the end of an ordinary DCS outage: no other member has written the record, and
 // failsafe mode is off.
-func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
+func (l *Holder) ConfirmRecordByObservedWrite(snap dcs.Snapshot) bool {
 	c := &l.confirmation
 	now := l.host.Now()
 	item, _ := snap.Item(lease.KeyLease)
@@ -40,11 +40,11 @@ func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	isEmpty := !valid && !l.store.Initialize.Valid()
 	switch {
 	case l.HoldsLease() && !wasLost, l.store.HasPatroniLeader(): // A Patroni leader never writes the lease record.
-		*c = confirmation{observed: true}
+		*c = recordConfirmation{observed: true}
 	case !c.hasRead, interrupted, changed && wasLost, c.observed && isEmpty:
-		*c = confirmation{doubtSince: now}
+		*c = recordConfirmation{doubtSince: now}
 	case changed:
-		*c = confirmation{observed: true}
+		*c = recordConfirmation{observed: true}
 	}
 	c.hasRead = true
 	c.lastReadAt = now
@@ -52,11 +52,11 @@ func (l *Holder) ConfirmRecordCurrent(snap dcs.Snapshot) bool {
 	return c.observed
 }
 
-// Confirm determines from the members' responses in v whether the lease record in the DCS is the newest, and passes the
-// result to the lease (rule R17). It returns the zero Doubt if the record is confirmed. v.Lease and v.Failsafe are
-// outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data, and has
-// thereby chosen it over that of the other members.
-func (l *Holder) Confirm(v *policy.View, dataReplaced bool) policy.Doubt {
+// ConfirmRecordWithPeers determines from the members' responses in v whether the lease record in the DCS is the newest,
+// and passes the result to the lease (rule R17). It returns the zero Doubt if the record is confirmed. v.Lease and
+// v.Failsafe are outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data,
+// and has thereby chosen it over that of the other members.
+func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) policy.Doubt {
 	c, known := &l.confirmation, l.store.Tracker
 	record, _, _, _ := l.Record()
 	isEmpty := !v.Lease.Present && !v.Cluster.Initialize.Valid()

@@ -13,20 +13,20 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// dcsWrites tracks whether the DCS accepts this member's writes. It is used for status only, never for decisions.
+// dcsWriteHealth tracks whether the DCS accepts this member's writes. It is used for status only, never for decisions.
 //
 // The three kinds of requests are tracked separately because one can succeed while another keeps failing: a full etcd
 // still renews sessions, and permissions can differ by key.
-type dcsWrites struct {
-	sessionFailures writeFailure // opening or renewing the session
-	leaseFailures   writeFailure // transactions that write the lease
-	otherFailures   writeFailure // all other transactions
+type dcsWriteHealth struct {
+	sessionFailures writeFailureStreak // opening or renewing the session
+	leaseFailures   writeFailureStreak // transactions that write the lease
+	otherFailures   writeFailureStreak // all other transactions
 
 	lastCommitAt time.Duration // when a transaction last succeeded; 0: never
 }
 
-// writeFailure is a series of consecutive failures.
-type writeFailure struct {
+// writeFailureStreak is a series of consecutive failures.
+type writeFailureStreak struct {
 	count         int
 	firstFailedAt time.Duration
 	cause         string // empty until the series is worth reporting
@@ -34,10 +34,10 @@ type writeFailure struct {
 }
 
 // record adds the result of a request to the series.
-func (f *writeFailure) record(err error, now time.Duration) {
+func (f *writeFailureStreak) record(err error, now time.Duration) {
 	switch {
 	case err == nil:
-		*f = writeFailure{}
+		*f = writeFailureStreak{}
 		return
 	case errors.Is(err, dcs.ErrConflict), errors.Is(err, dcs.ErrSessionLost), errors.Is(err, context.Canceled):
 		return
@@ -59,10 +59,10 @@ func (f *writeFailure) record(err error, now time.Duration) {
 }
 
 // recordCommit records the result of a transaction.
-func (w *dcsWrites) recordCommit(txn dcs.Txn, err error, now time.Duration) {
+func (w *dcsWriteHealth) recordCommit(txn dcs.Txn, err error, now time.Duration) {
 	if err == nil {
 		w.lastCommitAt = now
-		w.otherFailures = writeFailure{}
+		w.otherFailures = writeFailureStreak{}
 	}
 	if slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == lease.KeyLease }) {
 		w.leaseFailures.record(err, now)
@@ -72,8 +72,8 @@ func (w *dcsWrites) recordCommit(txn dcs.Txn, err error, now time.Duration) {
 }
 
 // oldestFailure returns the oldest series that is worth reporting; its cause is empty if there is none.
-func (w *dcsWrites) oldestFailure() (oldest writeFailure) {
-	for _, f := range [...]writeFailure{w.sessionFailures, w.leaseFailures, w.otherFailures} {
+func (w *dcsWriteHealth) oldestFailure() (oldest writeFailureStreak) {
+	for _, f := range [...]writeFailureStreak{w.sessionFailures, w.leaseFailures, w.otherFailures} {
 		if f.cause != "" && (oldest.cause == "" || f.firstFailedAt < oldest.firstFailedAt) {
 			oldest = f
 		}
@@ -87,9 +87,9 @@ func (l *Holder) ReportDCSWriteFailures() {
 	_, isLeader := l.LatestEpoch()
 	switch {
 	case l.store.ReadErr != nil: // reads fail too, which is reported as an outage
-		l.dcsWrites = dcsWrites{lastCommitAt: l.dcsWrites.lastCommitAt}
+		l.dcsWrites = dcsWriteHealth{lastCommitAt: l.dcsWrites.lastCommitAt}
 	case !isLeader && l.store.LeaseChangedAt > l.dcsWrites.leaseFailures.firstFailedAt: // another member has written the lease since
-		l.dcsWrites.leaseFailures = writeFailure{}
+		l.dcsWrites.leaseFailures = writeFailureStreak{}
 	}
 	text := ""
 	if f := l.dcsWrites.oldestFailure(); f.cause != "" {

@@ -43,14 +43,14 @@ type Holder struct {
 	parsedMetadata     cluster.LeaseMetadata
 	metadataErr        error
 	acquireBackoff     backoff
-	dcsWrites          dcsWrites
-	resumedAPIURLs     map[string]string // the members' API addresses as the previous agent knew them; see APIURLs
+	dcsWrites          dcsWriteHealth
+	resumedAPIURLs     map[string]string // the members' API addresses as the previous agent knew them; see MemberAPIURLs
 
-	confirmation           confirmation
+	confirmation           recordConfirmation
 	resumedWithoutDeadline bool // see ResumedPausedEpoch
 }
 
-// New returns a Holder without a session. Call Reset once the guard is connected.
+// New returns a Holder without a session. Call ResetFromGuard once the guard is connected.
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, guard *fencing.Guard) *Holder {
 	return &Holder{
 		self:     env.Self,
@@ -66,9 +66,9 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, guar
 // Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
 const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 
-// Reset rebuilds the lease state from the guard's epoch, deadline and nonce, a random ID of the guard process. The
-// lease belongs to that nonce, so a new guard is a new holder even under the same member name (rule R11).
-func (l *Holder) Reset() {
+// ResetFromGuard rebuilds the lease state from the guard's epoch, deadline and nonce, a random ID of the guard process.
+// The lease belongs to that nonce, so a new guard is a new holder even under the same member name (rule R11).
+func (l *Holder) ResetFromGuard() {
 	st := l.guard.State
 	l.Lease = lease.NewLease(lease.Identity{
 		Name: l.self.Name, Nonce: st.Nonce,
@@ -215,14 +215,14 @@ func (l *Holder) CommitWithResult(ctx context.Context, txn dcs.Txn) (dcs.Result,
 	if limit <= 0 {
 		return dcs.Result{}, errors.New("no time left for a DCS write before the lease deadline")
 	}
-	call, cancel := l.host.Within(ctx, limit)
+	call, cancel := l.host.WithTimeout(ctx, limit)
 	defer cancel()
 	began := l.host.Now()
 	res, err := l.store.Commit(call, txn)
 	l.lastCommitDuration = l.host.Now() - began
 	l.dcsWrites.recordCommit(txn, err, l.host.Now())
 	if err != nil {
-		l.store.AllowCache(false)
+		l.store.AllowWatchCache(false)
 		l.store.MarkOutdated()
 	}
 	if errors.Is(err, dcs.ErrSessionLost) {
@@ -245,7 +245,7 @@ func (l *Holder) CanShortenLease() bool {
 // lease record's and lowered after it (rule R1).
 func (l *Holder) RenewSession(ctx context.Context) (err error) {
 	defer func() { l.dcsWrites.sessionFailures.record(err, l.host.Now()) }()
-	call, cancel := l.host.Within(ctx, max(l.DCSCallTimeout(), time.Millisecond))
+	call, cancel := l.host.WithTimeout(ctx, max(l.DCSCallTimeout(), time.Millisecond))
 	defer cancel()
 	ttl := l.sessionTTL()
 	if r, _, ok, _ := l.Record(); ok && r.State == lease.StateHeld && r.Holder == l.self.Name {
@@ -282,9 +282,9 @@ func (l *Holder) sessionTTL() time.Duration {
 	_, _, isHolder, _ := l.Record()
 	// Other members may be waiting for the bootstrapping member's session to expire.
 	if l.agentExiting || !isHolder && !l.store.Initialize.Valid() {
-		return l.supportedTTL()
+		return l.ttlCappedByDCS()
 	}
-	return max(l.supportedTTL(), l.store.Limits().PreferredTTL)
+	return max(l.ttlCappedByDCS(), l.store.Limits().PreferredTTL)
 }
 
 // MarkExiting records that this node is no longer the leader and is about to exit.
@@ -317,8 +317,8 @@ func (l *Holder) sessionRenewInterval() time.Duration {
 	return interval * 9 / 10
 }
 
-// supportedTTL returns the configured ttl, capped at the longest session that the DCS supports.
-func (l *Holder) supportedTTL() time.Duration {
+// ttlCappedByDCS returns the configured ttl, capped at the longest session that the DCS supports.
+func (l *Holder) ttlCappedByDCS() time.Duration {
 	ttl, most, text := l.config.TTL, l.store.Limits().MaxTTL, ""
 	if most > 0 && ttl > most {
 		text = fmt.Sprintf("ttl is %v, but the DCS limits sessions to %v, which is used instead", ttl, most)
@@ -409,7 +409,7 @@ func (l *Holder) ClaimInitializeKey(ctx context.Context) error {
 	if err := l.RenewSession(ctx); err != nil {
 		return err
 	}
-	l.store.Tracker.Forget()
+	l.store.Tracker.ForgetSavedKeys()
 	return l.Commit(ctx, dcs.Txn{
 		If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Absent},
 			{Key: cluster.KeyLeader, Version: dcs.Absent}},

@@ -21,9 +21,9 @@ type guardMemo struct {
 // no grants until it has renewed the lease itself.
 var memoFormat = versioned.Format{Name: "the guard's memo", Version: 1}
 
-// APIURLs returns the addresses at which members are asked for grants and votes, by name. Until the DCS has been read, they
-// are those that the previous agent knew.
-func (l *Holder) APIURLs() map[string]string {
+// MemberAPIURLs returns the addresses at which members are asked for grants and votes, by name. Until the DCS has been
+// read, they are those that the previous agent knew.
+func (l *Holder) MemberAPIURLs() map[string]string {
 	if !l.store.HasRead {
 		return l.resumedAPIURLs
 	}
@@ -52,7 +52,7 @@ func (l *Holder) encodeMemo() string {
 		return ""
 	}
 	// If encoding fails, a restarted agent merely requests no grants, which is safe.
-	b, _ := memoFormat.Marshal(guardMemo{m, l.APIURLs()})
+	b, _ := memoFormat.Marshal(guardMemo{m, l.MemberAPIURLs()})
 	return string(b)
 }
 

@@ -2,6 +2,6 @@
 // position.
 //
 // [Tracker] reads the promotions that the WAL has passed through from its history, and keeps the state that must
-// outlive the data directory. [Rollback] detects that a member has lost WAL that it had flushed. [FormerRemote]
-// monitors the cluster that a promoted standby cluster used to follow.
+// outlive the data directory. [RollbackDetector] detects that a member has lost WAL that it had flushed.
+// [FormerRemoteMonitor] monitors the cluster that a promoted standby cluster used to follow.
 package lineage

@@ -15,10 +15,10 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// FormerRemote monitors the remote cluster that this one followed until it was promoted. A site that was partitioned or
-// has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the leader polls the
-// remote cluster and reports a problem.
-type FormerRemote struct {
+// FormerRemoteMonitor monitors the remote cluster that this one followed until it was promoted. A site that was
+// partitioned or has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the
+// leader polls the remote cluster and reports a problem.
+type FormerRemoteMonitor struct {
 	host     sched.Host
 	inbox    *component.Inbox
 	problems *component.Problems
@@ -33,10 +33,10 @@ type FormerRemote struct {
 	lastPollAt time.Duration // time of the last poll
 }
 
-// NewFormerRemote returns a FormerRemote that has not polled yet.
-func NewFormerRemote(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, lineage *Tracker) *FormerRemote {
-	return &FormerRemote{
+// NewFormerRemoteMonitor returns a FormerRemoteMonitor that has not polled yet.
+func NewFormerRemoteMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, lineage *Tracker) *FormerRemoteMonitor {
+	return &FormerRemoteMonitor{
 		host:     env.Host,
 		inbox:    env.Inbox,
 		problems: env.Problems,
@@ -57,7 +57,7 @@ const (
 )
 
 // Reconcile records the remote cluster while it is followed, and polls it afterwards.
-func (f *FormerRemote) Reconcile(ctx context.Context) {
+func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 	now, date := f.host.Now(), f.host.Date()
 	if f.config.StandbyCluster {
 		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
@@ -82,7 +82,7 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 	}
 	f.polling, f.lastPollAt = true, now
 	f.host.Go(func() {
-		call, cancel := f.host.Within(ctx, 2*component.ProbeTimeout)
+		call, cancel := f.host.WithTimeout(ctx, 2*component.ProbeTimeout)
 		defer cancel()
 		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
 			Port: to.Port, Remote: true})
@@ -92,7 +92,7 @@ func (f *FormerRemote) Reconcile(ctx context.Context) {
 
 // handlePollResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
 // come back.
-func (f *FormerRemote) handlePollResult(to remoteAddress, got postgres.TimelineInfo, err error) {
+func (f *FormerRemoteMonitor) handlePollResult(to remoteAddress, got postgres.TimelineInfo, err error) {
 	f.polling = false
 	cause, remedy := "", ""
 	switch {

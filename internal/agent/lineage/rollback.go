@@ -26,9 +26,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Rollback is what the agent knows about WAL that this member or its primary has lost. "Rolled-back data" in
+// RollbackDetector detects and remembers that this member or its primary has lost WAL. "Rolled-back data" in
 // docs/safety.md gives the safety argument.
-type Rollback struct {
+type RollbackDetector struct {
 	self     component.Identity
 	host     sched.Host
 	inbox    *component.Inbox
@@ -60,10 +60,11 @@ type commitWaitStart struct {
 	lsn             wal.LSN
 }
 
-// NewRollback returns a Rollback that knows of no lost WAL.
-func NewRollback(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, lineage *Tracker) *Rollback {
-	return &Rollback{
+// NewRollbackDetector returns a RollbackDetector that knows of no lost WAL.
+func NewRollbackDetector(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller,
+	lineage *Tracker) *RollbackDetector {
+	return &RollbackDetector{
 		self:     env.Self,
 		host:     env.Host,
 		inbox:    env.Inbox,
@@ -80,7 +81,7 @@ func NewRollback(env component.Env, store *dcsstate.Store, config *settings.Conf
 }
 
 // Observe updates what is known from the latest observation of PostgreSQL and the DCS.
-func (r *Rollback) Observe() {
+func (r *RollbackDetector) Observe() {
 	s := r.server.Status
 	epoch, open := r.lease.LatestEpoch()
 	if !open && !r.lease.NeedsRelease() {
@@ -110,7 +111,7 @@ func (r *Rollback) Observe() {
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
 		// This primary writes WAL at positions that it has used before. That is recorded here because the policy does not
 		// notice it during a pause or without the lease, and the node could later be elected with that WAL.
-		r.lineage.markOverwritten(at.Timeline)
+		r.lineage.markPrimaryOnRolledBackData(at.Timeline)
 	}
 	isRecordCurrent := known && r.store.ReadErr == nil
 	if s.Role == postgres.RoleReplica && isRecordCurrent && at.LSN >= recorded.LSN {
@@ -120,11 +121,11 @@ func (r *Rollback) Observe() {
 }
 
 // ForgetFlushedPosition is called when a major upgrade has replaced the WAL within an epoch.
-func (r *Rollback) ForgetFlushedPosition() { r.knownFlushedPosition = wal.Position{} }
+func (r *RollbackDetector) ForgetFlushedPosition() { r.knownFlushedPosition = wal.Position{} }
 
 // overwrittenWALEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
 // LSN if that is unknown. It returns the zero Position if the server wrote none.
-func (r *Rollback) overwrittenWALEnd() wal.Position {
+func (r *RollbackDetector) overwrittenWALEnd() wal.Position {
 	timeline, end := r.lineage.OverwrittenTimeline, r.lineage.LocalBranch().End
 	switch {
 	case timeline == 0:
@@ -136,7 +137,7 @@ func (r *Rollback) overwrittenWALEnd() wal.Position {
 }
 
 // View returns the policy's view of r.
-func (r *Rollback) View() policy.Rollback {
+func (r *RollbackDetector) View() policy.Rollback {
 	s := r.server.Status
 	standby := s.Responding && s.Role == postgres.RoleReplica
 	return policy.Rollback{
@@ -149,14 +150,14 @@ func (r *Rollback) View() policy.Rollback {
 }
 
 // RecordDecision remembers the findings of a decision and shows them in the member's problems.
-func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
+func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 	timeline := v.Server.Branch.End.Timeline
 	switch {
 	case d.Finding == policy.FindingRolledBack:
 		if v.Server.Role == policy.RolePrimary {
-			r.lineage.markOverwritten(timeline)
+			r.lineage.markPrimaryOnRolledBackData(timeline)
 		} else {
-			r.problems.SetFromExplanation(problem.WALRolledBack, policy.RollbackProblem(v))
+			r.problems.SetFromCauseAndRemedy(problem.WALRolledBack, policy.RollbackProblem(v))
 			r.problems.Clear(problem.AheadOfPrimary)
 		}
 	case d.Finding == policy.FindingAheadOfPrimary:
@@ -164,7 +165,7 @@ func (r *Rollback) RecordDecision(v policy.View, d policy.Decision) {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAheadOfPrimary(timeline)
-		r.problems.SetFromExplanation(problem.AheadOfPrimary, d.Detail)
+		r.problems.SetFromCauseAndRemedy(problem.AheadOfPrimary, d.Detail)
 		r.problems.Clear(problem.WALRolledBack)
 	case skippedWALCheck(d.Reason):
 	default:
@@ -188,8 +189,8 @@ func skippedWALCheck(reason policy.Reason) bool {
 	return false
 }
 
-// FlushedWAL returns the positions to publish with the next write of the lease, given the published ones.
-func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
+// FlushedWALToPublish returns the positions to publish with the next write of the lease, given the published ones.
+func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
 	s := r.server.Status
 	if metadata.StandbyLeader {
 		return cluster.FlushedWAL{}
@@ -226,7 +227,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 	// from before synchronous replication began, which a failover could otherwise lose without limit.
 	waits := r.trackCommitWait(s.Current)
 	isEstablished := f.CommitsWait && f.Primary == r.self.Name
-	f.CommitsWait = waits && (isEstablished || r.votersHaveReached(r.waitStart.lsn))
+	f.CommitsWait = waits && (isEstablished || r.syncStandbysWithinMaxLag(r.waitStart.lsn))
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
@@ -256,7 +257,7 @@ func (r *Rollback) FlushedWAL(metadata cluster.LeaseMetadata, announce cluster.P
 //
 // Only the WAL before that start can hold commits that did not wait. If the standbys had to catch up with the current
 // position instead, a bulk load that begins soon after a promotion would prevent a failover for as long as it runs.
-func (r *Rollback) trackCommitWait(end wal.LSN) bool {
+func (r *RollbackDetector) trackCommitWait(end wal.LSN) bool {
 	s := r.server.Status
 	waits := r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit)
 	switch {
@@ -268,8 +269,9 @@ func (r *Rollback) trackCommitWait(end wal.LSN) bool {
 	return waits
 }
 
-// votersHaveReached reports whether no standby in the key sync is more than maximum_lag_on_failover behind a position.
-func (r *Rollback) votersHaveReached(lsn wal.LSN) bool {
+// syncStandbysWithinMaxLag reports whether no standby in the key sync is more than maximum_lag_on_failover behind a
+// position.
+func (r *RollbackDetector) syncStandbysWithinMaxLag(lsn wal.LSN) bool {
 	s := r.server.Status
 	for _, name := range r.store.Sync.Standbys {
 		if !slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
@@ -281,10 +283,10 @@ func (r *Rollback) votersHaveReached(lsn wal.LSN) bool {
 	return true
 }
 
-// ReleaseMetadata adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the
+// MetadataForRelease adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the
 // release must not say where the WAL ends: members would conclude that reaching that position means having every
 // commit.
-func (r *Rollback) ReleaseMetadata(metadata cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
+func (r *RollbackDetector) MetadataForRelease(metadata cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
 	if metadata.StandbyLeader || r.config.StandbyCluster {
 		return metadata
 	}
@@ -317,7 +319,7 @@ var ErrStartDeclined = errors.New("PostgreSQL was not started on its old timelin
 
 // VerifyCleanShutdown verifies that the data directory still holds the clean shutdown that a restart has just made. If
 // not, it makes the full check.
-func (r *Rollback) VerifyCleanShutdown(ctx context.Context) error {
+func (r *RollbackDetector) VerifyCleanShutdown(ctx context.Context) error {
 	control := r.server.ObserveNow(ctx).Control
 	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.knownFlushedPosition) < 0 {
 		return r.VerifyNoWALLost(ctx)
@@ -328,8 +330,8 @@ func (r *Rollback) VerifyCleanShutdown(ctx context.Context) error {
 // VerifyNoWALLost verifies that the stopped primary still has all WAL that it is known to have flushed, and that no
 // standby has more. It runs immediately before the start, because the data directory can be replaced at any time while
 // PostgreSQL is stopped. It returns ErrStartDeclined if the primary must not continue its timeline.
-func (r *Rollback) VerifyNoWALLost(ctx context.Context) error {
-	standbys := r.standbyPositions(ctx)
+func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context) error {
+	standbys := r.queryStandbyPositions(ctx)
 	end, err := r.postgres.WALEnd(ctx)
 	var flushEnd wal.LSN
 	if err == nil {
@@ -352,7 +354,7 @@ func (r *Rollback) VerifyNoWALLost(ctx context.Context) error {
 }
 
 // compareWithStandbys is the verdict of VerifyNoWALLost. The last complete record ends at end, and the WAL at flushEnd.
-func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
+func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
 	own := r.lineage.LocalBranch()
 	metadata, _ := r.lease.Metadata()
 	recorded := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
@@ -394,10 +396,10 @@ type standbyPosition struct {
 	justReported bool            // its PostgreSQL has just reported the end of its WAL
 }
 
-// standbyPositions asks every member that may have received WAL from this node for its position. It takes at most
+// queryStandbyPositions asks every member that may have received WAL from this node for its position. It takes at most
 // component.PeerTimeout. It asks PostgreSQL, because the status of an agent is cached, and the agent, which knows the
 // position of a stopped server.
-func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
+func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyPosition {
 	metadata, _ := r.lease.Metadata()
 	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.server.Control.SystemID).Members))
 	for _, m := range r.store.Members {
@@ -423,7 +425,7 @@ func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
 		}
 		pending++
 		r.host.Go(func() {
-			call, cancel := r.host.Within(ctx, component.PeerTimeout)
+			call, cancel := r.host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			if info, err := r.postgres.Identify(call, source); err == nil && info.SystemID == systemID {
 				infos[i] = info

@@ -103,8 +103,8 @@ func (s *persistentState) save() error {
 	return nil
 }
 
-// forgetData resets the fields that describe the contents of the data directory.
-func (s *persistentState) forgetData() {
+// resetDataDirFields resets the fields that describe the contents of the data directory.
+func (s *persistentState) resetDataDirFields() {
 	s.BootstrapIncomplete = false
 	s.RestoredFromBackup = false
 	s.DataFromRemoteCluster = false
@@ -112,8 +112,8 @@ func (s *persistentState) forgetData() {
 	s.OverwrittenTimeline = 0
 }
 
-// SetSystemID resets the state if it belongs to another cluster, and reports whether it did.
-func (s *persistentState) SetSystemID(systemID string) bool {
+// ResetIfSystemIDChanged resets the state if it belongs to another cluster, and reports whether it did.
+func (s *persistentState) ResetIfSystemIDChanged(systemID string) bool {
 	if s.SystemID == systemID {
 		return false
 	}

@@ -26,7 +26,7 @@ type Tracker struct {
 	*persistentState              // the persistent part
 	walEnd           wal.Position // end of the WAL, measured on the stopped server; zero if unknown
 	walEndFromTail   bool         // only the last part of the WAL was read to find walEnd
-	onlyAnnounced    string       // see IsOnlyAnnounced
+	onlyAnnounced    string       // see IsPromotionOnlyAnnounced
 }
 
 // NewTracker returns a Tracker. Call Open before any other method.
@@ -86,7 +86,7 @@ func (p *Tracker) WALEndIsFromTail() bool { return p.walEndFromTail && p.walEnd.
 // RecordDataReplaced records that the data now comes from another member, or from a remote cluster.
 func (p *Tracker) RecordDataReplaced(fromRemote bool) error {
 	p.walEnd = wal.Position{}
-	p.forgetData()
+	p.resetDataDirFields()
 	p.DataFromRemoteCluster = fromRemote
 	return p.save()
 }
@@ -94,7 +94,7 @@ func (p *Tracker) RecordDataReplaced(fromRemote bool) error {
 // RecordClusterCreated records that this node has created a cluster whose users do not exist yet. A cluster that was
 // restored from a backup continues its timelines, so on may be greater than 1.
 func (p *Tracker) RecordClusterCreated(systemID string, on wal.Timeline) error {
-	p.SetSystemID(systemID)
+	p.ResetIfSystemIDChanged(systemID)
 	p.BootstrapIncomplete = true
 	p.InitialTimeline = on
 	return p.save()
@@ -123,9 +123,9 @@ func (p *Tracker) MarkRestartDue() error {
 	return nil
 }
 
-// IsOwnTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member has
-// written on it, whatever the sync key says: this node may not have updated the key as the leader.
-func (p *Tracker) IsOwnTimeline() bool {
+// CreatedCurrentTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member
+// has written on it, whatever the sync key says: this node may not have updated the key as the leader.
+func (p *Tracker) CreatedCurrentTimeline() bool {
 	b := p.LocalBranch()
 	return slices.ContainsFunc(b.Promotions, func(promotion cluster.Promotion) bool {
 		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.self.Name
@@ -140,8 +140,8 @@ func (p *Tracker) SetRejectClients(yes bool) {
 	}
 }
 
-// SetSuperseded durably records whether the cluster has left this data behind in a major upgrade.
-func (p *Tracker) SetSuperseded(yes bool) {
+// SetSupersededByUpgrade durably records whether the cluster has left this data behind in a major upgrade.
+func (p *Tracker) SetSupersededByUpgrade(yes bool) {
 	if p.Superseded != yes {
 		p.Superseded = yes
 		p.persist()
@@ -168,7 +168,7 @@ func (p *Tracker) ClearRestartDue() {
 func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
-		if p.SetSystemID(s.Control.SystemID) || p.endBootstrapIfPromoted() {
+		if p.ResetIfSystemIDChanged(s.Control.SystemID) || p.endBootstrapIfPromoted() {
 			p.persist()
 		}
 	}
@@ -207,7 +207,7 @@ func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	case prepared.Prepared && !p.RestoredFromBackup:
 		p.log.Warn("data directory was restored from a backup",
 			component.OmitEmptyAttrs("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
-		p.forgetData()
+		p.resetDataDirFields()
 		p.RestoredFromBackup = true
 	case finished && p.RestoredFromBackup:
 		p.RestoredFromBackup = false
@@ -217,10 +217,10 @@ func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	p.persist()
 }
 
-// RecoveredManually reports whether an operator has recovered a backup in the data directory, promoted it and shut it
+// WasRecoveredManually reports whether an operator has recovered a backup in the data directory, promoted it and shut it
 // down, all while the agent was not running. The evidence is a timeline that no agent created and that is later
 // than any in the last known lease metadata, which is given in its stored form.
-func (p *Tracker) RecoveredManually(lastMetadata string) bool {
+func (p *Tracker) WasRecoveredManually(lastMetadata string) bool {
 	c := p.server.Control
 	promotedByAgent := c.TimelineHistory.PromotionID(c.TimelineHistory.Tip) != ""
 	if c.State != postgres.ControlShutDown || promotedByAgent {
@@ -274,14 +274,14 @@ func (p *Tracker) historyAndEnd() (b ancestry.Branch) {
 	return b
 }
 
-// RecordAnnouncement records that this node is announcing a promotion in the lease record.
-func (p *Tracker) RecordAnnouncement(id string) { p.onlyAnnounced = id }
+// RecordPromotionAnnounced records that this node is announcing a promotion in the lease record.
+func (p *Tracker) RecordPromotionAnnounced(id string) { p.onlyAnnounced = id }
 
 // RecordPromotionStarted records that the announced promotion may happen from now on.
 func (p *Tracker) RecordPromotionStarted() { p.onlyAnnounced = "" }
 
-// IsOnlyAnnounced reports whether this process has announced a promotion and has not started it.
-func (p *Tracker) IsOnlyAnnounced(id string) bool { return id != "" && id == p.onlyAnnounced }
+// IsPromotionOnlyAnnounced reports whether this process has announced a promotion and has not started it.
+func (p *Tracker) IsPromotionOnlyAnnounced(id string) bool { return id != "" && id == p.onlyAnnounced }
 
 // markAheadOfPrimary records durably that the local WAL was ahead of the primary's on a timeline.
 func (p *Tracker) markAheadOfPrimary(timeline wal.Timeline) {
@@ -291,8 +291,8 @@ func (p *Tracker) markAheadOfPrimary(timeline wal.Timeline) {
 	}
 }
 
-// markOverwritten records durably that the local server ran as primary on rolled-back data.
-func (p *Tracker) markOverwritten(timeline wal.Timeline) {
+// markPrimaryOnRolledBackData records durably that the local server ran as primary on rolled-back data.
+func (p *Tracker) markPrimaryOnRolledBackData(timeline wal.Timeline) {
 	if p.OverwrittenTimeline != timeline {
 		p.OverwrittenTimeline = timeline
 		p.persist()
@@ -306,6 +306,6 @@ func (p *Tracker) clearRollbackMarks(timeline wal.Timeline) {
 		p.markAheadOfPrimary(0)
 	}
 	if timeline > p.OverwrittenTimeline {
-		p.markOverwritten(0)
+		p.markPrimaryOnRolledBackData(0)
 	}
 }

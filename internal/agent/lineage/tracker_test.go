@@ -43,14 +43,14 @@ func TestRecoveredManually(t *testing.T) {
 	stopped := func(state postgres.ControlState, tip wal.Timeline) *Tracker {
 		return trackerOf(t, postgres.Status{Control: postgres.Control{State: state, TimelineHistory: wal.History{Tip: tip}}})
 	}
-	require.True(t, stopped(postgres.ControlShutDown, 3).RecoveredManually(onTimeline2))
-	require.False(t, stopped(postgres.ControlShutDown, 2).RecoveredManually(onTimeline2), "a former leader")
-	require.False(t, stopped(postgres.ControlShutDown, 3).RecoveredManually(""), "the last timeline is unknown")
-	require.False(t, stopped(postgres.ControlShutDownInRecovery, 3).RecoveredManually(onTimeline2), "a later leader's replica")
+	require.True(t, stopped(postgres.ControlShutDown, 3).WasRecoveredManually(onTimeline2))
+	require.False(t, stopped(postgres.ControlShutDown, 2).WasRecoveredManually(onTimeline2), "a former leader")
+	require.False(t, stopped(postgres.ControlShutDown, 3).WasRecoveredManually(""), "the last timeline is unknown")
+	require.False(t, stopped(postgres.ControlShutDownInRecovery, 3).WasRecoveredManually(onTimeline2), "a later leader's replica")
 
 	promoted := stopped(postgres.ControlShutDown, 3)
 	promoted.server.Control.TimelineHistory.Switches = []wal.Switch{{Timeline: 2, LSN: 100, PromotionID: "own"}}
-	require.False(t, promoted.RecoveredManually(onTimeline2), "a promotion that is missing from the saved metadata")
+	require.False(t, promoted.WasRecoveredManually(onTimeline2), "a promotion that is missing from the saved metadata")
 }
 
 // A standby that stops before it has replayed a timeline switch still knows the promotion behind its WAL.

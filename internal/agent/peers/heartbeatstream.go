@@ -33,41 +33,42 @@ type heartbeatStream struct {
 	nextAttemptAt time.Duration
 }
 
-// reconcileStream opens a stream from the leader if there is none, and gives up one that has been silent for too long.
-func (r *Revocation) reconcileStream(ctx context.Context, leader cluster.Member) {
+// reconcileHeartbeatStream opens a stream from the leader if there is none, and gives up one that has been silent for
+// too long.
+func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader cluster.Member) {
 	now := r.host.Now()
 	if r.stream.cancel != nil && now-r.stream.changedAt > heartbeatTimeout {
-		r.closeStream()
+		r.closeHeartbeatStream()
 	}
 	watcher, ok := r.peers.Client.(HeartbeatWatcher)
 	if !ok || r.stream.cancel != nil || now < r.stream.nextAttemptAt {
 		return
 	}
-	open, cancel := r.host.Within(ctx, sched.NoTimeout)
+	open, cancel := r.host.WithTimeout(ctx, sched.NoTimeout)
 	r.stream = heartbeatStream{cancel: cancel, changedAt: now, nextAttemptAt: now + streamRetryInterval}
 	r.host.Go(func() {
 		err := watcher.WatchHeartbeats(open, leader.APIURL, heartbeatOverdueAfter, func(onTime bool, silentFor time.Duration) {
 			r.host.Do(func() {
 				if open.Err() == nil {
-					r.recordStreamChange(onTime, silentFor)
+					r.recordHeartbeatStreamState(onTime, silentFor)
 				}
 			})
 		})
 		if open.Err() == nil {
 			r.log.Debug("heartbeat stream from the leader ended", "leader", leader.Name, "cause", err)
-			r.closeStream()
+			r.closeHeartbeatStream()
 		}
 	})
 }
 
-func (r *Revocation) closeStream() {
+func (r *LeaseRevoker) closeHeartbeatStream() {
 	if cancel := r.stream.cancel; cancel != nil {
 		r.stream.cancel, r.stream.onTime = nil, false
 		cancel()
 	}
 }
 
-func (r *Revocation) recordStreamChange(onTime bool, silentFor time.Duration) {
+func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Duration) {
 	now := r.host.Now()
 	if r.stream.onTime { // Each heartbeat that was on time counts like a prompt response.
 		heartbeats := float64(now-r.stream.changedAt) / float64(heartbeatPollInterval)
@@ -81,8 +82,8 @@ func (r *Revocation) recordStreamChange(onTime bool, silentFor time.Duration) {
 	}
 }
 
-// awaitStreamInterruption waits for as long as the monitored leader's heartbeats are on time.
-func (r *Revocation) awaitStreamInterruption(ctx context.Context) {
+// awaitMissedHeartbeat waits for as long as the monitored leader's heartbeats are on time.
+func (r *LeaseRevoker) awaitMissedHeartbeat(ctx context.Context) {
 	r.host.Await(ctx, sched.NoTimeout, func() bool {
 		return !r.stream.onTime || !r.monitoring || r.monitoredLeader != r.store.Leader.Name
 	})

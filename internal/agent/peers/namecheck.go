@@ -18,9 +18,9 @@ import (
 // ErrNameTaken is returned if a running member already uses the node's name.
 var ErrNameTaken = errors.New("a member with this name is already running")
 
-// AwaitNameCheck returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits until the
-// DCS responds or ctx is done, and calls waiting after each failed read.
-func (p *Poller) AwaitNameCheck(ctx context.Context, waiting func(error)) error {
+// CheckNameWaitingForDCS returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits
+// until the DCS responds or ctx is done, and calls waiting after each failed read.
+func (p *Poller) CheckNameWaitingForDCS(ctx context.Context, waiting func(error)) error {
 	c, err := p.store.ReadCluster(ctx)
 	for err != nil {
 		if ctx.Err() == nil {
@@ -39,13 +39,13 @@ func (p *Poller) AwaitNameCheck(ctx context.Context, waiting func(error)) error 
 // running down.
 const nameCheckTimeout = time.Second
 
-// CheckName is like AwaitNameCheck, but an unreachable DCS does not prevent the start. It does nothing after
-// AwaitNameCheck.
+// CheckName is like CheckNameWaitingForDCS, but an unreachable DCS does not prevent the start. It does nothing after
+// CheckNameWaitingForDCS.
 func (p *Poller) CheckName(ctx context.Context) error {
 	if p.nameChecked {
 		return nil
 	}
-	call, cancel := p.host.Within(ctx, nameCheckTimeout)
+	call, cancel := p.host.WithTimeout(ctx, nameCheckTimeout)
 	defer cancel()
 	c, err := p.store.ReadCluster(call)
 	if err != nil {
@@ -71,7 +71,7 @@ func (p *Poller) checkNameConflict(ctx context.Context, c cluster.Cluster) error
 	if _, current, _ := strings.Cut(p.self.APIURL, "://"); current != "" && current == published {
 		m.APIURL = p.self.APIURL
 	}
-	call, cancel := p.host.Within(ctx, component.PeerTimeout)
+	call, cancel := p.host.WithTimeout(ctx, component.PeerTimeout)
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
 	if errors.Is(err, api.ErrNoStatus) { // A member that rejects the request is running too.

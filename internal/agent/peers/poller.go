@@ -35,7 +35,7 @@ type Poller struct {
 	lease    *leaseholder.Holder
 
 	Client
-	lastProbe     probeResult
+	lastProbe     timelineProbeResult
 	RemoteCluster cluster.RemoteStatus // status of the cluster that a standby cluster follows
 	responses     map[string]response
 	polling       bool
@@ -129,7 +129,7 @@ func (p *Poller) knownMembers() []cluster.Member {
 		return p.store.KnownMembers(p.config.FailsafeMode)
 	}
 	var remembered cluster.Cluster
-	remembered.Failsafe.Members = p.lease.APIURLs()
+	remembered.Failsafe.Members = p.lease.MemberAPIURLs()
 	return remembered.KnownMembers(true)
 }
 
@@ -184,7 +184,7 @@ func (p *Poller) Poll(ctx context.Context, members []cluster.Member) []api.PollR
 	got, left := make([]api.PollResult, len(members)), len(members)
 	for i, m := range members {
 		p.host.Go(func() {
-			call, cancel := p.host.Within(ctx, component.PeerTimeout)
+			call, cancel := p.host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			s, err := p.Status(call, m.APIURL)
 			if err == nil {
@@ -211,9 +211,9 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 	return nil
 }
 
-// CurrentStamp returns the epoch and counter of the lease record, or zero if there is no record. During a DCS outage,
-// it returns those of the holder's newest renewal that any member reports.
-func (p *Poller) CurrentStamp() lease.Stamp {
+// CurrentLeaseStamp returns the epoch and counter of the lease record, or zero if there is no record. During a DCS
+// outage, it returns those of the holder's newest renewal that any member reports.
+func (p *Poller) CurrentLeaseStamp() lease.Stamp {
 	record, _, _, _ := p.lease.Record()
 	stamp := record.Stamp()
 	if p.store.ReadErr == nil {
@@ -227,10 +227,10 @@ func (p *Poller) CurrentStamp() lease.Stamp {
 	return stamp
 }
 
-// hasDisconnected reports whether a response says that its member has disconnected from the holder of the current lease
-// record.
-func (p *Poller) hasDisconnected(a response) bool {
-	if g, current := a.status.Pgregent, p.CurrentStamp(); g != nil && current.Epoch != 0 {
+// hasDisconnectedFromLeader reports whether a response says that its member has disconnected from the holder of the
+// current lease record.
+func (p *Poller) hasDisconnectedFromLeader(a response) bool {
+	if g, current := a.status.Pgregent, p.CurrentLeaseStamp(); g != nil && current.Epoch != 0 {
 		return g.DisconnectedFrom == current
 	}
 	return false
@@ -275,7 +275,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			connected := one.Connected
 			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
-			one.Disconnected = one.Reachable && p.hasDisconnected(a)
+			one.Disconnected = one.Reachable && p.hasDisconnectedFromLeader(a)
 			one.Record = p.compareLeaseRecord(a)
 			one.MayHaveCopy = p.peerMayRememberLease(a)
 		}
@@ -302,10 +302,10 @@ type UpgradeStreamer interface {
 	OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error)
 }
 
-// AwaitPatroniCandidate waits up to timeout until a Patroni candidate has received all WAL. Patroni acquires the leader
-// key as soon as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member checks its
-// own position against the release.
-func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN, timeout time.Duration) error {
+// AwaitPatroniCandidateCatchUp waits up to timeout until a Patroni candidate has received all WAL. Patroni acquires the
+// leader key as soon as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member
+// checks its own position against the release.
+func (p *Poller) AwaitPatroniCandidateCatchUp(ctx context.Context, m cluster.Member, end wal.LSN, timeout time.Duration) error {
 	if m.APIURL == "" {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// probeResult is what a member reported about its WAL over the replication protocol.
-type probeResult struct {
+// timelineProbeResult is what a member reported about its WAL over the replication protocol.
+type timelineProbeResult struct {
 	member       string
 	sentAt       time.Duration
 	timeout      time.Duration // the timeout used
@@ -61,7 +61,7 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	asked := probeID{member, sent}
 	p.activeProbe = asked
 	p.host.Go(func() {
-		call, cancel := p.host.Within(ctx, limit)
+		call, cancel := p.host.WithTimeout(ctx, limit)
 		defer cancel()
 		got, err := p.postgres.Identify(call, from)
 		p.inbox.Post(func() {
@@ -69,43 +69,45 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 				return
 			}
 			p.activeProbe = probeID{}
-			p.lastProbe = probeResult{member: member, sentAt: sent, timeout: limit, timelineInfo: got, err: err, attempted: true}
+			p.lastProbe = timelineProbeResult{member: member, sentAt: sent, timeout: limit, timelineInfo: got, err: err,
+				attempted: true}
 			p.lastProbe.localAheadOfPrimary = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
 			p.reportMajorMismatch(err)
 			if member == cluster.RemotePrimary {
-				p.recordRemoteStatus(got, err)
+				p.recordRemoteClusterStatus(got, err)
 			}
 		})
 	})
 }
 
-// ProbeError returns the error of the last timeline probe if it was sent to member, and nil otherwise.
-func (p *Poller) ProbeError(member string) error {
+// TimelineProbeError returns the error of the last timeline probe if it was sent to member, and nil otherwise.
+func (p *Poller) TimelineProbeError(member string) error {
 	if p.lastProbe.member != member {
 		return nil
 	}
 	return p.lastProbe.err
 }
 
-// ResetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
-func (p *Poller) ResetProbe() { p.lastProbe, p.activeProbe = probeResult{}, probeID{} }
+// ResetTimelineProbe discards the last probe and any in progress, after the local data or the upstream has been
+// replaced.
+func (p *Poller) ResetTimelineProbe() { p.lastProbe, p.activeProbe = timelineProbeResult{}, probeID{} }
 
-// ForgetComparison forgets what the last probe found out about the previous data directory.
-func (p *Poller) ForgetComparison() {
+// ForgetTimelineComparison forgets what the last probe found out about the previous data directory.
+func (p *Poller) ForgetTimelineComparison() {
 	p.lastProbe.localAheadOfPrimary = false
 	p.lastProbe.timelineInfo.ConflictingTimeline = 0
 }
 
-// recordRemoteStatus records the remote cluster's position and reachability, against which a promotion of the standby
-// cluster is checked.
-func (p *Poller) recordRemoteStatus(got postgres.TimelineInfo, err error) {
+// recordRemoteClusterStatus records the remote cluster's position and reachability, against which a promotion of the
+// standby cluster is checked.
+func (p *Poller) recordRemoteClusterStatus(got postgres.TimelineInfo, err error) {
 	switch {
 	case err == nil:
 		p.RemoteCluster = cluster.RemoteStatus{End: got.Position.LSN, Replica: got.Replica}
 		if !got.Replica {
 			got.Host = ""
 		}
-		p.config.SetFallbackHost(got.Host)
+		p.config.SetRemoteFallbackHost(got.Host)
 	case p.RemoteCluster.UnreachableSince.IsZero():
 		p.RemoteCluster.UnreachableSince = p.host.Date().Truncate(time.Second)
 	}

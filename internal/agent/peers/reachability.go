@@ -17,10 +17,10 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Reachability checks that members can reach each other's REST API before an election or failsafe mode depends on it. A
-// member behind a proxy or in a container cannot test this itself, so another member polls it and publishes the result.
-// The unreachable member reads that and reports it as its own problem.
-type Reachability struct {
+// ReachabilityMonitor checks that members can reach each other's REST API before an election or failsafe mode depends
+// on it. A member behind a proxy or in a container cannot test this itself, so another member polls it and publishes
+// the result. The unreachable member reads that and reports it as its own problem.
+type ReachabilityMonitor struct {
 	self     component.Identity
 	host     sched.Host
 	inbox    *component.Inbox
@@ -33,9 +33,9 @@ type Reachability struct {
 	results map[string]pollResult // by member
 }
 
-// NewReachability returns a Reachability that has polled no member yet.
-func NewReachability(env component.Env, store *dcsstate.Store, server *pgserver.Server, peers *Poller) *Reachability {
-	return &Reachability{
+// NewReachabilityMonitor returns a ReachabilityMonitor that has polled no member yet.
+func NewReachabilityMonitor(env component.Env, store *dcsstate.Store, server *pgserver.Server, peers *Poller) *ReachabilityMonitor {
+	return &ReachabilityMonitor{
 		self:     env.Self,
 		host:     env.Host,
 		inbox:    env.Inbox,
@@ -65,7 +65,7 @@ const (
 )
 
 // Reconcile reports whether this member is unreachable for others, and polls the members that are due.
-func (r *Reachability) Reconcile(ctx context.Context) {
+func (r *ReachabilityMonitor) Reconcile(ctx context.Context) {
 	r.reportProblem()
 	now := r.host.Now()
 	maps.DeleteFunc(r.results, func(name string, t pollResult) bool {
@@ -92,7 +92,7 @@ func (r *Reachability) Reconcile(ctx context.Context) {
 	})
 }
 
-func (r *Reachability) nextPollAt(member string) time.Duration {
+func (r *ReachabilityMonitor) nextPollAt(member string) time.Duration {
 	t, ok := r.results[member]
 	switch {
 	case !ok:
@@ -105,7 +105,7 @@ func (r *Reachability) nextPollAt(member string) time.Duration {
 
 // shouldPoll reports whether this member polls m. The leader polls the others, and the first of the others polls the
 // leader, so that each problem has one reporter.
-func (r *Reachability) shouldPoll(m cluster.Member) bool {
+func (r *ReachabilityMonitor) shouldPoll(m cluster.Member) bool {
 	canPoll := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
 	if m.Name == r.self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
 		return false
@@ -117,7 +117,7 @@ func (r *Reachability) shouldPoll(m cluster.Member) bool {
 	return i >= 0 && r.store.Members[i].Name == r.self.Name
 }
 
-func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
+func (r *ReachabilityMonitor) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
 	r.polling = false
 	for i, m := range asked {
 		t := pollResult{url: m.APIURL, polledAt: at}
@@ -133,10 +133,10 @@ func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResul
 }
 
 // UnreachableMembers returns the errors to publish, by member.
-func (r *Reachability) UnreachableMembers() map[string]string {
+func (r *ReachabilityMonitor) UnreachableMembers() map[string]string {
 	var all map[string]string
 	for name, t := range r.results {
-		if t.consecutiveFailures >= reachFailureThreshold && r.isAlive(name, t) {
+		if t.consecutiveFailures >= reachFailureThreshold && r.wasAliveSinceFailedPoll(name, t) {
 			if all == nil {
 				all = map[string]string{}
 			}
@@ -146,16 +146,16 @@ func (r *Reachability) UnreachableMembers() map[string]string {
 	return all
 }
 
-// isAlive reports whether a member has shown a sign of life since its first failed poll. A dead member has no
-// reachability problem, but its key can outlive it by minutes on Kubernetes.
-func (r *Reachability) isAlive(name string, t pollResult) bool {
+// wasAliveSinceFailedPoll reports whether a member has shown a sign of life since its first failed poll. A dead member
+// has no reachability problem, but its key can outlive it by minutes on Kubernetes.
+func (r *ReachabilityMonitor) wasAliveSinceFailedPoll(name string, t pollResult) bool {
 	m, _ := r.store.Member(name)
 	return m.Key.Version != t.keyVersionAtFailure || name == r.store.Leader.Name && r.store.LeaseChangedAt > t.failingSince ||
 		r.server.IsStreamingTo(name)
 }
 
 // reportProblem reports a problem if another member cannot reach this one.
-func (r *Reachability) reportProblem() {
+func (r *ReachabilityMonitor) reportProblem() {
 	text := ""
 	for _, m := range r.store.Members {
 		if why := m.Unreachable[r.self.Name]; why != "" {

@@ -20,10 +20,10 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Revocation is a standby's part in an early failover. Once enough synchronous standbys have disconnected from an
-// unreachable leader, it cannot acknowledge commits, and is replaced before its lease expires (rule R15). Revocation
+// LeaseRevoker is a standby's part in an early failover. Once enough synchronous standbys have disconnected from an
+// unreachable leader, it cannot acknowledge commits, and is replaced before its lease expires (rule R15). LeaseRevoker
 // monitors the leader's machine and records which leader this standby has disconnected from.
-type Revocation struct {
+type LeaseRevoker struct {
 	host              sched.Host
 	log               *slog.Logger
 	inbox             *component.Inbox
@@ -38,8 +38,8 @@ type Revocation struct {
 	monitoring        bool
 	monitoredLeader   string        // the leader being monitored
 	slowestResponse   time.Duration // the longest recent response time
-	agentHeartbeat    heartbeat
-	postgresHeartbeat heartbeat
+	agentHeartbeat    heartbeatState
+	postgresHeartbeat heartbeatState
 	stream            heartbeatStream
 	nextEarlyCycleAt  time.Duration // limits how often an overdue heartbeat starts an HA cycle
 
@@ -47,10 +47,10 @@ type Revocation struct {
 	disconnectedAt   time.Duration // the WAL receiver had stopped by this time
 }
 
-// NewRevocation returns a Revocation. It sends no heartbeats until MonitorLeader runs.
-func NewRevocation(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *Revocation {
-	return &Revocation{
+// NewLeaseRevoker returns a LeaseRevoker. It sends no heartbeats until MonitorLeader runs.
+func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *LeaseRevoker {
+	return &LeaseRevoker{
 		host:              env.Host,
 		log:               env.Log,
 		inbox:             env.Inbox,
@@ -87,35 +87,36 @@ const (
 // the failover.
 var errLeaderUnreachable = errors.New("its host is unreachable")
 
-// heartbeat tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered one was
-// sent, and whether the last connection was refused.
-type heartbeat struct {
+// heartbeatState tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered
+// one was sent, and whether the last connection was refused.
+type heartbeatState struct {
 	lastSentAt, lastAnsweredSentAt time.Duration
 	connectionRefused              bool
 }
 
 // MonitorLeader sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if
 // that does not respond, PostgreSQL, which keeps running under the guard.
-func (r *Revocation) MonitorLeader(ctx context.Context) {
+func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 	for pause := heartbeatPollInterval; sched.Sleep(ctx, r.host, pause); {
 		pause = heartbeatPollInterval
 		streamed := r.stream.onTime
-		if r.awaitStreamInterruption(ctx); ctx.Err() != nil {
+		if r.awaitMissedHeartbeat(ctx); ctx.Err() != nil {
 			return
 		}
 		leader, ok := r.store.Member(r.store.Leader.Name)
 		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.monitoredLeader = ""
-			r.closeStream()
+			r.closeHeartbeatStream()
 			r.host.Await(ctx, sched.NoTimeout, func() bool { return r.monitoring })
 			continue
 		}
 		now := r.host.Now()
 		if r.monitoredLeader != leader.Name {
-			r.monitoredLeader, r.slowestResponse, r.agentHeartbeat, r.postgresHeartbeat = leader.Name, minUnreachableTime/2, heartbeat{lastAnsweredSentAt: now}, heartbeat{}
-			r.closeStream()
+			r.monitoredLeader, r.slowestResponse, r.agentHeartbeat, r.postgresHeartbeat = leader.Name,
+				minUnreachableTime/2, heartbeatState{lastAnsweredSentAt: now}, heartbeatState{}
+			r.closeHeartbeatStream()
 		}
-		r.reconcileStream(ctx, leader)
+		r.reconcileHeartbeatStream(ctx, leader)
 		if now-r.agentHeartbeat.lastSentAt >= heartbeatPollInterval {
 			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
 				_, err := r.peers.Status(ctx, leader.APIURL)
@@ -147,7 +148,7 @@ func (r *Revocation) MonitorLeader(ctx context.Context) {
 // requestEarlyCycle starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost with
 // the leader, and the cycle's read then moves to another one before the leader counts as failed. It does so once per
 // interruption, and at most once per loop_wait.
-func (r *Revocation) requestEarlyCycle() {
+func (r *LeaseRevoker) requestEarlyCycle() {
 	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
 		r.nextEarlyCycleAt = r.host.Now() + r.config.LoopWait
 		r.inbox.WakeLoop()
@@ -155,11 +156,11 @@ func (r *Revocation) requestEarlyCycle() {
 }
 
 // sendHeartbeat sends one heartbeat in the background.
-func (r *Revocation) sendHeartbeat(ctx context.Context, leader string, of *heartbeat, check func(context.Context) error) {
+func (r *LeaseRevoker) sendHeartbeat(ctx context.Context, leader string, of *heartbeatState, check func(context.Context) error) {
 	sent := r.host.Now()
 	of.lastSentAt = sent
 	r.host.Go(func() {
-		call, cancel := r.host.Within(ctx, heartbeatTimeout)
+		call, cancel := r.host.WithTimeout(ctx, heartbeatTimeout)
 		defer cancel()
 		err := check(call)
 		of.connectionRefused = errors.Is(err, syscall.ECONNREFUSED)
@@ -181,7 +182,7 @@ func errorProvesReachable(err error) bool {
 }
 
 // postgresHeartbeatInterval returns the time between two polls of the leader's PostgreSQL.
-func (r *Revocation) postgresHeartbeatInterval() time.Duration {
+func (r *LeaseRevoker) postgresHeartbeatInterval() time.Duration {
 	if r.host.Now()-r.agentHeartbeat.lastAnsweredSentAt > agentDownAfter {
 		return postgresPollInterval
 	}
@@ -190,7 +191,7 @@ func (r *Revocation) postgresHeartbeatInterval() time.Duration {
 
 // publishReachability updates the report as soon as the leader's reachability changes, because the other members wait
 // for that. It reports whether there was a change.
-func (r *Revocation) publishReachability() (changed bool) {
+func (r *LeaseRevoker) publishReachability() (changed bool) {
 	changed = r.reportUnreachable(r.leaderUnreachableFor() > 0)
 	if changed {
 		r.inbox.WakeLoop()
@@ -199,11 +200,11 @@ func (r *Revocation) publishReachability() (changed bool) {
 }
 
 // LeaderUnreachable reports whether this replica monitors the leader's machine and considers it failed.
-func (r *Revocation) LeaderUnreachable() bool { return r.monitoring && r.leaderUnreachableFor() > 0 }
+func (r *LeaseRevoker) LeaderUnreachable() bool { return r.monitoring && r.leaderUnreachableFor() > 0 }
 
 // leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is too short to count
 // as a failure.
-func (r *Revocation) leaderUnreachableFor() time.Duration {
+func (r *LeaseRevoker) leaderUnreachableFor() time.Duration {
 	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name || r.stream.onTime {
 		return 0
 	}
@@ -218,7 +219,7 @@ func (r *Revocation) leaderUnreachableFor() time.Duration {
 }
 
 // ApplyToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
-func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
+func (r *LeaseRevoker) ApplyToView(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// The lease of a paused cluster never expires, and its holder may never renew it. A standby that disconnected from
 	// that holder could stay disconnected forever.
@@ -227,7 +228,7 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 	// An unchanged lease record does not prove that this standby is still disconnected, because a Patroni leader never
 	// changes the record.
 	streamsAgain := isObserved && v.Server.Streaming
-	if streamsAgain || r.DisconnectedFrom != r.peers.CurrentStamp() {
+	if streamsAgain || r.DisconnectedFrom != r.peers.CurrentLeaseStamp() {
 		r.DisconnectedFrom = lease.Stamp{}
 	}
 	hasFinalPosition := isObserved || v.Server.Process == policy.ProcessNone
@@ -247,12 +248,12 @@ func (r *Revocation) ApplyToView(v *policy.View, c policy.Config) {
 
 // commitsWaitForStandbys reports whether synchronous_commit makes commits wait for standbys. If not, the leader
 // acknowledges commits until its deadline even without any standby.
-func (r *Revocation) commitsWaitForStandbys() bool {
+func (r *LeaseRevoker) commitsWaitForStandbys() bool {
 	return cluster.WaitsForStandbys(r.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
 // MarkDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.
-func (r *Revocation) MarkDisconnected(stamp lease.Stamp) {
+func (r *LeaseRevoker) MarkDisconnected(stamp lease.Stamp) {
 	r.DisconnectedFrom, r.disconnectedAt = stamp, r.host.Now()
 	r.log.Info("stopped streaming from unreachable leader until it renews its lease", "lease_version", stamp.String())
 }

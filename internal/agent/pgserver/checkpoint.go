@@ -74,7 +74,7 @@ func (s *Server) CheckpointAfterPromotion(ctx context.Context, postpone bool) {
 			if err != nil {
 				s.log.Warn("checkpoint after promotion failed", "error", err)
 			}
-			s.RequestRefresh()
+			s.RequestObservation()
 		})
 	})
 }

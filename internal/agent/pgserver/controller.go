@@ -207,7 +207,7 @@ func (p *Controller) TryRunInBackground(ctx context.Context, what string, timeou
 		return false
 	}
 	p.busy = true
-	call, cancel := p.host.Within(ctx, timeout)
+	call, cancel := p.host.WithTimeout(ctx, timeout)
 	p.cancelBackground = cancel
 	p.host.Go(func() {
 		defer func() { p.busy = false }()
@@ -232,8 +232,8 @@ func (p *Controller) Lock() (done func()) {
 	return func() { p.busy = false }
 }
 
-// LockUntilCanceled is like Lock for an operation that must give way to the next call of Lock, which calls cancel.
-func (p *Controller) LockUntilCanceled(cancel context.CancelFunc) (done func()) {
+// LockPreemptible is like Lock for an operation that must give way to the next call of Lock, which calls cancel.
+func (p *Controller) LockPreemptible(cancel context.CancelFunc) (done func()) {
 	done = p.Lock()
 	p.cancelBackground = cancel
 	return done

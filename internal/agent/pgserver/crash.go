@@ -25,8 +25,8 @@ func (s *Server) rememberPrimaryState(seen postgres.Status) {
 	}
 }
 
-// TrackProcesses tracks since when no process of the server is left.
-func (s *Server) TrackProcesses(p policy.Process) {
+// TrackAllProcessesExited tracks since when no process of the server is left.
+func (s *Server) TrackAllProcessesExited(p policy.Process) {
 	switch {
 	case p != policy.ProcessNone:
 		s.noProcessSince = 0
@@ -49,19 +49,19 @@ func (s *Server) CrashView(now time.Duration) policy.Crash {
 	return crash
 }
 
-// recovery is a crash recovery whose progress is reported.
-type recovery struct {
+// crashRecovery is a crash recovery whose progress is reported.
+type crashRecovery struct {
 	crash  policy.Crash
 	report func(postgres.Progress)
 }
 
-// TrackRecovery calls report with the progress of the recovery from a crash, now and after each observation, until
+// TrackCrashRecovery calls report with the progress of the recovery from a crash, now and after each observation, until
 // stop is called. It does nothing for the zero Crash.
-func (s *Server) TrackRecovery(crash policy.Crash, report func(postgres.Progress)) (stop func()) {
+func (s *Server) TrackCrashRecovery(crash policy.Crash, report func(postgres.Progress)) (stop func()) {
 	if crash.Flushed <= crash.Redo {
 		return func() {}
 	}
-	r := &recovery{crash: crash, report: report}
+	r := &crashRecovery{crash: crash, report: report}
 	s.recovery = r
 	report(r.progressAt(crash.Redo))
 	return func() {
@@ -77,7 +77,7 @@ func (s *Server) reportRecoveryProgress(seen postgres.Status) {
 	}
 }
 
-func (r *recovery) progressAt(replayed wal.LSN) postgres.Progress {
+func (r *crashRecovery) progressAt(replayed wal.LSN) postgres.Progress {
 	end := max(r.crash.Flushed, replayed) // The WAL may have grown after the last observation.
 	return postgres.Progress{Method: "crash recovery", DoneBytes: uint64(replayed - r.crash.Redo),
 		TotalBytes: uint64(end - r.crash.Redo)}

@@ -24,8 +24,8 @@ type exitWatch struct {
 	cancel      context.CancelFunc // ends the watch; nil while the server is polled
 }
 
-// IsWatched reports whether the observer waits for a process to exit instead of polling.
-func (s *Server) IsWatched() bool { return s.watch.cancel != nil }
+// IsWatchingForExit reports whether the observer waits for a process to exit instead of polling.
+func (s *Server) IsWatchingForExit() bool { return s.watch.cancel != nil }
 
 // SetLoopIdle records whether the last HA cycle found nothing to do or to wait for.
 func (s *Server) SetLoopIdle(idle bool) {
@@ -44,16 +44,16 @@ func (s *Server) ResumePolling() {
 	}
 }
 
-// updateWatch starts or ends the watch after an observation.
-func (s *Server) updateWatch(ctx context.Context, previous, seen postgres.Status) {
-	if affectsDecision(previous, seen) || !haveSameProcesses(previous, seen) || !s.expectsNoNewStandby(seen) {
+// updateExitWatch starts or ends the watch after an observation.
+func (s *Server) updateExitWatch(ctx context.Context, previous, seen postgres.Status) {
+	if differenceAffectsDecision(previous, seen) || !haveSameProcesses(previous, seen) || !s.expectsNoNewStandby(seen) {
 		s.ResumePolling()
 		return
 	}
-	if s.IsWatched() || !s.postgres.CanAwaitExit() || s.host.Now()-s.watch.steadySince < steadyAfter {
+	if s.IsWatchingForExit() || !s.postgres.CanAwaitExit() || s.host.Now()-s.watch.steadySince < steadyAfter {
 		return
 	}
-	watch, cancel := s.host.Within(ctx, sched.NoTimeout)
+	watch, cancel := s.host.WithTimeout(ctx, sched.NoTimeout)
 	s.watch.cancel = cancel
 	s.host.Go(func() {
 		err := s.postgres.AwaitExit(watch, seen)

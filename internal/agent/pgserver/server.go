@@ -56,7 +56,7 @@ type Server struct {
 	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
 	LastCrashSignal  int             // the signal that caused the last crash, or 0
 	lastPrimary      policy.Crash    // what was last observed of the primary, in case it crashes
-	recovery         *recovery       // see TrackRecovery; nil if none is tracked
+	recovery         *crashRecovery  // see TrackCrashRecovery; nil if none is tracked
 	noProcessSince   time.Duration   // since when no server process is left; 0 while one may be running
 	leaderSince      time.Duration   // when this node last acquired the lease
 	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
@@ -246,14 +246,14 @@ type observer struct {
 	interval        time.Duration // the longest wait that was planned after lastStatus
 }
 
-// RequestRefresh requests a new observation. Requests are coalesced until it starts.
-func (s *Server) RequestRefresh() { s.observer.refreshRequested = true }
+// RequestObservation requests a new observation. Requests are coalesced until it starts.
+func (s *Server) RequestObservation() { s.observer.refreshRequested = true }
 
 // pollInterval returns the time between periodic observations. A longer interval is harmless with a long lease: the
 // guard reports an exit immediately, and a manual promotion within half a second.
 func (s *Server) pollInterval() time.Duration {
 	switch {
-	case s.IsWatched():
+	case s.IsWatchingForExit():
 		return s.config.LoopWait + time.Second // The next HA cycle requests an observation before that.
 	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
 		return observeInterval / 2 // Commits may be waiting for a failed standby.
@@ -267,12 +267,12 @@ func (s *Server) pollInterval() time.Duration {
 func (s *Server) awaitNextObservation(ctx context.Context) {
 	l := &s.observer
 	l.interval = s.pollInterval()
-	watched := s.IsWatched()
+	watched := s.IsWatchingForExit()
 	if watched {
-		s.writeTracker.BeginWatch(s.host.Now() + l.interval)
+		s.writeTracker.BeginExitWatch(s.host.Now() + l.interval)
 	}
-	s.host.Await(ctx, l.interval, func() bool { return l.refreshRequested || watched && !s.IsWatched() })
-	s.writeTracker.EndWatch(s.host.Now())
+	s.host.Await(ctx, l.interval, func() bool { return l.refreshRequested || watched && !s.IsWatchingForExit() })
+	s.writeTracker.EndExitWatch(s.host.Now())
 }
 
 // Run observes PostgreSQL until ctx is done.
@@ -292,7 +292,7 @@ func (s *Server) Run(ctx context.Context) {
 		l.inProgressSince = begun
 		s.ObservationCount++
 		nth := s.ObservationCount
-		call, cancel := s.host.Within(ctx, observeTimeout)
+		call, cancel := s.host.WithTimeout(ctx, observeTimeout)
 		seen := s.store.WithMemberNames(observe(call))
 		cancel()
 		if ctx.Err() != nil {
@@ -303,18 +303,18 @@ func (s *Server) Run(ctx context.Context) {
 		s.receiveRate.recordObservation(begun, seen)
 		s.loopStall.recordObservation(s.host.Now(), seen)
 		s.reportRecoveryProgress(seen)
-		s.problems.ReplaceForSource(component.SourcePostgres, s.localProblems(seen))
+		s.problems.ReplaceForSource(component.SourcePostgres, s.problemsNotCausedByLeader(seen))
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}
-		changed := affectsDecision(l.lastStatus, seen) ||
+		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
 		if countStreamingStandbys(seen) < countStreamingStandbys(l.lastStatus) {
 			s.StandbyLostAt = s.host.Now()
 		}
-		s.updateWatch(ctx, l.lastStatus, seen)
+		s.updateExitWatch(ctx, l.lastStatus, seen)
 		late := s.host.Now()-begun > cycleObservationWait
 		l.lastStatus, l.lastStartedAt, l.lastSeq, l.inProgressSince = seen, begun, nth, 0
 		if requested {
@@ -326,16 +326,17 @@ func (s *Server) Run(ctx context.Context) {
 	}
 }
 
-// localProblems returns the problems of an observation, except those that only follow from the state of the leader.
-func (s *Server) localProblems(seen postgres.Status) []problem.Problem {
+// problemsNotCausedByLeader returns the problems of an observation, except those that only follow from the state of the
+// leader.
+func (s *Server) problemsNotCausedByLeader(seen postgres.Status) []problem.Problem {
 	if !s.store.LeaderIsStarting() {
 		return seen.Problems
 	}
 	return slices.DeleteFunc(slices.Clone(seen.Problems), func(p problem.Problem) bool { return p.Code == problem.NotStreaming })
 }
 
-// affectsDecision reports whether the difference between a and b can change a decision.
-func affectsDecision(a, b postgres.Status) bool {
+// differenceAffectsDecision reports whether the difference between a and b can change a decision.
+func differenceAffectsDecision(a, b postgres.Status) bool {
 	return a.Responding != b.Responding || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
 		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
@@ -350,10 +351,10 @@ func countStreamingStandbys(s postgres.Status) (n int) {
 	return n
 }
 
-// Refresh makes the newest observation the current Status and returns its number. It waits briefly for a requested one
-// that started at asked or later and has a number above after. If the newest is stale, its SQL results are discarded as
-// unknown.
-func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
+// UseLatestObservation makes the newest observation the current Status and returns its number. It waits briefly for a
+// requested one that started at asked or later and has a number above after. If the newest is stale, its SQL results
+// are discarded as unknown.
+func (s *Server) UseLatestObservation(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
 	l := &s.observer
 	content := func() bool { return l.requestedAt >= asked && l.requestedSeq > after }
 	hung := l.inProgressSince != 0 && s.host.Now()-l.inProgressSince > cycleObservationWait
@@ -375,7 +376,7 @@ func (s *Server) StatusAge() time.Duration { return s.host.Now() - s.observedAt 
 
 // ObserveNow observes PostgreSQL synchronously, for a task that needs the result to continue.
 func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
-	call, cancel := s.host.Within(ctx, observeTimeout)
+	call, cancel := s.host.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	return s.store.WithMemberNames(s.postgres.Observe(call))
 }

@@ -20,7 +20,7 @@ const walSenderQueryTimeout = 250 * time.Millisecond
 // Safety: the candidate needs the shutdown checkpoint (invariant I15), so its WAL sender is protected. If another
 // cluster takes over, its name is unknown, so every physical WAL sender is protected that does not serve a member.
 func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.Shutdown {
-	call, cancel := s.host.Within(ctx, walSenderQueryTimeout)
+	call, cancel := s.host.WithTimeout(ctx, walSenderQueryTimeout)
 	defer cancel()
 	status := s.store.WithMemberNames(s.postgres.ObserveCached(call))
 	if !status.Responding {
@@ -55,7 +55,7 @@ const (
 // deadline regardless of a shutdown in progress.
 func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.Shutdown, timeout time.Duration,
 	drained func(lingering []string)) (shutdown context.Context, cancel context.CancelFunc) {
-	shutdown, cancel = s.host.Within(ctx, cmp.Or(timeout, maxShutdownDuration))
+	shutdown, cancel = s.host.WithTimeout(ctx, cmp.Or(timeout, maxShutdownDuration))
 	var progressed atomic.Bool // The controller sets it outside the host.
 	plan.OnProgress = func() { progressed.Store(true) }
 	s.host.Go(func() {

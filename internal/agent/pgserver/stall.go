@@ -47,10 +47,10 @@ func (s *Server) TrackLoopStall() {
 	st.receiverDownAt = 0
 }
 
-// CheckLineageAfterStall processes a DCS read that was sent at the given time. If the upstream may have replaced its
+// RequireWALCheckAfterStall processes a DCS read that was sent at the given time. If the upstream may have replaced its
 // WAL while the HA loop was stalled, the replica must compare its WAL with the upstream's again. It could otherwise
 // stream WAL that does not continue its own (invariant I10).
-func (s *Server) CheckLineageAfterStall(sent time.Duration, walReplaced bool) {
+func (s *Server) RequireWALCheckAfterStall(sent time.Duration, walReplaced bool) {
 	s.TrackLoopStall()
 	st := &s.loopStall
 	if !st.awaitingDCSRead {

@@ -37,14 +37,14 @@ func TestDisconnectDuringDCSRead(t *testing.T) {
 			clock := &manualClock{now: time.Minute}
 			s := &Server{host: clock, config: &settings.Config{}}
 			s.config.LoopWait = 10 * time.Second
-			s.CheckLineageAfterStall(clock.now, false)
+			s.RequireWALCheckAfterStall(clock.now, false)
 
 			clock.now += time.Second
 			sent := clock.now
 			s.loopStall.recordObservation(clock.now,
 				postgres.Status{Responding: true, Role: postgres.RoleReplica, FollowsHost: "a", Streaming: c.streaming})
 			clock.now += c.readTakes
-			s.CheckLineageAfterStall(sent, c.walReplaced)
+			s.RequireWALCheckAfterStall(sent, c.walReplaced)
 			require.Equal(t, c.wantUpstreamLost, s.UpstreamLost)
 		})
 	}

@@ -63,7 +63,7 @@ func (s *Sender) Cancel() {
 }
 
 func (s *Sender) prewarmsContinuously() bool {
-	return s.isEnabled() && s.config.Prewarm == dynconfig.PrewarmContinuous && !s.config.Pause
+	return s.canPrewarm() && s.config.Prewarm == dynconfig.PrewarmContinuous && !s.config.Pause
 }
 
 func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {

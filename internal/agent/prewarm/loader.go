@@ -36,13 +36,13 @@ type Loader struct {
 	postgres *pgserver.Controller
 	server   *pgserver.Server
 
-	cancel context.CancelFunc // cancels the latest request; nil before the first one
-	last   *measurement       // nil if there is none
+	cancel context.CancelFunc    // cancels the latest request; nil before the first one
+	last   *residencyMeasurement // nil if there is none
 }
 
-// measurement is a count of the leader's hot pages that are resident on this standby. It is valid only for that leader
-// and that run of PostgreSQL.
-type measurement struct {
+// residencyMeasurement is a count of the leader's hot pages that are resident on this standby. It is valid only for
+// that leader and that run of PostgreSQL.
+type residencyMeasurement struct {
 	health.Warmth
 	at              time.Duration
 	leader          string
@@ -87,7 +87,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	if err != nil {
 		return postgres.Warmth{}, err
 	}
-	l.last = &measurement{
+	l.last = &residencyMeasurement{
 		Warmth:          health.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
 		at:              l.host.Now(),
 		leader:          q.Leader,
@@ -107,9 +107,9 @@ func (l *Loader) Cancel() {
 	}
 }
 
-// Warmth returns the latest count of resident hot pages. It returns nil if there is none, if it is too old, or if it
-// was made for another leader or before a restart of PostgreSQL.
-func (l *Loader) Warmth() *health.Warmth {
+// LatestResidency returns the latest count of resident hot pages. It returns nil if there is none, if it is too old, or
+// if it was made for another leader or before a restart of PostgreSQL.
+func (l *Loader) LatestResidency() *health.Warmth {
 	m := l.last
 	if m == nil || l.host.Now()-m.at > warmthLifetime {
 		return nil
@@ -120,9 +120,9 @@ func (l *Loader) Warmth() *health.Warmth {
 	return &m.Warmth
 }
 
-// withTimeoutWhile is like Host.Within, but the context also ends as soon as holds returns false.
+// withTimeoutWhile is like Host.WithTimeout, but the context also ends as soon as holds returns false.
 func withTimeoutWhile(ctx context.Context, host sched.Host, timeout time.Duration, holds func() bool) (context.Context, context.CancelFunc) {
-	ctx, cancel := host.Within(ctx, timeout)
+	ctx, cancel := host.WithTimeout(ctx, timeout)
 	host.Go(func() {
 		if host.Await(ctx, sched.NoTimeout, func() bool { return !holds() }) {
 			cancel()

@@ -61,7 +61,7 @@ func NewSender(env component.Env, store *dcsstate.Store, config *settings.Config
 // WarmCandidate has the candidate of a switchover load the hot pages, and logs the result. It returns after
 // timeout at the latest, and as soon as wanted returns false, the primary fails or the candidate disconnects.
 func (s *Sender) WarmCandidate(ctx context.Context, candidate cluster.Member, timeout time.Duration, wanted func() bool) {
-	proceed := func() bool { return s.isEnabled() && s.server.IsStreamingTo(candidate.Name) && wanted() }
+	proceed := func() bool { return s.canPrewarm() && s.server.IsStreamingTo(candidate.Name) && wanted() }
 	if timeout <= 0 || !proceed() {
 		return
 	}
@@ -96,8 +96,8 @@ func explainContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// isEnabled reports whether prewarming is on and the local server is a primary that responds.
-func (s *Sender) isEnabled() bool {
+// canPrewarm reports whether prewarming is on and the local server is a primary that responds.
+func (s *Sender) canPrewarm() bool {
 	return s.config.Prewarm != dynconfig.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
 }
 

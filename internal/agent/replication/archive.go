@@ -18,9 +18,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Archive archives the WAL that previous leaders had not archived when they failed, and publishes the archive position
-// (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
-type Archive struct {
+// BacklogArchiver archives the WAL that previous leaders had not archived when they failed, and publishes the archive
+// position (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
+type BacklogArchiver struct {
 	host     sched.Host
 	inbox    *component.Inbox
 	problems *component.Problems
@@ -44,10 +44,10 @@ type Archive struct {
 	pendingSince     time.Duration // when that segment became the oldest
 }
 
-// NewArchive returns an Archive without a backlog.
-func NewArchive(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder) *Archive {
-	return &Archive{
+// NewBacklogArchiver returns a BacklogArchiver without a backlog.
+func NewBacklogArchiver(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder) *BacklogArchiver {
+	return &BacklogArchiver{
 		host:     env.Host,
 		inbox:    env.Inbox,
 		problems: env.Problems,
@@ -73,7 +73,7 @@ const archiveStallTimeout = time.Minute
 
 // status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
 // so that the next leader resumes from there if this one fails.
-func (a *Archive) status() cluster.Archive {
+func (a *BacklogArchiver) status() cluster.Archive {
 	seen, last := a.server.Status, a.store.Status.Archive
 	if seen.Archived == 0 {
 		return cluster.Archive{}
@@ -107,7 +107,7 @@ func (a *Archive) status() cluster.Archive {
 
 // Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
 // them.
-func (a *Archive) Reconcile(ctx context.Context) {
+func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	_, isLeader := a.lease.LatestEpoch()
 	seen, now := a.server.Status, a.host.Now()
 	a.reportStall(isLeader)
@@ -124,7 +124,7 @@ func (a *Archive) Reconcile(ctx context.Context) {
 	}
 	a.inFlight = true
 	of, from := a.timeline, a.backlogStartLSN
-	call, cancel := a.host.Within(ctx, archiveTimeout)
+	call, cancel := a.host.WithTimeout(ctx, archiveTimeout)
 	a.cancel = cancel
 	a.host.Go(func() {
 		defer cancel()
@@ -135,7 +135,7 @@ func (a *Archive) Reconcile(ctx context.Context) {
 
 // reportStall reports a problem while PostgreSQL's archiver on the leader makes no progress. It needs only the archive
 // position, which every observation includes, so it cannot tell a failing command from one that hangs.
-func (a *Archive) reportStall(isLeader bool) {
+func (a *BacklogArchiver) reportStall(isLeader bool) {
 	seen, now := a.server.Status, a.host.Now()
 	if isLeader && !seen.Responding {
 		return
@@ -158,7 +158,7 @@ func (a *Archive) reportStall(isLeader bool) {
 		"check archive_command or archive_library and its destination; the PostgreSQL log has the error, if any")
 }
 
-func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
+func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err error) {
 	a.inFlight = false
 	if of != a.timeline {
 		return
@@ -187,13 +187,14 @@ func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
 	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
 }
 
-// setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.
-func (a *Archive) setLeaderPosition(until wal.LSN) { a.leaderPosition = until }
+// setLeaderArchivedLSN records the archive position that the leader reported directly, or 0 when the leader is not
+// polled.
+func (a *BacklogArchiver) setLeaderArchivedLSN(until wal.LSN) { a.leaderPosition = until }
 
 // slotAdvanceLimit returns how far the slots on a replica may advance while still retaining the WAL that the leader has
 // not archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A
 // slot retains the whole segment that it points into, so slots are not held back while archiving works.
-func (a *Archive) slotAdvanceLimit() wal.LSN {
+func (a *BacklogArchiver) slotAdvanceLimit() wal.LSN {
 	until := max(a.store.Status.Archive.Until, a.leaderPosition)
 	end := max(a.store.Status.Optime, a.server.Position().LSN) // The DCS may be unreachable for a long time.
 	for _, disk := range a.server.Disks {
@@ -210,7 +211,7 @@ func (a *Archive) slotAdvanceLimit() wal.LSN {
 // desiredSlot reports whether the server should have the slot postgres.ArchiveSlot, and its position. A replica has it while
 // the cluster archives. A new primary keeps it until it has archived the backlog. The members' slots cannot retain the
 // backlog, because the standbys advance them as soon as they stream from the new primary.
-func (a *Archive) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
+func (a *BacklogArchiver) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
 	seen, limit := a.server.Status, a.slotAdvanceLimit()
 	if limit == 0 {
 		return slot, false

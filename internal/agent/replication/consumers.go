@@ -39,9 +39,9 @@ func (p *consumerProgress) observe(slots []postgres.Slot, end wal.LSN, now time.
 	return ages
 }
 
-// ObserveConsumers returns, for each logical slot of a primary that has unconfirmed WAL, how long its consumer has
-// confirmed nothing. Call it in every HA cycle.
-func (s *Slots) ObserveConsumers() map[string]time.Duration {
+// UpdateConsumerBacklogAges returns, for each logical slot of a primary that has unconfirmed WAL, how long its consumer
+// has confirmed nothing. Call it in every HA cycle.
+func (s *Slots) UpdateConsumerBacklogAges() map[string]time.Duration {
 	if !s.server.Responding || s.server.Role != postgres.RolePrimary {
 		s.consumers = nil
 		return nil

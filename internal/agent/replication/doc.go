@@ -2,6 +2,6 @@
 // each cycle.
 //
 // [Sync] manages synchronous_standby_names and the sync key, in the steps that package syncrep plans. [Slots] maintains
-// the replication slots. [Archive] archives the WAL that a failed leader had not archived. [WALAvailability] and
-// [Replay] detect a standby that cannot stream, because its WAL was removed or its replay is blocked.
+// the replication slots. [BacklogArchiver] archives the WAL that a failed leader had not archived. [WALRemovalDetector]
+// and [ReplayMonitor] detect a standby that cannot stream, because its WAL was removed or its replay is blocked.
 package replication

@@ -17,16 +17,16 @@ import (
 // two non-empty values leaves the flag unchanged. So that no commit after a promotion is asynchronous, the setting is
 // never empty on a standby, and a new primary does not empty it while its first standby is expected to connect.
 
-// replicaStandbyNames is the value of synchronous_standby_names that reconcileReplica has set, and the run of the
-// standby on which it did.
+// replicaStandbyNames is the value of synchronous_standby_names that reconcileStandbyNamesOnReplica has set, and the
+// run of the standby on which it did.
 type replicaStandbyNames struct {
 	postmasterStart int64
 	value           string
 }
 
-// reconcileReplica makes synchronous_standby_names on a standby empty exactly if synchronous_mode is off, so that its
-// checkpointer has nothing to do at a promotion. The value has no effect until the promotion replaces it.
-func (c *Sync) reconcileReplica(ctx context.Context) {
+// reconcileStandbyNamesOnReplica makes synchronous_standby_names on a standby empty exactly if synchronous_mode is off,
+// so that its checkpointer has nothing to do at a promotion. The value has no effect until the promotion replaces it.
+func (c *Sync) reconcileStandbyNamesOnReplica(ctx context.Context) {
 	s := c.server.Status
 	if !s.Responding || s.Role != postgres.RoleReplica {
 		return
@@ -96,16 +96,16 @@ func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
 	if m.Name == c.self.Name {
 		return false
 	}
-	allowed := !m.Tags.NoSync() && c.placement(c.self.Site).Allows(m.Site)
+	allowed := !m.Tags.NoSync() && c.crossSitePlacement(c.self.Site).Allows(m.Site)
 	connects := !m.Tags.NoStream() && m.Unreachable[c.self.Name] == ""
 	usable := !m.Stopping && !m.Incomplete && !m.DiskFull && !m.DiskFailed
 	return allowed && connects && usable
 }
 
-// NeedsCheckpointer reports whether a new primary is about to empty synchronous_standby_names or to set it again. The
-// checkpoint after the promotion must wait meanwhile. It would keep commits blocked in the first case, and asynchronous in
-// the second.
-func (c *Sync) NeedsCheckpointer() bool {
+// ShouldPostponeCheckpoint reports whether a new primary is about to empty synchronous_standby_names or to set it
+// again. The checkpoint after the promotion must wait meanwhile. It would keep commits blocked in the first case, and
+// asynchronous in the second.
+func (c *Sync) ShouldPostponeCheckpoint() bool {
 	mayBeEmpty := c.config.SynchronousMode != "" && !c.config.SynchronousModeStrict
 	established := c.hadStandby && c.acks.Count > 0
 	if !mayBeEmpty || established {

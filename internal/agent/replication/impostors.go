@@ -24,8 +24,8 @@ import (
 // the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are not
 // compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
 
-// senderCheck is the verification of the WAL senders that carry one member's name.
-type senderCheck struct {
+// senderIdentityCheck is the verification of the WAL senders that carry one member's name.
+type senderIdentityCheck struct {
 	pids         []int
 	challengeLSN wal.LSN // the primary's position when this set of senders was first observed
 
@@ -39,14 +39,14 @@ type senderCheck struct {
 
 // observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0. It
 // returns true if WAL should be written, so that an idle cluster completes the check too.
-func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed wal.LSN,
+func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current, confirmed wal.LSN,
 	now, timeout time.Duration) (needWAL bool) {
 	var pids []int
 	for _, w := range senders {
 		pids = append(pids, w.PID)
 	}
 	if !slices.Equal(pids, k.pids) {
-		*k = senderCheck{pids: pids, challengeLSN: current, suspectedImpostor: k.suspectedImpostor}
+		*k = senderIdentityCheck{pids: pids, challengeLSN: current, suspectedImpostor: k.suspectedImpostor}
 		return len(pids) > 1 || k.suspectedImpostor
 	}
 	// The sender of a broken connection lingers until wal_sender_timeout, but never flushes past challengeLSN.
@@ -72,28 +72,28 @@ func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed w
 	return false
 }
 
-// confirmTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
-func (c *Sync) confirmTimeout() time.Duration {
+// senderVerificationTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
+func (c *Sync) senderVerificationTimeout() time.Duration {
 	return max(3*c.config.LoopWait, 6*time.Second)
 }
 
-// verifySenders updates the checks from the primary's status, and reports the suspect names. It returns true if WAL
-// should be written.
-func (c *Sync) verifySenders() (needWAL bool) {
+// verifySenderIdentities updates the checks from the primary's status, and reports the suspect names. It returns true
+// if WAL should be written.
+func (c *Sync) verifySenderIdentities() (needWAL bool) {
 	byName := map[string][]postgres.Walsender{}
 	for _, w := range c.server.Walsenders {
 		if name, ok := c.acknowledgingMember(w.ApplicationName); ok && w.Flushed != 0 {
 			byName[name] = append(byName[name], w)
 		}
 	}
-	maps.DeleteFunc(c.senderChecks, func(name string, _ *senderCheck) bool { return byName[name] == nil })
+	maps.DeleteFunc(c.senderChecks, func(name string, _ *senderIdentityCheck) bool { return byName[name] == nil })
 	var suspects []problem.Problem
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		if c.senderChecks[name] == nil {
-			c.senderChecks[name] = &senderCheck{}
+			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check := c.senderChecks[name]
-		if check.observe(byName[name], c.server.Current, c.lsnConfirmedBy(name), c.host.Now(), c.confirmTimeout()) {
+		if check.observe(byName[name], c.server.Current, c.lsnConfirmedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
 			needWAL = true
 		}
 		if check.suspectedImpostor {

@@ -40,7 +40,7 @@ func TestSenderCheck(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var check senderCheck
+			var check senderIdentityCheck
 			for i, s := range steps {
 				var senders []postgres.Walsender
 				for pid, flushed := range s.flushed {

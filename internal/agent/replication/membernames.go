@@ -19,7 +19,7 @@ func syncStandbyNames(acks syncrep.Acks, all bool) string {
 // parseSyncStandbyNames is the inverse of syncStandbyNames.
 func parseSyncStandbyNames(text string, s *dcsstate.Store) (syncrep.Acks, error) {
 	acks, err := syncrep.ParseAcks(text)
-	acks.Members = mapNames(acks.Members, s.MemberName)
+	acks.Members = mapNames(acks.Members, s.MemberNameForApplication)
 	return acks, err
 }
 

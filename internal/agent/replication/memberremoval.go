@@ -38,8 +38,8 @@ func (s *Slots) slotRequestedForRemoval() string {
 	return ""
 }
 
-// slotToDrop is like slotRequestedForRemoval, but returns "" until the status key no longer lists the slot.
-func (s *Slots) slotToDrop() string {
+// removedMemberSlotToDrop is like slotRequestedForRemoval, but returns "" until the status key no longer lists the slot.
+func (s *Slots) removedMemberSlotToDrop() string {
 	if slot := s.slotRequestedForRemoval(); !slices.Contains(s.store.Status.RetainSlots, slot) {
 		return slot
 	}
@@ -55,7 +55,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 	}
 	_, isLeader := s.lease.LatestEpoch()
 	returned := s.slotOwnerIsPresent(slot)
-	done := slot == s.slotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
+	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
 	if !isLeader || !returned && !done {
 		return
 	}

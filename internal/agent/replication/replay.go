@@ -31,8 +31,8 @@ const (
 	onlyStandbyGrace = 2 * time.Second
 )
 
-// Replay detects a standby whose WAL replay is paused or blocked.
-type Replay struct {
+// ReplayMonitor detects a standby whose WAL replay is paused or blocked.
+type ReplayMonitor struct {
 	self     component.Identity
 	host     sched.Host
 	problems *component.Problems
@@ -49,10 +49,10 @@ type Replay struct {
 	dispensableAt  time.Duration // the last time that replay was not blocked, or another standby could be synchronous
 }
 
-// NewReplay returns a Replay that has not observed the server yet.
-func NewReplay(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server) *Replay {
-	return &Replay{
+// NewReplayMonitor returns a ReplayMonitor that has not observed the server yet.
+func NewReplayMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server) *ReplayMonitor {
+	return &ReplayMonitor{
 		self:     env.Self,
 		host:     env.Host,
 		problems: env.Problems,
@@ -65,7 +65,7 @@ func NewReplay(env component.Env, store *dcsstate.Store, config *settings.Config
 
 // ReportPausedReplay reports a standby whose replay stays paused. It keeps streaming, so it looks healthy otherwise.
 // PostgreSQL's own pauses, for a parameter that is too low or at a recovery target, are reported elsewhere.
-func (r *Replay) ReportPausedReplay() {
+func (r *ReplayMonitor) ReportPausedReplay() {
 	s := r.server
 	now := r.host.Now()
 	pausedByPostgres := s.InsufficientParameter != "" || s.Control.Restore.Prepared
@@ -81,9 +81,9 @@ func (r *Replay) ReportPausedReplay() {
 	r.problems.Set(problem.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
 }
 
-// StaysPaused reports whether an operator has paused replay. A new leader does not wait for such a standby, so the agent's
-// own brief pause during a failover must not count.
-func (r *Replay) StaysPaused() bool {
+// IsPausedByOperator reports whether an operator has paused replay. A new leader does not wait for such a standby, so
+// the agent's own brief pause during a failover must not count.
+func (r *ReplayMonitor) IsPausedByOperator() bool {
 	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxOwnPause
 }
 
@@ -92,7 +92,7 @@ func (r *Replay) StaysPaused() bool {
 //
 // The startup process starts a WAL receiver only after it has replayed all local WAL. After a failover or a restart of
 // the primary, a standby with blocked replay therefore does not reconnect.
-func (r *Replay) UnblockStreaming(ctx context.Context) {
+func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	s := r.server
 	now := r.host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
@@ -128,7 +128,7 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 	}
 	r.nextUnblockAt = now + unblockReplayInterval
 	r.host.Go(func() {
-		call, cancel := r.host.Within(ctx, unblockReplayTimeout)
+		call, cancel := r.host.WithTimeout(ctx, unblockReplayTimeout)
 		defer cancel()
 		r.postgres.UnblockReplay(call)
 	})
@@ -136,7 +136,7 @@ func (r *Replay) UnblockStreaming(ctx context.Context) {
 
 // commitsMayWait reports whether the leader's commits may be waiting for this standby. Even if the mode is not strict, a new
 // primary waits for its first standby, whether or not that was synchronous before.
-func (r *Replay) commitsMayWait() bool {
+func (r *ReplayMonitor) commitsMayWait() bool {
 	switch tags := r.config.Tags(); {
 	case r.store.Sync.IsVoter(r.self.Name):
 		return true
@@ -151,7 +151,7 @@ func (r *Replay) commitsMayWait() bool {
 }
 
 // canReplaceAsSyncStandby reports whether another member can be the leader's synchronous standby.
-func (r *Replay) canReplaceAsSyncStandby(m cluster.Member) bool {
+func (r *ReplayMonitor) canReplaceAsSyncStandby(m cluster.Member) bool {
 	isOtherStandby := m.Name != r.self.Name && m.Name != r.store.Leader.Name
 	allowed := !m.Tags.NoSync() && !m.Tags.NoStream()
 	streams := m.ReplicationState == cluster.ReplicationStreaming

@@ -63,7 +63,7 @@ func (s *Slots) slotsDueForCopy() []string {
 // otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17
 // on, only cascading replicas do. In a standby cluster, any member may need one to remove slots.
 func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
-	o := s.localOwner()
+	o := s.localPlanner()
 	if o.standby {
 		return true
 	}
@@ -93,7 +93,7 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 	if s.inbox.RunInLoop(ctx, func() error { desired, names = s.lastDesired, s.slotsDueForCopy(); return nil }) != nil || len(names) == 0 {
 		return
 	}
-	err := sched.WithTimeout(ctx, s.host, slotSyncTimeout, func(ctx context.Context) error {
+	err := sched.RunWithTimeout(ctx, s.host, slotSyncTimeout, func(ctx context.Context) error {
 		return s.postgres.CopySlots(ctx, desired, names)
 	})
 	if err != nil {
@@ -117,9 +117,9 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 	})
 }
 
-// switchoverPending reports whether a recent switchover request, which wakes all members, requires the slots to catch
-// up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
-func (s *Slots) switchoverPending() bool {
+// switchoverNeedsSlotCatchUp reports whether a recent switchover request, which wakes all members, requires the slots
+// to catch up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
+func (s *Slots) switchoverNeedsSlotCatchUp() bool {
 	request := s.store.Failover
 	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
 		s.host.Now()-s.store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
@@ -130,9 +130,9 @@ func (s *Slots) switchoverPending() bool {
 // again.
 func (s *Slots) LogicalSlotTargets() map[string]wal.LSN {
 	out, all := map[string]wal.LSN{}, s.LeaderStatus().Slots
-	for _, name := range s.localOwner().logicalSlotNames() {
+	for _, name := range s.localPlanner().logicalSlotNames() {
 		switch at := all[name]; {
-		case at != 0 && s.switchoverPending():
+		case at != 0 && s.switchoverNeedsSlotCatchUp():
 			out[name] = at
 		case at != 0:
 			out[name] = 1

@@ -38,7 +38,7 @@ type Slots struct {
 	server   *pgserver.Server
 	lease    *leaseholder.Holder
 	peers    *peers.Poller
-	archive  *Archive
+	archive  *BacklogArchiver
 
 	memberLastSeenAt map[string]time.Duration // by slot name: when the slot's member was last present
 	lastDroppedSlot  string                   // DesiredSlots.Removed of the last successful SyncSlots
@@ -60,7 +60,7 @@ type Slots struct {
 
 // NewSlots returns a Slots that has not synchronized the server yet.
 func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, peers *peers.Poller, archive *Archive) *Slots {
+	server *pgserver.Server, lease *leaseholder.Holder, peers *peers.Poller, archive *BacklogArchiver) *Slots {
 	return &Slots{
 		self:     env.Self,
 		host:     env.Host,
@@ -87,10 +87,10 @@ const (
 	slotSyncMaxTimeout = time.Minute
 )
 
-// localOwner returns this member as a slotOwner.
-func (s *Slots) localOwner() slotOwner {
+// localPlanner returns this member as a slotPlanner.
+func (s *Slots) localPlanner() slotPlanner {
 	_, isLeader := s.lease.LatestEpoch()
-	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
+	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
 	if slices.ContainsFunc(o.members, isKeptOnOldVersion) {
@@ -114,7 +114,7 @@ func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
 		CurrentSite: s.self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots()}
-	wanted, _ := s.localOwner().desiredSlots()
+	wanted, _ := s.localPlanner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
 			st.Slots[name] = at
@@ -171,14 +171,14 @@ func (s *Slots) OnLeaseAcquired() { s.memberLastSeenAt = nil }
 
 // desiredSlots returns the slots that the server should have.
 func (s *Slots) desiredSlots() postgres.DesiredSlots {
-	o, seen := s.localOwner(), s.server.Status
+	o, seen := s.localPlanner(), s.server.Status
 	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.ReadErr != nil, UnusedTimeout: s.config.MemberSlotsTTL,
 		LeaderSlot: o.leaderSlotName(), StandbyCluster: o.standby,
 		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
 	w.Wanted, faults = o.desiredSlots()
 	if !w.Keep {
-		w.Removed = s.slotToDrop()
+		w.Removed = s.removedMemberSlotToDrop()
 	}
 	var held wal.LSN
 	if seen.Role == postgres.RoleReplica { // A primary retains unarchived WAL by itself.
@@ -283,7 +283,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	every, asks := s.leaderPollInterval()
 	if !asks {
 		s.leaderSlotLSNs = nil
-		s.archive.setLeaderPosition(0)
+		s.archive.setLeaderArchivedLSN(0)
 	}
 	if s.store.ReadErr == nil {
 		s.reportedLSNs = nil
@@ -301,7 +301,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	mustPublish := s.PublishesNewSlots() && s.lacksPhysicalSlot(w)
 	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
-			s.pollLeader(ctx)
+			s.pollLeaderSlotPositions(ctx)
 			w = s.desiredSlots()
 		}
 		missing, err := s.postgres.SyncSlots(ctx, w)
@@ -382,18 +382,18 @@ func (s *Slots) leaderPollInterval() (every time.Duration, ok bool) {
 	case s.store.ReadErr != nil:
 		return max(s.config.LoopWait, time.Second), true
 	}
-	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverPending()
+	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverNeedsSlotCatchUp()
 }
 
-// pollLeader fetches the slot and archive positions from the leader.
-func (s *Slots) pollLeader(ctx context.Context) {
+// pollLeaderSlotPositions fetches the slot and archive positions from the leader.
+func (s *Slots) pollLeaderSlotPositions(ctx context.Context) {
 	leader, ok := s.store.Member(s.store.Leader.Name)
 	if !ok || leader.APIURL == "" || leader.Name == s.self.Name {
 		return
 	}
 	if a := s.peers.Poll(ctx, []cluster.Member{leader})[0]; a.Err == nil && a.Status.Pgregent != nil {
 		s.leaderSlotLSNs = a.Status.Pgregent.Slots
-		s.archive.setLeaderPosition(a.Status.Pgregent.Archived)
+		s.archive.setLeaderArchivedLSN(a.Status.Pgregent.Archived)
 	}
 }
 
@@ -403,7 +403,7 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
 		return out
 	}
-	o := s.localOwner()
+	o := s.localPlanner()
 	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
 	// replica, after the leader has dropped it.
 	left := s.server.Version >= 170000 && s.server.Role == postgres.RoleReplica &&
@@ -427,9 +427,9 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	return out
 }
 
-// Positions returns the positions to publish in the REST API. A primary publishes all slots and the archive position. A
-// replica publishes the logical slots that are ready for a failover.
-func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
+// PositionsToPublish returns the positions to publish in the REST API. A primary publishes all slots and the archive
+// position. A replica publishes the logical slots that are ready for a failover.
+func (s *Slots) PositionsToPublish() (out map[string]wal.LSN, archived wal.LSN) {
 	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return nil, 0
 	}
@@ -448,22 +448,23 @@ func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
 	return out, 0
 }
 
-// UnreadySlots names the permanent logical slots whose consumers would lose changes if this replica were promoted now.
-func (s *Slots) UnreadySlots() []string {
+// SlotsNotReadyForFailover names the permanent logical slots whose consumers would lose changes if this replica were
+// promoted now.
+func (s *Slots) SlotsNotReadyForFailover() []string {
 	if s.server.Role != postgres.RoleReplica || len(s.config.Slots) == 0 {
 		return nil
 	}
-	ready, _ := s.Positions()
-	return slices.DeleteFunc(s.localOwner().logicalSlotNames(), func(name string) bool {
+	ready, _ := s.PositionsToPublish()
+	return slices.DeleteFunc(s.localPlanner().logicalSlotNames(), func(name string) bool {
 		_, isReady := ready[name]
 		return isReady || s.store.Status.Slots[name] == 0 // If the leader has no such slot either, nothing is lost.
 	})
 }
 
-// describeUnreadySlots describes UnreadySlots with the cause for each.
+// describeUnreadySlots describes SlotsNotReadyForFailover with the cause for each.
 func (s *Slots) describeUnreadySlots() string {
 	var out []string
-	for _, name := range s.UnreadySlots() {
+	for _, name := range s.SlotsNotReadyForFailover() {
 		why := "not created yet; it is created when its consumer advances"
 		for _, slot := range s.server.Slots {
 			if slot.Name == name && slot.Type == "logical" {

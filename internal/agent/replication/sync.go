@@ -39,11 +39,11 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
-	justUpgraded        bool // pg_upgrade has just created the primary; see MarkUpgraded
+	justUpgraded        bool // pg_upgrade has just created the primary; see SetJustUpgraded
 	replicaStandbyNames replicaStandbyNames
 	switchoverFrom      string // the leader before a switchover; empty once a standby has connected
 
-	syncState
+	primaryRunState
 }
 
 // NewSync returns a Sync that manages no server yet.
@@ -64,8 +64,8 @@ func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, 
 	}
 }
 
-// syncState describes one run of the primary.
-type syncState struct {
+// primaryRunState describes one run of the primary.
+type primaryRunState struct {
 	// postmasterStart is the start time of the server that the other fields describe. It is zero if this node is not
 	// the leader.
 	postmasterStart time.Time
@@ -89,17 +89,18 @@ type syncState struct {
 	syncKeyWriteInDoubt bool
 	// syncKeyWriteFailed reports whether the last attempt to update the `sync` key failed.
 	syncKeyWriteFailed bool
-	senderChecks       map[string]*senderCheck // by member name
+	senderChecks       map[string]*senderIdentityCheck // by member name
 	senderProgress     senderProgress
 }
 
-// HoldClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
-// again means that this node was also the previous primary. A previous primary may have commits that no standby has,
-// however it stopped. They would become visible now and could be lost in a failover, so clients are rejected until the
-// standbys have caught up, unless no other member can be promoted (hazard B4). This state survives an agent restart.
+// DecideRejectClientsAtStart is called before a server starts to accept writes, and reports whether it must reject
+// clients at first. again means that this node was also the previous primary. A previous primary may have commits that
+// no standby has, however it stopped. They would become visible now and could be lost in a failover, so clients are
+// rejected until the standbys have caught up, unless no other member can be promoted (hazard B4). This state survives
+// an agent restart.
 //
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
-func (c *Sync) HoldClients(again bool) bool {
+func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
 	again, c.justUpgraded = again && !c.justUpgraded, false
@@ -107,13 +108,13 @@ func (c *Sync) HoldClients(again bool) bool {
 	return c.lineage.RejectClients
 }
 
-// MarkUpgraded sets whether the next start is the first of a primary that pg_upgrade has just created. It need not reject
-// clients: every member that can replace it begins with the same data.
-func (c *Sync) MarkUpgraded(yes bool) { c.justUpgraded = yes }
+// SetJustUpgraded sets whether the next start is the first of a primary that pg_upgrade has just created. It need not
+// reject clients: every member that can replace it begins with the same data.
+func (c *Sync) SetJustUpgraded(yes bool) { c.justUpgraded = yes }
 
-// admitClients stops rejecting clients once enough synchronous standbys have caught up. ready lists the standbys that
-// have all WAL from before they became synchronous.
-func (c *Sync) admitClients(ready syncrep.Names) {
+// admitClientsIfCaughtUp stops rejecting clients once enough synchronous standbys have caught up. ready lists the
+// standbys that have all WAL from before they became synchronous.
+func (c *Sync) admitClientsIfCaughtUp(ready syncrep.Names) {
 	have := 0
 	for _, name := range ready {
 		if c.acks.Members.Has(name) {
@@ -143,7 +144,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
 		if !isLeader || c.config.StandbyCluster {
-			c.reconcileReplica(ctx)
+			c.reconcileStandbyNamesOnReplica(ctx)
 		}
 		return nil
 	}
@@ -185,7 +186,7 @@ func (c *Sync) RecordSyncKeyWrite(err error) {
 
 // reconcileStep is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
 func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
-	if c.verifySenders() {
+	if c.verifySenderIdentities() {
 		c.acksKnown = false // Applying synchronous_standby_names again writes a WAL record.
 		c.scheduleEarlyObservation(ctx)
 	}
@@ -193,7 +194,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	c.problems.Set(problem.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
 	c.trackStalledStandbys()
 	wanted := c.targetState()
-	c.admitClients(wanted.Ready)
+	c.admitClientsIfCaughtUp(wanted.Ready)
 	if len(wanted.Active) > 0 {
 		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
 		c.switchoverFrom = ""
@@ -242,9 +243,9 @@ func (c *Sync) ReportBlockedCommits() {
 	c.problems.Set(problem.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
 }
 
-// CommitsWait reports whether, at the last observation, the local primary rejected clients or had too few streaming
-// standbys to complete a commit.
-func (c *Sync) CommitsWait() bool {
+// CommitsAreBlocked reports whether, at the last observation, the local primary rejected clients or had too few
+// streaming standbys to complete a commit.
+func (c *Sync) CommitsAreBlocked() bool {
 	s := c.server.Status
 	if s.Role != postgres.RolePrimary || s.SyncNames == "" || !cluster.WaitsForStandbys(s.SyncCommit) {
 		return false
@@ -252,7 +253,7 @@ func (c *Sync) CommitsWait() bool {
 	var streaming []string
 	for _, sender := range s.Walsenders {
 		if sender.State == "streaming" {
-			streaming = append(streaming, c.store.MemberName(sender.ApplicationName))
+			streaming = append(streaming, c.store.MemberNameForApplication(sender.ApplicationName))
 		}
 	}
 	acks, err := parseSyncStandbyNames(s.SyncNames, c.store)
@@ -302,7 +303,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 // does, and the way to get a synchronous standby.
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 	var excluded, withoutSite []string
-	p := c.placement(c.self.Site)
+	p := c.crossSitePlacement(c.self.Site)
 	for _, m := range c.store.Members {
 		switch {
 		case m.Name == c.self.Name:
@@ -335,10 +336,11 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 // resetForNewPrimary resets the state for a server that has just become the leader's primary. Its current
 // synchronous_standby_names is in effect, but it is not yet known which standbys have the earlier commits.
 func (c *Sync) resetForNewPrimary(s postgres.Status) {
-	c.syncState = syncState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames, standbyLastSeenAt: c.host.Now(),
+	c.primaryRunState = primaryRunState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames,
+		standbyLastSeenAt:   c.host.Now(),
 		syncKeyWriteInDoubt: true} // An earlier agent may have a write of the sync key in flight.
 	c.primarySince = c.host.Now()
-	c.senderChecks = map[string]*senderCheck{}
+	c.senderChecks = map[string]*senderIdentityCheck{}
 	var err error
 	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {
 		c.log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
@@ -368,7 +370,7 @@ func (c *Sync) setStandbyNames(ctx context.Context, acks syncrep.Acks) {
 			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.standbyNames, "(none)"), "new", cmp.Or(text, "(none)"))
 		}
 		c.acks, c.standbyNames, c.pendingAcks, c.catchUpLSN, c.acksKnown = acks, text, nil, from, true
-		c.server.RequestRefresh()
+		c.server.RequestObservation()
 		c.inbox.WakeLoop()
 		return nil
 	})
@@ -387,7 +389,7 @@ func (c *Sync) scheduleEarlyObservation(ctx context.Context) {
 	c.host.Go(func() {
 		sched.Sleep(ctx, c.host, 50*time.Millisecond)
 		c.refreshPending = false
-		c.server.RequestRefresh()
+		c.server.RequestObservation()
 		c.inbox.WakeLoop()
 	})
 }
@@ -416,13 +418,13 @@ func (c *Sync) targetState() syncrep.Target {
 			caughtUp = append(caughtUp, s.name)
 		}
 	}
-	w.Active, w.Excluded = c.placement(c.self.Site).Select(standbys, w.Count, w.All), c.membersExcludedBySite()
+	w.Active, w.Excluded = c.crossSitePlacement(c.self.Site).Select(standbys, w.Count, w.All), c.membersExcludedBySite()
 	w.Ready = syncrep.NewNames(slices.DeleteFunc(caughtUp, func(name string) bool { return !w.Active.Has(name) })...)
 	return w
 }
 
-// placement returns the rule of synchronous_cross_site for a leader in the given site.
-func (c *Sync) placement(leaderSite string) syncrep.Placement {
+// crossSitePlacement returns the rule of synchronous_cross_site for a leader in the given site.
+func (c *Sync) crossSitePlacement(leaderSite string) syncrep.Placement {
 	return syncrep.Placement{Mode: c.config.SynchronousCrossSite, LeaderSite: leaderSite}
 }
 
@@ -433,7 +435,7 @@ func (c *Sync) membersExcludedBySite() syncrep.Names {
 	for name, site := range c.store.LastSites {
 		members = append(members, cluster.Member{Name: name, Site: site})
 	}
-	return c.placement(c.self.Site).Excluded(members)
+	return c.crossSitePlacement(c.self.Site).Excluded(members)
 }
 
 // describeMissingSite returns the cause of problem.SiteMissing for this leader, or "".
@@ -445,8 +447,8 @@ func (c *Sync) describeMissingSite() string {
 		"synchronous standbys are chosen from all members"
 }
 
-// standby is a member that streams from this server and is eligible to be synchronous.
-type standby struct {
+// eligibleStandby is a member that streams from this server and is eligible to be synchronous.
+type eligibleStandby struct {
 	name     string
 	site     string
 	tags     cluster.Tags
@@ -459,15 +461,15 @@ type standby struct {
 }
 
 // eligibleStandbys returns the eligible standbys in order of preference.
-func (c *Sync) eligibleStandbys() []standby {
-	var all []standby
+func (c *Sync) eligibleStandbys() []eligibleStandby {
+	var all []eligibleStandby
 	most, at := wal.LSN(0), c.commitLSNSelector()
 	for _, s := range c.server.Walsenders {
 		m, ok := c.memberByApplicationName(s.ApplicationName)
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.self.Name
 		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
-			all = append(all, standby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
+			all = append(all, eligibleStandby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
 				unpromotable: m.Tags.NoFailover() || m.DiskFailed,
 				degraded:     m.Degraded != "",
 				stalled:      c.senderProgress[idOfSender(s)].stalled, Walsender: s})
@@ -478,14 +480,14 @@ func (c *Sync) eligibleStandbys() []standby {
 		most = c.server.Current
 	}
 	if lag := c.config.MaximumLagOnSyncNode; lag > 0 {
-		all = slices.DeleteFunc(all, func(s standby) bool {
+		all = slices.DeleteFunc(all, func(s eligibleStandby) bool {
 			return most > at(s.Walsender) && int64(most-at(s.Walsender)) > lag
 		})
 	}
-	rank := func(s standby) int {
+	rank := func(s eligibleStandby) int {
 		return slices.Index([]string{"sync", "quorum", "potential", "async"}, s.SyncState)
 	}
-	slices.SortFunc(all, func(a, b standby) int {
+	slices.SortFunc(all, func(a, b eligibleStandby) int {
 		return cmp.Or(compareTrueLast(a.unpromotable, b.unpromotable),
 			compareTrueLast(a.stalled, b.stalled),
 			compareTrueLast(a.diskFull, b.diskFull), // The promotion of a standby with a full disk would probably fail.
@@ -580,7 +582,7 @@ func (c *Sync) blocksCommitsNeedlessly() bool {
 func (c *Sync) hasOtherSyncCandidate(leader string) bool {
 	primary, _ := c.store.Member(leader)
 	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
-		allowed := !m.Tags.NoSync() && c.placement(primary.Site).Allows(m.Site)
+		allowed := !m.Tags.NoSync() && c.crossSitePlacement(primary.Site).Allows(m.Site)
 		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && allowed
 	})
 }

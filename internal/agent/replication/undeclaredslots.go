@@ -63,9 +63,9 @@ func (s *Slots) reportUndeclaredSlots() {
 // SlotsLostByPromotion names the leader's logical slots, declared or not, whose consumers would lose changes if this replica
 // were promoted now.
 func (s *Slots) SlotsLostByPromotion() []string {
-	lost := s.UnreadySlots()
+	lost := s.SlotsNotReadyForFailover()
 	for _, name := range s.store.Status.UndeclaredSlots {
-		ready, _ := s.Positions() // PostgreSQL may have synchronized the slot by itself.
+		ready, _ := s.PositionsToPublish() // PostgreSQL may have synchronized the slot by itself.
 		if ready[name] == 0 && !slices.Contains(lost, name) {
 			lost = append(lost, name)
 		}

@@ -27,9 +27,9 @@ const (
 	recloneMaxBackoff  = 4 * time.Hour
 )
 
-// WALAvailability detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop and
-// mostly appears to be streaming, so the only reliable sign is that its position does not advance.
-type WALAvailability struct {
+// WALRemovalDetector detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop
+// and mostly appears to be streaming, so the only reliable sign is that its position does not advance.
+type WALRemovalDetector struct {
 	self     component.Identity
 	host     sched.Host
 	inbox    *component.Inbox
@@ -43,10 +43,10 @@ type WALAvailability struct {
 	clonedAt time.Duration // when the data was last cloned
 }
 
-// NewWALAvailability returns a WALAvailability that knows of no missing WAL.
-func NewWALAvailability(env component.Env, store *dcsstate.Store, config *settings.Config,
-	pg *pgserver.Controller, server *pgserver.Server) *WALAvailability {
-	return &WALAvailability{
+// NewWALRemovalDetector returns a WALRemovalDetector that knows of no missing WAL.
+func NewWALRemovalDetector(env component.Env, store *dcsstate.Store, config *settings.Config,
+	pg *pgserver.Controller, server *pgserver.Server) *WALRemovalDetector {
+	return &WALRemovalDetector{
 		self:     env.Self,
 		host:     env.Host,
 		inbox:    env.Inbox,
@@ -82,7 +82,7 @@ type walGap struct {
 
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
 // advanced for a while. A standby leader checks the remote cluster, whose WAL ends at remoteLSN.
-func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
+func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.clonedAt > cloneProblemRetention {
 		s.problems.Clear(problem.CloneFallback)
@@ -115,7 +115,7 @@ func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	s.checking = true
 	archive := seen.RestoreCommand
 	s.host.Go(func() {
-		call, cancel := s.host.Within(ctx, 2*component.ProbeTimeout)
+		call, cancel := s.host.WithTimeout(ctx, 2*component.ProbeTimeout)
 		defer cancel()
 		gone, noCopy := s.checkWALRemoved(call, sources, at)
 		s.inbox.Post(func() { s.handleCheckResult(leader, at, archive, gone, noCopy) })
@@ -124,7 +124,7 @@ func (s *WALAvailability) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 
 // checkWALRemoved reports whether all sources have removed the WAL and, if so, what would prevent a clone from the
 // first one.
-func (s *WALAvailability) checkWALRemoved(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
+func (s *WALRemovalDetector) checkWALRemoved(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
 	noCopy error) {
 	for _, src := range sources {
 		if err := s.postgres.CheckWAL(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
@@ -136,7 +136,7 @@ func (s *WALAvailability) checkWALRemoved(ctx context.Context, sources []postgre
 
 // handleCheckResult processes the result of a check. The WAL counts as removed only after two consecutive checks,
 // because the replica may just have restored the WAL from the archive.
-func (s *WALAvailability) handleCheckResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
+func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
 	now := s.host.Now()
 	s.checking = false
 	if s.leader != leader || s.stuckPosition != at {
@@ -175,7 +175,7 @@ func (s *WALAvailability) handleCheckResult(leader string, at wal.Position, arch
 }
 
 // ResetAfterClone resets the state after a clone.
-func (s *WALAvailability) ResetAfterClone() {
+func (s *WALRemovalDetector) ResetAfterClone() {
 	s.clonedAt = s.host.Now()
 	now, after := s.host.Now(), walGap{checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
 	if s.MissingWALMessage != "" {
@@ -190,7 +190,7 @@ func (s *WALAvailability) ResetAfterClone() {
 
 // ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off
 // exponentially, because each attempt costs the leader a session and both servers a log line.
-func (s *WALAvailability) ShouldRetryReceiver() bool {
+func (s *WALRemovalDetector) ShouldRetryReceiver() bool {
 	now := s.host.Now()
 	if now-s.lastReceiverRetryAt < s.receiverRetryBackoff {
 		return false
@@ -200,7 +200,7 @@ func (s *WALAvailability) ShouldRetryReceiver() bool {
 }
 
 // ReplicationState returns the replication_state to publish.
-func (s *WALAvailability) ReplicationState() string {
+func (s *WALRemovalDetector) ReplicationState() string {
 	switch {
 	case s.server.Streaming && s.consecutiveMisses < 2:
 		return cluster.ReplicationStreaming

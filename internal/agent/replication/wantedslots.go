@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotOwner computes the slots of one member from the cluster state. Its methods are pure functions.
-type slotOwner struct {
+// slotPlanner computes the slots of one member from the cluster state. Its methods are pure functions.
+type slotPlanner struct {
 	name           string
 	tags           cluster.Tags
 	selfIsLeader   bool
@@ -30,14 +30,14 @@ type slotOwner struct {
 	standby        bool
 }
 
-func newSlotOwner(c cluster.Cluster, d dynconfig.Dynamic, name string, tags cluster.Tags, isLeader bool) slotOwner {
-	return slotOwner{name: name, tags: tags, selfIsLeader: isLeader, memberSlotsTTL: d.MemberSlotsTTL, members: c.Members,
+func newSlotPlanner(c cluster.Cluster, d dynconfig.Dynamic, name string, tags cluster.Tags, isLeader bool) slotPlanner {
+	return slotPlanner{name: name, tags: tags, selfIsLeader: isLeader, memberSlotsTTL: d.MemberSlotsTTL, members: c.Members,
 		leader: c.Leader.Name, leaderStatus: c.Status, permanentSlots: d.Slots, standby: d.StandbyCluster}
 }
 
 // desiredSlots returns the slots that the member should have: one for every other member, so that each finds its slot
 // after a failover, and the permanent ones. faults describes name conflicts.
-func (o slotOwner) desiredSlots() (wanted map[string]postgres.DesiredSlot, faults []string) {
+func (o slotPlanner) desiredSlots() (wanted map[string]postgres.DesiredSlot, faults []string) {
 	wanted = map[string]postgres.DesiredSlot{}
 	owners := map[string]string{}
 	for _, m := range o.members {
@@ -85,13 +85,13 @@ func (o slotOwner) desiredSlots() (wanted map[string]postgres.DesiredSlot, fault
 
 // cannotBeLeader reports whether the member has no use for a leader's slots. A member tagged nofailover can still be
 // the leader, if it was when it got the tag or an operator promoted it.
-func (o slotOwner) cannotBeLeader() bool { return o.tags.NoFailover() && !o.isLeader() }
+func (o slotPlanner) cannotBeLeader() bool { return o.tags.NoFailover() && !o.isLeader() }
 
-func (o slotOwner) isLeader() bool { return o.selfIsLeader || o.name == o.leader }
+func (o slotPlanner) isLeader() bool { return o.selfIsLeader || o.name == o.leader }
 
 // permanentPhysicalSlot returns a permanent physical slot. One that is named after a member tracks that member,
 // wherever it streams from.
-func (o slotOwner) permanentPhysicalSlot(name string) postgres.DesiredSlot {
+func (o slotPlanner) permanentPhysicalSlot(name string) postgres.DesiredSlot {
 	for _, m := range o.members {
 		if slotname.ForMember(m.Name) == name {
 			return postgres.DesiredSlot{At: o.positionOf(name, m), Used: o.isUpstreamOf(m)}
@@ -101,7 +101,7 @@ func (o slotOwner) permanentPhysicalSlot(name string) postgres.DesiredSlot {
 }
 
 // isUpstreamOf reports whether m should stream from this member.
-func (o slotOwner) isUpstreamOf(m cluster.Member) bool {
+func (o slotPlanner) isUpstreamOf(m cluster.Member) bool {
 	from := o.cascadeSource(m.Name, m.Tags)
 	if o.selfIsLeader {
 		return from == "" || from == o.name
@@ -110,17 +110,17 @@ func (o slotOwner) isUpstreamOf(m cluster.Member) bool {
 }
 
 // cascadeSource returns the member that another one cascades from, or "" if it follows the leader.
-func (o slotOwner) cascadeSource(name string, tags cluster.Tags) string {
+func (o slotPlanner) cascadeSource(name string, tags cluster.Tags) string {
 	return (&cluster.Cluster{Members: o.members}).Upstream(name, tags)
 }
 
-func (o slotOwner) findMember(name string) (cluster.Member, bool) {
+func (o slotPlanner) findMember(name string) (cluster.Member, bool) {
 	return (&cluster.Cluster{Members: o.members}).Member(name)
 }
 
 // positionOf returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
 // while their owner streams from another member.
-func (o slotOwner) positionOf(slot string, m cluster.Member) wal.LSN {
+func (o slotPlanner) positionOf(slot string, m cluster.Member) wal.LSN {
 	at := o.leaderStatus.Slots[slot]
 	leader, _ := o.findMember(o.leader)
 	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
@@ -132,7 +132,7 @@ func (o slotOwner) positionOf(slot string, m cluster.Member) wal.LSN {
 }
 
 // shouldHaveSlot reports whether a permanent slot belongs on this member.
-func (o slotOwner) shouldHaveSlot(slot dynconfig.PermanentSlot) bool {
+func (o slotPlanner) shouldHaveSlot(slot dynconfig.PermanentSlot) bool {
 	other := "standby"
 	if o.standby {
 		other = cluster.RolePrimary
@@ -145,7 +145,7 @@ func (o slotOwner) shouldHaveSlot(slot dynconfig.PermanentSlot) bool {
 
 // replicationChain returns the replication chain from this member up to the one that follows the leader. It is empty if
 // the chain includes a nostream member or has a cycle.
-func (o slotOwner) replicationChain() (names []string) {
+func (o slotPlanner) replicationChain() (names []string) {
 	name, tags := o.name, o.tags
 	for range len(o.members) + 1 {
 		if tags.NoStream() {
@@ -163,7 +163,7 @@ func (o slotOwner) replicationChain() (names []string) {
 }
 
 // leaderSlotName returns the slot on the leader that retains what this member needs, or "".
-func (o slotOwner) leaderSlotName() string {
+func (o slotPlanner) leaderSlotName() string {
 	if path := o.replicationChain(); len(path) > 0 {
 		return slotname.ForMember(path[len(path)-1])
 	}
@@ -172,7 +172,7 @@ func (o slotOwner) leaderSlotName() string {
 
 // hasPermanentLogicalSlot reports whether any permanent logical slot is configured. It is a shortcut for the common
 // case of none.
-func (o slotOwner) hasPermanentLogicalSlot() bool {
+func (o slotPlanner) hasPermanentLogicalSlot() bool {
 	for _, slot := range o.permanentSlots {
 		if slot.Logical() {
 			return true
@@ -182,7 +182,7 @@ func (o slotOwner) hasPermanentLogicalSlot() bool {
 }
 
 // logicalSlotNames returns the logical slots that the member should have as a replica.
-func (o slotOwner) logicalSlotNames() (names []string) {
+func (o slotPlanner) logicalSlotNames() (names []string) {
 	if !o.hasPermanentLogicalSlot() {
 		return nil
 	}
@@ -199,7 +199,7 @@ func (o slotOwner) logicalSlotNames() (names []string) {
 
 // needsHotStandbyFeedback reports whether the member needs hot_standby_feedback, for its own logical slots or those of
 // members that cascade from it.
-func (o slotOwner) needsHotStandbyFeedback() bool {
+func (o slotPlanner) needsHotStandbyFeedback() bool {
 	if !o.hasPermanentLogicalSlot() {
 		return false
 	}

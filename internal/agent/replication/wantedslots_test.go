@@ -108,7 +108,7 @@ func (c slotCase) check(t *testing.T) {
 	store := cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Members: members, Status: status}
 	var feedback []string
 	for _, m := range members {
-		owner := newSlotOwner(store, config, m.Name, m.Tags, m.Name == "a")
+		owner := newSlotPlanner(store, config, m.Name, m.Tags, m.Name == "a")
 		got, faults := owner.desiredSlots()
 		if want, ok := c.want[m.Name]; ok {
 			require.Equal(t, want, got, "of %s", m.Name)

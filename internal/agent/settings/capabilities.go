@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// requirement is a setting and the field of postgres.Capabilities that it needs.
-type requirement struct {
+// capabilityRequirement is a setting and the field of postgres.Capabilities that it needs.
+type capabilityRequirement struct {
 	setting    string
 	capability string
 	// requiredForLeader reports whether a leader without the capability would lose commits or keep its replicas from
@@ -22,36 +22,36 @@ type requirement struct {
 }
 
 // String names the setting and the missing capability.
-func (r requirement) String() string {
+func (r capabilityRequirement) String() string {
 	return fmt.Sprintf("%s needs the %s capability, which the PostgreSQL controller lacks", r.setting, r.capability)
 }
 
 // UnmetRequirements returns the settings of the merged configuration that need a missing capability.
-func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d dynconfig.Dynamic) (unmet []requirement) {
+func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d dynconfig.Dynamic) (unmet []capabilityRequirement) {
 	s := pgsettings.Merge(local, d.PostgreSQL).For(cluster.RolePrimary)
 	if d.SynchronousMode != "" && caps.SyncReplication == nil {
-		unmet = append(unmet, requirement{"synchronous_mode", "SyncReplication", true})
+		unmet = append(unmet, capabilityRequirement{"synchronous_mode", "SyncReplication", true})
 	}
 	if d.StandbyCluster && !caps.StandbyCluster {
-		unmet = append(unmet, requirement{"standby_cluster", "StandbyCluster", true})
+		unmet = append(unmet, capabilityRequirement{"standby_cluster", "StandbyCluster", true})
 	}
 	if s.UseSlots && caps.Slots == nil {
-		unmet = append(unmet, requirement{"postgresql.use_slots", "Slots", true})
+		unmet = append(unmet, capabilityRequirement{"postgresql.use_slots", "Slots", true})
 	}
 	if s.UseRewind && caps.Rewind == nil {
-		unmet = append(unmet, requirement{"postgresql.use_pg_rewind", "Rewind", false})
+		unmet = append(unmet, capabilityRequirement{"postgresql.use_pg_rewind", "Rewind", false})
 	}
 	if len(s.Methods.Order) > 0 && caps.Clone == nil {
-		unmet = append(unmet, requirement{"postgresql.create_replica_methods", "Clone", false})
+		unmet = append(unmet, capabilityRequirement{"postgresql.create_replica_methods", "Clone", false})
 	}
 	mode := s.Parameters["archive_mode"]
 	if on, _ := postgres.ParseBool(mode); (on || strings.EqualFold(mode, "always")) && caps.Archive == nil {
-		unmet = append(unmet, requirement{"postgresql.parameters.archive_mode", "Archive", false})
+		unmet = append(unmet, capabilityRequirement{"postgresql.parameters.archive_mode", "Archive", false})
 	}
 	return unmet
 }
 
-func describeRequirements(unmet []requirement) string {
+func describeRequirements(unmet []capabilityRequirement) string {
 	var all []string
 	for _, r := range unmet {
 		all = append(all, r.String())
@@ -59,17 +59,19 @@ func describeRequirements(unmet []requirement) string {
 	return strings.Join(all, "; ")
 }
 
-// WhyUnsupported returns which settings a change of the dynamic configuration turns on although their capability is
-// missing, or "".
-func (c *Config) WhyUnsupported(before, after map[string]any) string {
-	unmet := func(raw map[string]any) []requirement {
+// WhyChangeUnsupported returns which settings a change of the dynamic configuration turns on although their capability
+// is missing, or "".
+func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
+	unmet := func(raw map[string]any) []capabilityRequirement {
 		return UnmetRequirements(c.options.Capabilities, postgres.Settings{}, dynconfig.Parse(raw))
 	}
-	var tolerated []requirement
+	var tolerated []capabilityRequirement
 	if before != nil {
 		tolerated = unmet(before)
 	}
-	return describeRequirements(slices.DeleteFunc(unmet(after), func(r requirement) bool { return slices.Contains(tolerated, r) }))
+	return describeRequirements(slices.DeleteFunc(unmet(after), func(r capabilityRequirement) bool {
+		return slices.Contains(tolerated, r)
+	}))
 }
 
 // reportUnsupported reports the settings that need a missing capability. Another member or tool can write them to the
@@ -78,7 +80,9 @@ func (c *Config) reportUnsupported() {
 	unmet := UnmetRequirements(c.options.Capabilities, c.options.Local, c.Dynamic)
 	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
-	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.requiredForLeader }))
+	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r capabilityRequirement) bool {
+		return !r.requiredForLeader
+	}))
 }
 
 // disableUnsupported turns off the settings that the node can do without if their capability is missing.

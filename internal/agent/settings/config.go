@@ -35,7 +35,7 @@ type Options struct {
 	ForbidDCSCommands bool
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
-	OnReload          func(context.Context) (Reloaded, error)
+	OnReload          func(context.Context) (ReloadResult, error)
 
 	// Capabilities are those of the PostgreSQL controller. A setting that needs a missing one is reported.
 	Capabilities postgres.Capabilities
@@ -153,9 +153,9 @@ func (c *Config) PostgresAddress(name string) (host string, port int) {
 	return m.HostPort()
 }
 
-// SetFallbackHost sets the host of the remote cluster to follow while none of its hosts is a primary. An empty host
-// means that one of them is.
-func (c *Config) SetFallbackHost(host string) {
+// SetRemoteFallbackHost sets the host of the remote cluster to follow while none of its hosts is a primary. An empty
+// host means that one of them is.
+func (c *Config) SetRemoteFallbackHost(host string) {
 	if c.Remote.Host == "" {
 		host = "" // This is no longer a standby cluster.
 	}
@@ -242,7 +242,7 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 	}
 	c.reloading = true
 	defer func() { c.reloading = false }()
-	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (Reloaded, error) {
+	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (ReloadResult, error) {
 		c.onReloadMu.Lock() // An abandoned call may still be running.
 		defer c.onReloadMu.Unlock()
 		return c.options.OnReload(ctx)
@@ -321,8 +321,8 @@ func (c *Config) AwaitDynamicFileSave() {
 	}
 }
 
-// Reloaded is the result of rereading the local settings.
-type Reloaded struct {
+// ReloadResult is the result of rereading the local settings.
+type ReloadResult struct {
 	Tags  cluster.Tags
 	Local postgres.Settings
 	// Waiting describes, in one sentence, the changes that are not in effect yet and how to apply them. It is reported

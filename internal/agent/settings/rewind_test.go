@@ -12,7 +12,7 @@ import (
 func TestCanReplaceRewind(t *testing.T) {
 	allowed := func(local postgres.Settings, dynamic map[string]any) bool {
 		c := Config{Settings: pgsettings.Merge(local, dynamic)}
-		return c.CanReplaceRewind()
+		return c.AllowsBaseBackupForRewind()
 	}
 	require.True(t, allowed(postgres.Settings{}, nil))
 	require.False(t, allowed(postgres.Settings{RewindInPlace: true}, nil))

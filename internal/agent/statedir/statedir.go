@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// ProbeFileName is the file that Probe writes. Its content has no meaning.
+// ProbeFileName is the file that StartProbeIfDue writes. Its content has no meaning.
 const ProbeFileName = "disk-probe"
 
 const (
@@ -57,7 +57,7 @@ func New(host sched.Host, disk component.Disk) *Dir { return &Dir{host: host, di
 func (d *Dir) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 // Save implements component.Disk. It returns diskwait.ErrFailed as soon as the disk has failed. The HA loop must use
-// ForLoop instead.
+// LoopDisk instead.
 func (d *Dir) Save(ctx context.Context, name string, b []byte) error {
 	f := d.enqueue(name, b)
 	number := f.requested
@@ -67,9 +67,9 @@ func (d *Dir) Save(ctx context.Context, name string, b []byte) error {
 	return f.err
 }
 
-// ForLoop returns the directory as a Disk for the HA loop. If a write takes longer than loopPatience, its Save returns
+// LoopDisk returns the directory as a Disk for the HA loop. If a write takes longer than loopPatience, its Save returns
 // nil before the file is durable. A step that relies on the file must therefore call Flush first.
-func (d *Dir) ForLoop() component.Disk { return loopDisk{d} }
+func (d *Dir) LoopDisk() component.Disk { return loopDisk{d} }
 
 type loopDisk struct{ *Dir }
 
@@ -85,7 +85,8 @@ func (d loopDisk) Save(ctx context.Context, name string, b []byte) error {
 	return f.err
 }
 
-// Flush waits until every file for which the Save of ForLoop has returned nil is durable. It fails if the disk has failed.
+// Flush waits until every file for which the Save of LoopDisk has returned nil is durable. It fails if the disk has
+// failed.
 func (d *Dir) Flush(ctx context.Context) error {
 	err := d.await(ctx, func() bool {
 		return !d.Failed() && !slices.ContainsFunc(d.files, func(f *file) bool { return f.deferred && f.isPending() })
@@ -101,9 +102,9 @@ func (d *Dir) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Probe starts a small write if the last probe is at least interval old. An idle member would
-// otherwise learn of a failed disk only during a failover. Probe also repeats failed writes that no caller knows about.
-func (d *Dir) Probe(interval time.Duration) {
+// StartProbeIfDue starts a small write if the last probe is at least interval old. An idle member would
+// otherwise learn of a failed disk only during a failover. It also repeats failed writes that no caller knows about.
+func (d *Dir) StartProbeIfDue(interval time.Duration) {
 	if d.host.Now()-d.probedAt < interval {
 		return
 	}

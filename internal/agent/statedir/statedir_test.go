@@ -42,7 +42,7 @@ func TestFlush(t *testing.T) {
 		host.Do(func() {
 			began := host.Now()
 			for _, content := range []string{"1", "2", "3"} {
-				require.NoError(t, d.ForLoop().Save(ctx, "state", []byte(content)))
+				require.NoError(t, d.LoopDisk().Save(ctx, "state", []byte(content)))
 			}
 			require.Equal(t, loopPatience, host.Now()-began)
 			require.ErrorIs(t, d.Flush(ctx), diskwait.ErrFailed)
@@ -54,10 +54,10 @@ func TestFlush(t *testing.T) {
 			require.Equal(t, []string{"1", "3"}, disk.written)
 
 			disk.err = io.ErrShortWrite
-			require.NoError(t, d.ForLoop().Save(ctx, "state", []byte("4")))
+			require.NoError(t, d.LoopDisk().Save(ctx, "state", []byte("4")))
 			require.ErrorIs(t, d.Flush(ctx), io.ErrShortWrite)
 			disk.err = nil
-			d.Probe(0)
+			d.StartProbeIfDue(0)
 			require.NoError(t, d.Flush(ctx))
 			require.Equal(t, []string{"1", "3", "4"}, disk.written)
 			d.Close()
@@ -72,7 +72,7 @@ func TestUnwritableDirectoryIsReported(t *testing.T) {
 		d := New(host, disk)
 		probe := func(err error) []problem.Problem {
 			disk.err = err
-			d.Probe(0)
+			d.StartProbeIfDue(0)
 			sched.Sleep(t.Context(), host, time.Second)
 			return d.Problems("state")
 		}

@@ -35,7 +35,7 @@ func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, check
 	case policy.JobCheckpoint:
 		timeout = policy.PreparationTimeout
 	}
-	ctx, cancel := m.host.Within(ctx, timeout)
+	ctx, cancel := m.host.WithTimeout(ctx, timeout)
 	j := &job{UpgradeJob: policy.UpgradeJob{Kind: kind, ID: u.ID, Running: true}, cancel: cancel}
 	if last := m.job; last != nil && last.Kind == kind && last.ID == u.ID && last.Failed != "" {
 		j.Failures = last.Failures
@@ -87,7 +87,7 @@ func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
 			m.log.Warn("preflight check blocks the major upgrade", "cause", blocker)
 		}
 	}
-	m.server.RequestRefresh()
+	m.server.RequestObservation()
 }
 
 // Limits of the texts that a member writes to the DCS. Its log has the blockers in full.
@@ -110,8 +110,8 @@ func truncateSentences(sentences []string) (short []string) {
 	return short
 }
 
-// Target returns the version that u upgrades to.
-func Target(u cluster.Upgrade) postgres.UpgradeTarget {
+// TargetVersion returns the version that u upgrades to.
+func TargetVersion(u cluster.Upgrade) postgres.UpgradeTarget {
 	return postgres.UpgradeTarget{Major: u.To, BinDir: u.BinDir}
 }
 
@@ -126,15 +126,17 @@ func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check pos
 			return check, err
 		}
 	}
-	check, err = m.postgres.CheckUpgrade(ctx, Target(u))
+	check, err = m.postgres.CheckUpgrade(ctx, TargetVersion(u))
 	if err == nil && u.DryRun && u.Leader == m.self.Name {
 		// A real upgrade waits for the standbys in JobCheckpoint, which a dry run does not reach.
-		err = sched.WithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error { return m.awaitStandbysCaughtUp(ctx, u) })
+		err = sched.RunWithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error {
+			return m.awaitStandbysCaughtUp(ctx, u)
+		})
 	}
 	if err != nil || len(check.Blockers) > 0 || u.DryRun {
 		return check, err
 	}
-	return check, m.postgres.PrepareUpgrade(ctx, u.ID, Target(u))
+	return check, m.postgres.PrepareUpgrade(ctx, u.ID, TargetVersion(u))
 }
 
 // streamAccessTimeout limits the request of checkCatalogStreamAccess.
@@ -155,7 +157,7 @@ func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade
 	if err != nil {
 		return err
 	}
-	return sched.WithTimeout(ctx, m.host, streamAccessTimeout, func(ctx context.Context) error {
+	return sched.RunWithTimeout(ctx, m.host, streamAccessTimeout, func(ctx context.Context) error {
 		text, code, err := m.client.Post(ctx, url, body)
 		switch {
 		case err != nil:

@@ -67,9 +67,9 @@ func (m *Member) Observe() {
 		(u.State == cluster.UpgradeReverted || m.server.Streaming && m.store.Leader.Name != "")
 	switch {
 	case u.Supersedes(m.lineage.SystemID):
-		m.lineage.SetSuperseded(true)
+		m.lineage.SetSupersededByUpgrade(true)
 	case backOnThisVersion:
-		m.lineage.SetSuperseded(false)
+		m.lineage.SetSupersededByUpgrade(false)
 	}
 }
 
@@ -123,9 +123,9 @@ func (m *Member) Progress() cluster.MemberUpgrade {
 	return cluster.MemberUpgrade{}
 }
 
-// BeginTask cancels the running job, and returns the function that the task must call exactly once. That function runs
-// f with exclusive use of the postgres.Upgrader and the Controller.
-func (m *Member) BeginTask() (run func(f func() error) error) {
+// ReserveForTask cancels the running job, and returns the function that the task must call exactly once. That function
+// runs f with exclusive use of the postgres.Upgrader and the Controller.
+func (m *Member) ReserveForTask() (run func(f func() error) error) {
 	m.tasks++
 	m.CancelJob()
 	return func(f func() error) error {

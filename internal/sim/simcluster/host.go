@@ -203,7 +203,7 @@ type clockContext struct {
 	ended    bool
 }
 
-func (h *coroutineHost) Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func (h *coroutineHost) WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	parent, _ := ctx.(*clockContext)
 	s := &clockContext{Context: context.Background(), host: h, parent: parent, deadline: addTimeout(h.Now(), timeout)}
 	return s, func() { h.Do(func() { s.ended = true }) }

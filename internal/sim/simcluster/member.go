@@ -66,12 +66,12 @@ func (n *Node) startAgent() {
 			return ctx.Err()
 		}
 	}
-	a.node = ha.NewOn(ha.Config{
+	a.node = ha.NewWithDeps(ha.Config{
 		Name: n.name, Scope: "demo", Site: n.site, APIURL: n.apiURL(), ConnURL: n.connURL(),
 		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local, Roster: a.roster(),
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
-		OnReload: func(context.Context) (settings.Reloaded, error) {
-			return settings.Reloaded{Tags: n.tags, Local: local}, nil
+		OnReload: func(context.Context) (settings.ReloadResult, error) {
+			return settings.ReloadResult{Tags: n.tags, Local: local}, nil
 		},
 	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: hostProcesses{a},
@@ -294,7 +294,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 	host := p.a.host
 	onTime, receivedAt := false, time.Duration(0)
 	for ctx.Err() == nil {
-		call, cancel := host.Within(ctx, overdueAfter-api.HeartbeatInterval)
+		call, cancel := host.WithTimeout(ctx, overdueAfter-api.HeartbeatInterval)
 		received := p.call(call, url, func(*Node) {}) == nil
 		cancel()
 		if received {

@@ -141,7 +141,7 @@ func (o *operator) access(s *store) operatorAccess {
 
 // request applies perform to the DCS, with the delays and losses of any other request.
 func (c operatorAccess) request(ctx context.Context, perform func() dcsReply) dcsReply {
-	ctx, cancel := c.o.host.Within(ctx, ops.DCSTimeout)
+	ctx, cancel := c.o.host.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
 	return c.client.call(ctx, perform)
 }
@@ -183,7 +183,7 @@ func describeTxn(txn dcs.Txn) string {
 func (c operatorAccess) Ask(ctx context.Context, members []cluster.Member) (results []api.PollResult) {
 	const timeout = 2 * time.Second
 	for _, m := range members {
-		call, cancel := c.o.host.Within(ctx, timeout)
+		call, cancel := c.o.host.WithTimeout(ctx, timeout)
 		status, err := peers{c.o.agent}.Status(call, m.APIURL)
 		cancel()
 		if err != nil {

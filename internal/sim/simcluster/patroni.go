@@ -54,7 +54,7 @@ func (a *agent) runPatroni() {
 }
 
 func (p *patroni) contextWithTimeout(timeout time.Duration) context.Context {
-	ctx, _ := p.host.Within(context.Background(), timeout)
+	ctx, _ := p.host.WithTimeout(context.Background(), timeout)
 	return ctx
 }
 

@@ -36,13 +36,13 @@ func (g *guard) startReleaser(e fencerules.ReleaseLease) {
 	n.releaser = a
 	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
 	a.host.Go(func() {
-		gen, _ := a.host.Within(context.Background(), 20*time.Second)
+		gen, _ := a.host.WithTimeout(context.Background(), 20*time.Second)
 		for a.host.sleep(gen, w.randomDuration(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
 			if n.disk.dataState != postgres.DataReady {
 				return
 			}
-			call, _ := a.host.Within(gen, 3*time.Second)
-			err := ha.Release(call, a.store, n.controlData(), ended)
+			call, _ := a.host.WithTimeout(gen, 3*time.Second)
+			err := ha.ReleaseLeaseForGuard(call, a.store, n.controlData(), ended)
 			if err == nil {
 				w.logf(n, "guard: released the lease of epoch %d, if it still held it", ended.Epoch)
 				return

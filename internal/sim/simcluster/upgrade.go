@@ -146,7 +146,7 @@ func (c *controller) OpenUpgradeStream(_ context.Context, id string) (io.ReadClo
 // OpenUpgradeStream implements peers.UpgradeStreamer. The request blocks, so it runs as an activity of the receiver.
 func (p peers) OpenUpgradeStream(ctx context.Context, url, id string) (io.ReadCloser, error) {
 	p.a.checkYields("Peers.OpenUpgradeStream")
-	ctx, cancel := p.a.host.Within(ctx, 20*time.Second)
+	ctx, cancel := p.a.host.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	var stream io.ReadCloser
 	var refusal error
