@@ -57,8 +57,8 @@ type Event struct {
 	Until time.Time
 }
 
-// Primary reports whether the member accepts writes.
-func (e Event) Primary() bool { return e.Role == RolePrimary }
+// IsPrimary reports whether the member accepts writes.
+func (e Event) IsPrimary() bool { return e.Role == RolePrimary }
 
 // Callback applies a member's role and state to an external system. Calls to one Callback do not overlap, except for
 // reloads with Options.NoRetry. A wrapper that embeds a Callback keeps its options.

@@ -13,7 +13,7 @@ import (
 // here it is called directly.
 func Example() {
 	label := callbacks.With(callbacks.Func(func(_ context.Context, e callbacks.Event) error {
-		fmt.Printf("%s: role=%s writable=%t\n", e.Member, e.Role, e.Primary())
+		fmt.Printf("%s: role=%s writable=%t\n", e.Member, e.Role, e.IsPrimary())
 		return nil // After an error, the node retries.
 	}), callbacks.Options{Name: "label", Timeout: 5 * time.Second})
 

@@ -62,7 +62,7 @@ func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject,
 		defer cancel()
 	}
 	start := c.clock.Now()
-	r, err := callOrAbandon(ctx, do, onLateResult)
+	r, err := callAndAbandonIfHung(ctx, do, onLateResult)
 	err = classifyError(ctx, call, err)
 	c.stats.countFinished(call, err, c.clock.Now()-start)
 	if err != nil {
@@ -71,9 +71,9 @@ func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject,
 	return r, nil
 }
 
-// callOrAbandon calls do and waits until it returns, or until abandonGrace after ctx is done. If ctx can never be
+// callAndAbandonIfHung calls do and waits until it returns, or until abandonGrace after ctx is done. If ctx can never be
 // canceled, it calls do directly.
-func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, error), onLateResult func(R)) (R, error) {
+func callAndAbandonIfHung[R any](ctx context.Context, do func(context.Context) (R, error), onLateResult func(R)) (R, error) {
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -117,7 +117,7 @@ func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, erro
 // treating an applied write as rejected can create a second primary.
 func classifyError(ctx context.Context, call Call, err error) error {
 	switch {
-	case err == nil || !call.mutates() || hasClassifiedOutcome(err):
+	case err == nil || !call.mutates() || isOutcomeAlreadyClassified(err):
 		return err
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
@@ -126,8 +126,9 @@ func classifyError(ctx context.Context, call Call, err error) error {
 	}
 }
 
-// hasClassifiedOutcome reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot change.
-func hasClassifiedOutcome(err error) bool {
+// isOutcomeAlreadyClassified reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot
+// change.
+func isOutcomeAlreadyClassified(err error) bool {
 	for _, kind := range [...]error{ErrUnknown, ErrConflict, ErrSessionLost, ErrTooLarge, ErrMalformed, ErrClosed} {
 		if errors.Is(err, kind) {
 			return true

@@ -81,14 +81,14 @@ type Session interface {
 	TTL() time.Duration
 
 	// Renew keeps the session alive. It returns ErrSessionLost if the session has expired or was closed, and never
-	// revives one. Nothing else may renew a session, except as reported by Renewed: a backend whose client
+	// revives one. Nothing else may renew a session, except as reported by SinceRenewal: a backend whose client
 	// library sends its own keepalives must close the session if Renew is not called for one TTL.
 	Renew(ctx context.Context) error
 
-	// Renewed supports backends where renewals are expensive (see Limits.PreferredTTL) and some of the owner's writes
-	// renew the session as a side effect. It returns the time since the last renewing call, a Renew or a Commit, was
-	// sent. ok is false if only Renew renews the session, as in most backends. Renewed must not block.
-	Renewed() (ago time.Duration, ok bool)
+	// SinceRenewal supports backends where renewals are expensive (see Limits.PreferredTTL) and some of the owner's
+	// writes renew the session as a side effect. It returns the time since the last renewing call, a Renew or a Commit,
+	// was sent. ok is false if only Renew renews the session, as in most backends. SinceRenewal must not block.
+	SinceRenewal() (ago time.Duration, ok bool)
 
 	// Close terminates the session and deletes its keys immediately. It may be called more than once.
 	Close(ctx context.Context) error

@@ -28,7 +28,7 @@ func (s cachingStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.S
 
 type writeRenewedSession struct{ dcs.Session }
 
-func (writeRenewedSession) Renewed() (time.Duration, bool) { return 2 * time.Second, true }
+func (writeRenewedSession) SinceRenewal() (time.Duration, bool) { return 2 * time.Second, true }
 
 // embeddingStore wraps a Store and its sessions as a user would, by embedding the interfaces.
 type embeddingStore struct{ dcs.Store }
@@ -51,7 +51,7 @@ func TestWrappingLosesNothing(t *testing.T) {
 
 	session, err := client.OpenSession(t.Context(), time.Minute)
 	require.NoError(t, err)
-	ago, ok := session.Renewed()
+	ago, ok := session.SinceRenewal()
 	require.True(t, ok)
 	require.Equal(t, 2*time.Second, ago)
 }

@@ -11,8 +11,8 @@ func (c Code) Degrades() bool {
 	return false
 }
 
-// Degradation returns the cause of the first problem that degrades a member, or "" if none does.
-func Degradation(problems []Problem) string {
+// DegradationCause returns the cause of the first problem that degrades a member, or "" if none does.
+func DegradationCause(problems []Problem) string {
 	for _, p := range problems {
 		if p.Code.Degrades() {
 			return p.Cause

@@ -15,17 +15,17 @@ import (
 // have begun before the first was reported.
 const renewalsBeforeTakeover = 3
 
-// contestedClaim tracks a claim whose epoch is not older than ours. It belongs to a newer leader or predates an epoch
-// reset.
-type contestedClaim struct {
+// contestedOwnershipClaim tracks a claim whose epoch is not older than ours. It belongs to a newer leader or predates
+// an epoch reset.
+type contestedOwnershipClaim struct {
 	claim          string
 	lastLeaseUntil time.Time
 	renewalsSeen   int
 }
 
-// chooseClaim returns the claim that the primary described by e should write, given the current claim found. It returns
-// found if that already belongs to this member.
-func (n *updater) chooseClaim(found string, e callbacks.Event) (string, error) {
+// chooseOwnershipClaim returns the claim that the primary described by e should write, given the current claim found.
+// It returns found if that already belongs to this member.
+func (n *updater) chooseOwnershipClaim(found string, e callbacks.Event) (string, error) {
 	// Escaping removes spaces and all characters that a TXT record would quote.
 	scope, member := url.QueryEscape(e.Scope), url.QueryEscape(e.Member)
 	ownClaim := fmt.Sprintf("scope=%s epoch=%d member=%s since=%s", scope, e.Epoch, member,
@@ -49,13 +49,13 @@ func (n *updater) chooseClaim(found string, e callbacks.Event) (string, error) {
 		return found, nil
 	case other.epoch < e.Epoch:
 		return ownClaim, nil
-	case found != n.contestedClaim.claim:
-		n.contestedClaim = contestedClaim{claim: found, lastLeaseUntil: e.Until}
-	case e.Until != n.contestedClaim.lastLeaseUntil:
-		n.contestedClaim.lastLeaseUntil = e.Until
-		n.contestedClaim.renewalsSeen++
+	case found != n.contestedOwnershipClaim.claim:
+		n.contestedOwnershipClaim = contestedOwnershipClaim{claim: found, lastLeaseUntil: e.Until}
+	case e.Until != n.contestedOwnershipClaim.lastLeaseUntil:
+		n.contestedOwnershipClaim.lastLeaseUntil = e.Until
+		n.contestedOwnershipClaim.renewalsSeen++
 	}
-	if n.contestedClaim.renewalsSeen >= renewalsBeforeTakeover {
+	if n.contestedOwnershipClaim.renewalsSeen >= renewalsBeforeTakeover {
 		return ownClaim, nil
 	}
 	return "", fmt.Errorf("%s is claimed by %s with epoch %d (TXT record %s), but this member is the leader with epoch %d: "+
@@ -63,8 +63,8 @@ func (n *updater) chooseClaim(found string, e callbacks.Event) (string, error) {
 		n.name, other.member, other.epoch, n.claimName, e.Epoch)
 }
 
-// claimRecord returns the TXT record for a claim.
-func (n *updater) claimRecord(claim string) dns.RR {
+// ownershipClaimTXTRecord returns the TXT record for a claim.
+func (n *updater) ownershipClaimTXTRecord(claim string) dns.RR {
 	return &dns.TXT{Hdr: dns.RR_Header{Name: n.claimName, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: n.ttl},
 		Txt: []string{claim}}
 }
@@ -74,10 +74,10 @@ func (n *updater) claimRecord(claim string) dns.RR {
 func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
 	return func(m *dns.Msg) {
 		if found == "" {
-			m.RRsetNotUsed([]dns.RR{n.claimRecord("")})
+			m.RRsetNotUsed([]dns.RR{n.ownershipClaimTXTRecord("")})
 			return
 		}
-		m.Used([]dns.RR{n.claimRecord(found)})
+		m.Used([]dns.RR{n.ownershipClaimTXTRecord(found)})
 		if all {
 			m.Used(n.copyDesiredRecords())
 		}
@@ -92,11 +92,11 @@ func (n *updater) addUpdates(claim string) func(*dns.Msg) {
 		if n.records[0].Header().Rrtype == dns.TypeSRV {
 			kinds = []uint16{dns.TypeSRV}
 		}
-		m.RemoveRRset([]dns.RR{n.claimRecord("")})
+		m.RemoveRRset([]dns.RR{n.ownershipClaimTXTRecord("")})
 		for _, kind := range kinds {
 			m.RemoveRRset([]dns.RR{&dns.ANY{Hdr: dns.RR_Header{Name: n.name, Rrtype: kind}}})
 		}
-		m.Insert([]dns.RR{n.claimRecord(claim)})
+		m.Insert([]dns.RR{n.ownershipClaimTXTRecord(claim)})
 		m.Insert(n.copyDesiredRecords())
 	}
 }

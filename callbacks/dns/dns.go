@@ -153,11 +153,11 @@ type updater struct {
 	useTCP                bool
 	now                   func() time.Time // clock for TSIG signatures
 
-	lastEvent      callbacks.Event // the last event applied
-	lastErr        error           // its result
-	cachedUntil    time.Time       // lastErr is reused until this time
-	lastClaim      string          // the last claim written
-	contestedClaim contestedClaim
+	lastEvent               callbacks.Event // the last event applied
+	lastErr                 error           // its result
+	cachedUntil             time.Time       // lastErr is reused until this time
+	lastClaim               string          // the last claim written
+	contestedOwnershipClaim contestedOwnershipClaim
 }
 
 // Apply implements callbacks.Callback.
@@ -168,13 +168,13 @@ func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 		return n.lastErr
 	}
 	n.lastEvent, n.cachedUntil = event, time.Time{}
-	if !e.Primary() || e.Epoch == 0 {
+	if !e.IsPrimary() || e.Epoch == 0 {
 		return nil // see "After a demotion" in the package comment
 	}
 	var failed error
 	refused := true
 	for _, server := range n.servers {
-		err := n.pointNameAtSelf(ctx, server, e)
+		err := n.updateRecordsToThisMember(ctx, server, e)
 		if err == nil {
 			n.lastErr, n.cachedUntil = nil, time.Now().Add(recheckInterval)
 			return nil
@@ -199,15 +199,15 @@ func (n *updater) Options() callbacks.Options {
 	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff, CheckRoute: n.checkRoute}
 }
 
-// pointNameAtSelf points the name at this member through one server, and verifies the result.
-func (n *updater) pointNameAtSelf(ctx context.Context, server string, e callbacks.Event) error {
+// updateRecordsToThisMember points the name at this member through one server, and verifies the result.
+func (n *updater) updateRecordsToThisMember(ctx context.Context, server string, e callbacks.Event) error {
 	justWritten := false
 	for range maxConflicts {
-		found, err := n.readClaim(ctx, server)
+		found, err := n.readOwnershipClaim(ctx, server)
 		if err != nil {
 			return err
 		}
-		own, err := n.chooseClaim(found, e)
+		own, err := n.chooseOwnershipClaim(found, e)
 		if err != nil {
 			return err
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// readClaim returns the text of the claim's TXT record, or "" if there is none.
-func (n *updater) readClaim(ctx context.Context, server string) (string, error) {
+// readOwnershipClaim returns the text of the claim's TXT record, or "" if there is none.
+func (n *updater) readOwnershipClaim(ctx context.Context, server string) (string, error) {
 	m := new(dns.Msg).SetQuestion(n.claimName, dns.TypeTXT)
 	m.RecursionDesired = false
 	r, err := n.sendSigned(ctx, server, m)

@@ -56,7 +56,7 @@ func (c *console) query(text string, timeout time.Duration) ([]map[string]string
 	}
 	rows, err := c.receive(timeout)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", text, err)
+		return nil, fmt.Errorf("admin console command %s: %w", text, err)
 	}
 	return rows, nil
 }

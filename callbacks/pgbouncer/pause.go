@@ -20,7 +20,7 @@ const fastLoginRetrySQL = "SET server_login_retry = '0.1'"
 // the others.
 func (p *Poolers) Pause(ctx context.Context) error {
 	attempts, errs := make([]pauseAttempt, len(p.poolers)), make([]error, len(p.poolers))
-	p.forEach(func(i int, b *pooler) { attempts[i], errs[i] = b.preparePause(ctx) })
+	p.forEach(func(i int, b *pooler) { attempts[i], errs[i] = b.connectAndAwaitServerLogins(ctx) })
 	p.forEach(func(i int, b *pooler) {
 		defer b.setPausing(false)
 		defer attempts[i].close()
@@ -46,9 +46,9 @@ func (p *Poolers) forEach(f func(i int, b *pooler)) {
 // transactions have finished.
 type pauseAttempt struct{ pauseConn, monitorConn *console }
 
-// preparePause connects and waits until the pooler has no server login in progress. PAUSE would abort such a login, which
-// counts as a failure and makes the pooler reject clients until another login succeeds.
-func (b *pooler) preparePause(ctx context.Context) (p pauseAttempt, err error) {
+// connectAndAwaitServerLogins connects and waits until the pooler has no server login in progress. PAUSE would abort
+// such a login, which counts as a failure and makes the pooler reject clients until another login succeeds.
+func (b *pooler) connectAndAwaitServerLogins(ctx context.Context) (p pauseAttempt, err error) {
 	b.setPausing(true)
 	until := time.Now().Add(responseTimeout)
 	if p.pauseConn, err = openConsole(ctx, b.consoleConfig, responseTimeout); err == nil {

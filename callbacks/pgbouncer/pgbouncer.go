@@ -97,7 +97,7 @@ const (
 // the primary.
 func (p *Poolers) Callbacks() (all []callbacks.Callback) {
 	for _, b := range p.poolers {
-		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.serverAddress) }
+		apply := func(ctx context.Context, e callbacks.Event) error { return b.resumeIfNeeded(ctx, e, p.serverAddress) }
 		check := func(ctx context.Context, primary callbacks.Primary) error {
 			return b.checkRoute(ctx, primary, p.serverAddress)
 		}
@@ -114,10 +114,10 @@ func (b *pooler) address() string {
 // cannotResumeFormat suits both a replica and a primary whose callbacks have not yet received the promotion.
 const cannotResumeFormat = "this member cannot resume the pooler: %w"
 
-// apply resumes the pooler for a new primary.
-func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) error {
-	if !e.Primary() {
-		return b.checkOrResumeAsReplica(ctx, server)
+// resumeIfNeeded resumes the pooler for a new primary.
+func (b *pooler) resumeIfNeeded(ctx context.Context, e callbacks.Event, server string) error {
+	if !e.IsPrimary() {
+		return b.checkAccessOrUndoOwnPause(ctx, server)
 	}
 	b.mu.Lock()
 	needsResume := b.needsResume(e)
@@ -170,17 +170,17 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 	return err
 }
 
-// checkOrResumeAsReplica checks in advance that this member would be able to resume the pooler. It also resumes a pause
-// of its own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a stalled
-// host may have arrived after latePauseWindow.
-func (b *pooler) checkOrResumeAsReplica(ctx context.Context, server string) error {
+// checkAccessOrUndoOwnPause checks in advance that this member would be able to resume the pooler. It also resumes a
+// pause of its own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a
+// stalled host may have arrived after latePauseWindow.
+func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) error {
 	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
 	if err != nil {
 		return fmt.Errorf(cannotResumeFormat, err)
 	}
 	defer c.close()
-	since, wait := b.pausedBySelf(c)
-	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.pausedBySelf(c) {
+	since, wait := b.pauseStartedByThisMember(c)
+	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.pauseStartedByThisMember(c) {
 		if ctx.Err() != nil || time.Since(began) >= handoverTimeout {
 			return errors.New("the pooler is paused until the new primary resumes it")
 		}
@@ -206,8 +206,8 @@ func (b *pooler) checkOrResumeAsReplica(ctx context.Context, server string) erro
 	return nil
 }
 
-// pausedBySelf reports whether this member has paused the pooler, or is about to, and since when.
-func (b *pooler) pausedBySelf(c *console) (since time.Time, wait bool) {
+// pauseStartedByThisMember reports whether this member has paused the pooler, or is about to, and since when.
+func (b *pooler) pauseStartedByThisMember(c *console) (since time.Time, wait bool) {
 	b.mu.Lock()
 	since, pausing := b.pausedAt, b.pausing
 	b.mu.Unlock()

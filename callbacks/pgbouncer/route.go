@@ -95,7 +95,7 @@ func (b *pooler) checkRouteToDatabase(ctx context.Context, database string, p ca
 	first, cancel := context.WithTimeout(ctx, firstLoginTimeout)
 	defer cancel()
 	err := b.checkReachesPrimary(first, database, p)
-	for isInconclusive(err) && ctx.Err() == nil {
+	for isTimeoutOrCachedLoginError(err) && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-time.After(loginRetryBackoff):
@@ -139,8 +139,9 @@ func isTimeout(err error) bool {
 	return pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// isInconclusive reports whether err is a timeout, or a failure that the pooler has cached from an earlier login.
-func isInconclusive(err error) bool {
+// isTimeoutOrCachedLoginError reports whether err is a timeout, or a failure that the pooler has cached from an earlier
+// login.
+func isTimeoutOrCachedLoginError(err error) bool {
 	return err != nil && (isTimeout(err) || strings.Contains(err.Error(), "server_login_retry"))
 }
 

@@ -15,14 +15,14 @@ import (
 // handoverTimeout is how long a former primary waits for its successor, which normally takes a fraction of a second.
 const handoverTimeout = time.Second
 
-// awaitTakeover waits until another host announces the address, handoverTimeout passes, or ctx is done. Meanwhile this
-// host refuses connections, and clients retry immediately. Without the address their packets would be dropped, and TCP
-// retransmits only after a second.
+// awaitAnnouncementByOtherHost waits until another host announces the address, handoverTimeout passes, or ctx is done.
+// Meanwhile this host refuses connections, and clients retry immediately. Without the address their packets would be
+// dropped, and TCP retransmits only after a second.
 //
 // Dropped packets are still better than reaching a replica, which accepts connections but rejects writes: pools would
 // keep such connections, and PgBouncer would mistake it for the new primary. So if the local server starts as a replica
 // first, the guard removes the address immediately and the resulting event cancels ctx.
-func awaitTakeover(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
+func awaitAnnouncementByOtherHost(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
 	fd, err := listenForAnnouncements(link, ip)
 	if err != nil {
 		return

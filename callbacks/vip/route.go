@@ -29,14 +29,14 @@ func (a *address) checkRoute(ctx context.Context, p callbacks.Primary) error {
 func (a *address) checkAssigned() error {
 	link, err := net.InterfaceByName(a.interfaceName)
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", a.interfaceName, err)
+		return fmt.Errorf("looking up interface %s: %w", a.interfaceName, err)
 	}
 	if link.Flags&net.FlagUp == 0 {
 		return fmt.Errorf("interface %s is down", a.interfaceName)
 	}
 	assigned, err := link.Addrs()
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", a.interfaceName, err)
+		return fmt.Errorf("listing the addresses of interface %s: %w", a.interfaceName, err)
 	}
 	if !slices.ContainsFunc(assigned, func(other net.Addr) bool { return other.String() == a.prefix.String() }) {
 		return fmt.Errorf("interface %s does not have the address", a.interfaceName)

@@ -17,13 +17,13 @@ import (
 func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 	link, err := netlink.LinkByName(a.interfaceName)
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", a.interfaceName, err)
+		return fmt.Errorf("looking up interface %s: %w", a.interfaceName, err)
 	}
 	ip := a.prefix.Addr()
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), ip.BitLen())}}
-	if !e.Primary() {
+	if !e.IsPrimary() {
 		if e.Role == callbacks.RoleDemoted {
-			awaitTakeover(ctx, link.Attrs(), ip)
+			awaitAnnouncementByOtherHost(ctx, link.Attrs(), ip)
 		}
 		return a.remove(link, addr)
 	}

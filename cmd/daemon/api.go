@@ -141,8 +141,9 @@ func openAuditLog(name string) (io.Writer, error) {
 	return file, nil
 }
 
-// peerOptions returns the options with which members and commands call the REST API, as the ctl section specifies them.
-func peerOptions(c configfile.Ctl) (rest.ClientOptions, error) {
+// restClientOptions returns the options with which members and commands call the REST API, as the ctl section specifies
+// them.
+func restClientOptions(c configfile.Ctl) (rest.ClientOptions, error) {
 	t, err := c.TLS()
 	if err != nil {
 		return rest.ClientOptions{}, err

@@ -96,7 +96,7 @@ func TestPeerClientVerifiesOnlyWithCACert(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	connect := func(c configfile.Ctl) error {
-		options, err := peerOptions(c)
+		options, err := restClientOptions(c)
 		require.NoError(t, err)
 		_, _, err = rest.NewClient(options).Post(t.Context(), server.URL, nil)
 		return err

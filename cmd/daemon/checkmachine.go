@@ -25,9 +25,9 @@ type machineCheck struct {
 	errs     []error
 }
 
-// checkMachine returns an error for everything that c refers to and that is missing or unusable. What may depend on
-// the calling user, such as permissions and PATH, is only a warning: the daemon often runs as another one.
-func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err error) {
+// checkLocalFilesAndPrograms returns an error for everything that c refers to and that is missing or unusable. What may
+// depend on the calling user, such as permissions and PATH, is only a warning: the daemon often runs as another one.
+func checkLocalFilesAndPrograms(ctx context.Context, c *config.Config) (warnings []string, err error) {
 	m := &machineCheck{config: c}
 	if c.Embedded != nil {
 		_, err := embedded.FindProgram(*c.Embedded)
@@ -36,8 +36,8 @@ func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err
 	if !c.IsWitness() {
 		m.checkPrograms(ctx)
 	}
-	m.checkFiles()
-	m.checkServerCertificates()
+	m.checkClientTLSFiles()
+	m.checkPostgresCertificates()
 	if len(m.errs) == 0 { // otherwise the same files would be reported twice
 		m.checkAPICertificates()
 	}
@@ -88,8 +88,8 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 	}
 }
 
-// checkFiles checks that the certificates and keys of the agent's connections exist.
-func (m *machineCheck) checkFiles() {
+// checkClientTLSFiles checks that the certificates and keys of the agent's connections exist.
+func (m *machineCheck) checkClientTLSFiles() {
 	check := func(section string, names ...string) {
 		for _, name := range names {
 			m.checkFile(section+"."+name, configfile.Section(m.config.Section(section)).Text(name))
@@ -114,9 +114,9 @@ func (m *machineCheck) checkFiles() {
 	}
 }
 
-// checkServerCertificates checks PostgreSQL's own certificate files. A relative path is in the data directory, which
+// checkPostgresCertificates checks PostgreSQL's own certificate files. A relative path is in the data directory, which
 // may not exist yet.
-func (m *machineCheck) checkServerCertificates() {
+func (m *machineCheck) checkPostgresCertificates() {
 	parameters := configfile.Section{}
 	for _, pg := range []map[string]any{m.bootstrapPostgreSQLSection(), m.config.Section("postgresql")} {
 		section, _ := pg["parameters"].(map[string]any)
@@ -145,6 +145,6 @@ func (m *machineCheck) checkAPICertificates() {
 		_, err := api.TLSOptions.Config()
 		m.addError("restapi", err)
 	}
-	_, err := peerOptions(m.config.Ctl)
+	_, err := restClientOptions(m.config.Ctl)
 	m.addError("ctl", err)
 }

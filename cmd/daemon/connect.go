@@ -50,8 +50,8 @@ type openFunc func(context.Context) (*dcs.Client, error)
 
 var _ dcs.Store = (*connectingStore)(nil)
 
-// connectStore starts connecting and returns immediately. Close stops it.
-func connectStore(open openFunc, log *slog.Logger) *connectingStore {
+// startConnectingStore starts connecting and returns immediately. Close stops it.
+func startConnectingStore(open openFunc, log *slog.Logger) *connectingStore {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &connectingStore{
 		foundUnavailable: make(chan struct{}),
@@ -88,7 +88,7 @@ func (s *connectingStore) run(ctx context.Context, open openFunc, log *slog.Logg
 			default:
 			}
 		}
-		if next := s.finishAttempt(client, err); next != nil {
+		if next := s.publishAttemptResult(client, err); next != nil {
 			if err == nil {
 				_ = client.Close() // It has the previous settings, and was never used.
 			}
@@ -120,9 +120,9 @@ func (s *connectingStore) setOpenFunc(open openFunc) bool {
 	return true
 }
 
-// finishAttempt publishes the result of an attempt. If setOpenFunc has superseded the attempt, it returns the new function
-// instead.
-func (s *connectingStore) finishAttempt(client *dcs.Client, err error) openFunc {
+// publishAttemptResult publishes the result of an attempt. If setOpenFunc has superseded the attempt, it returns the
+// new function instead.
+func (s *connectingStore) publishAttemptResult(client *dcs.Client, err error) openFunc {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if next := s.nextOpen; next != nil {
@@ -143,7 +143,7 @@ func (s *connectingStore) currentClient() *dcs.Client {
 	return s.client
 }
 
-// awaitClient returns the backend's client. If it is not open yet, await waits for the current attempt or for ctx.
+// awaitClient returns the backend's client. If it is not open yet, it waits for the current attempt or for ctx.
 func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) {
 	s.mu.Lock()
 	client, attempt := s.client, s.attemptDone
@@ -171,9 +171,9 @@ func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) 
 	return nil, fmt.Errorf("not connected to the DCS yet: %w", context.Cause(ctx))
 }
 
-// checkConfiguration waits up to firstAttemptWait for the first attempt, and returns its error if the configuration is
-// the cause.
-func (s *connectingStore) checkConfiguration() error {
+// awaitConfigurationError waits up to firstAttemptWait for the first attempt, and returns its error if the
+// configuration is the cause.
+func (s *connectingStore) awaitConfigurationError() error {
 	select {
 	case err := <-s.configErrors:
 		return err

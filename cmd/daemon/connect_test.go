@@ -79,7 +79,7 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 		return c
 	}
 	d := &daemon{config: load("wrong"), log: slog.New(slog.DiscardHandler)}
-	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) {
+	d.store = startConnectingStore(func(ctx context.Context) (*dcs.Client, error) {
 		return Options{}.openStore(ctx, d.config, true, d.log)
 	}, d.log)
 	defer func() { _ = d.store.Close() }()
@@ -92,13 +92,13 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 func TestConnectingStoreRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up atomic.Bool
-		store := connectStore(func(context.Context) (*dcs.Client, error) {
+		store := startConnectingStore(func(context.Context) (*dcs.Client, error) {
 			if !up.Load() {
 				return nil, dcs.ErrUnavailable
 			}
 			return dcs.NewClient(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
 		}, slog.New(slog.DiscardHandler))
-		require.NoError(t, store.checkConfiguration())
+		require.NoError(t, store.awaitConfigurationError())
 		<-store.foundUnavailable
 		_, err := store.Read(t.Context())
 		require.ErrorIs(t, err, dcs.ErrUnavailable)
@@ -115,9 +115,9 @@ func TestConnectingStoreRetries(t *testing.T) {
 func TestConnectingStoreReportsConfigurationErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rejected := errors.New("wrong password")
-		store := connectStore(func(context.Context) (*dcs.Client, error) { return nil, rejected },
+		store := startConnectingStore(func(context.Context) (*dcs.Client, error) { return nil, rejected },
 			slog.New(slog.DiscardHandler))
-		require.ErrorIs(t, store.checkConfiguration(), rejected)
+		require.ErrorIs(t, store.awaitConfigurationError(), rejected)
 		require.NoError(t, store.Close())
 		_, err := store.Read(t.Context())
 		require.ErrorIs(t, err, dcs.ErrClosed)

@@ -45,7 +45,7 @@ func openConsulWithConfig(ctx context.Context, c *config.Config, k consul.Config
 		return nil, err
 	}
 	entry.Scope, entry.Member = c.Scope, c.Name
-	return newCatalogStore(store, consul.NewRegistrar(store), entry, log), nil
+	return newServiceRegisteringStore(store, consul.NewRegistrar(store), entry, log), nil
 }
 
 // consulConfig parses the consul section. The consistency setting is ignored: reads are always consistent.
@@ -87,17 +87,17 @@ const (
 // catalogRestoreInterval is the time between tests of whether Consul still has the entry.
 const catalogRestoreInterval = 30 * time.Second
 
-// registrar is the part of consul.Registrar that catalog uses.
+// registrar is the part of consul.Registrar that serviceRegisteringStore uses.
 type registrar interface {
 	Update(ctx context.Context, v consul.Service) error
-	Forget()
-	Restore(ctx context.Context) error
+	Invalidate()
+	ReregisterIfMissing(ctx context.Context) error
 	CheckPrimary(ctx context.Context, scope, member string) error
 }
 
-// catalogStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background
-// and may be late or fail; the HA loop never waits for them.
-type catalogStore struct {
+// serviceRegisteringStore is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the
+// background and may be late or fail; the HA loop never waits for them.
+type serviceRegisteringStore struct {
 	dcs.Store
 	registrar registrar
 	baseEntry consul.Service // the constant fields
@@ -111,9 +111,9 @@ type catalogStore struct {
 	done            chan struct{}
 }
 
-func newCatalogStore(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *catalogStore {
+func newServiceRegisteringStore(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *serviceRegisteringStore {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &catalogStore{Store: s, registrar: r, baseEntry: entry, log: log, wake: make(chan struct{}, 1), cancel: cancel,
+	c := &serviceRegisteringStore{Store: s, registrar: r, baseEntry: entry, log: log, wake: make(chan struct{}, 1), cancel: cancel,
 		done: make(chan struct{})}
 	go c.run(ctx)
 	return c
@@ -121,28 +121,28 @@ func newCatalogStore(s dcs.Store, r registrar, entry consul.Service, log *slog.L
 
 // OpenSession implements dcs.Store and records the ttl. The previous session may have been lost together with the
 // entry, if the Consul agent was replaced or lost its data, so the next update is written unconditionally.
-func (c *catalogStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+func (c *serviceRegisteringStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	c.sessionTTL.Store(int64(ttl))
 	c.contentsUnknown.Store(true)
 	return c.Store.OpenSession(ctx, ttl)
 }
 
 // Commit implements dcs.Store and publishes writes to the member key.
-func (c *catalogStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (c *serviceRegisteringStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	result, err := c.Store.Commit(ctx, txn)
 	if err == nil {
 		for _, o := range txn.Then {
 			if o.Key == cluster.MembersPrefix+c.baseEntry.Member && !o.Delete {
-				c.queueUpdate(o.Value)
+				c.queueCatalogUpdate(o.Value)
 			}
 		}
 	}
 	return result, err
 }
 
-// queueUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps its
-// entry.
-func (c *catalogStore) queueUpdate(value []byte) {
+// queueCatalogUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps
+// its entry.
+func (c *serviceRegisteringStore) queueCatalogUpdate(value []byte) {
 	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.baseEntry.Member, Value: value}}).Members
 	if len(all) != 1 || all[0].Err != nil {
 		return
@@ -162,7 +162,7 @@ func (c *catalogStore) queueUpdate(value []byte) {
 }
 
 // run updates the catalog until Close is called, and then makes a final attempt to write any pending entry.
-func (c *catalogStore) run(ctx context.Context) {
+func (c *serviceRegisteringStore) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
 	restore := time.NewTicker(catalogRestoreInterval)
@@ -174,7 +174,7 @@ func (c *catalogStore) run(ctx context.Context) {
 		case <-c.wake:
 		case <-retry:
 		case <-restore.C:
-			c.restoreCatalogEntry(ctx)
+			c.reregisterIfMissing(ctx)
 		}
 		if v := c.pendingEntry.Load(); v != nil && c.writeCatalogEntry(context.WithoutCancel(ctx), *v, timeout) == nil {
 			c.pendingEntry.CompareAndSwap(v, nil)
@@ -184,11 +184,11 @@ func (c *catalogStore) run(ctx context.Context) {
 	}
 }
 
-func (c *catalogStore) writeCatalogEntry(ctx context.Context, v consul.Service, timeout time.Duration) error {
+func (c *serviceRegisteringStore) writeCatalogEntry(ctx context.Context, v consul.Service, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if c.contentsUnknown.Swap(false) {
-		c.registrar.Forget()
+		c.registrar.Invalidate()
 	}
 	err := c.registrar.Update(ctx, v)
 	if err != nil {
@@ -198,16 +198,16 @@ func (c *catalogStore) writeCatalogEntry(ctx context.Context, v consul.Service, 
 	return err
 }
 
-func (c *catalogStore) restoreCatalogEntry(ctx context.Context) {
+func (c *serviceRegisteringStore) reregisterIfMissing(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
 	defer cancel()
-	if err := c.registrar.Restore(ctx); err != nil { // The HA loop reports an unreachable Consul.
+	if err := c.registrar.ReregisterIfMissing(ctx); err != nil { // The HA loop reports an unreachable Consul.
 		c.log.Debug("failed to verify the service in Consul", "error", err)
 	}
 }
 
 // Reconfigure reconfigures the underlying store.
-func (c *catalogStore) Reconfigure(ctx context.Context, k consul.Config) error {
+func (c *serviceRegisteringStore) Reconfigure(ctx context.Context, k consul.Config) error {
 	s, ok := c.Store.(*consul.Store)
 	if !ok {
 		return errors.New("this DCS backend cannot be reconfigured while it is in use")
@@ -216,7 +216,7 @@ func (c *catalogStore) Reconfigure(ctx context.Context, k consul.Config) error {
 }
 
 // Close implements dcs.Store. It waits a few seconds at most for the final catalog update.
-func (c *catalogStore) Close() error {
+func (c *serviceRegisteringStore) Close() error {
 	c.cancel()
 	<-c.done
 	return c.Store.Close()

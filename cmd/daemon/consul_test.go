@@ -47,9 +47,9 @@ type recorder struct {
 	calls   chan consul.Service
 }
 
-func (r *recorder) Forget() { r.forgets++ }
+func (r *recorder) Invalidate() { r.forgets++ }
 
-func (*recorder) Restore(context.Context) error { return nil }
+func (*recorder) ReregisterIfMissing(context.Context) error { return nil }
 
 func (*recorder) CheckPrimary(context.Context, string, string) error { return nil }
 
@@ -65,7 +65,7 @@ func (r *recorder) Update(_ context.Context, v consul.Service) error {
 // Only the member's own key is published. If the catalog is slow, only the latest value is written.
 func TestCatalog(t *testing.T) {
 	r := &recorder{calls: make(chan consul.Service)}
-	c := newCatalogStore(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,
+	c := newServiceRegisteringStore(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,
 		consul.Service{Scope: "x", Member: "pg1"}, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -109,7 +109,7 @@ func TestCatalog(t *testing.T) {
 // After a new session the entry is written even if unchanged: the Consul agent may have lost its data.
 func TestCatalogAfterLostSession(t *testing.T) {
 	r := &recorder{calls: make(chan consul.Service)}
-	c := newCatalogStore(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,
+	c := newServiceRegisteringStore(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,
 		consul.Service{Scope: "x", Member: "pg1"}, slog.New(slog.DiscardHandler))
 	value := cluster.EncodeMember(cluster.Member{ConnURL: "postgres://h:1/postgres", APIURL: "http://h:2/patroni",
 		Role: cluster.RoleReplica, State: cluster.StateRunning})

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
-// consulRouteChecker returns a callback that tests the member's Consul service, if it registers one. The callback has
-// nothing to apply, because catalogStore maintains the service.
-func (d *daemon) consulRouteChecker() []callbacks.Callback {
+// consulRouteCheckCallbacks returns a callback that tests the member's Consul service, if it registers one. The
+// callback has nothing to apply, because serviceRegisteringStore maintains the service.
+func (d *daemon) consulRouteCheckCallbacks() []callbacks.Callback {
 	if d.config.DCSSectionName() != "consul" || !pyvalue.ParseBool(d.config.Section("consul")["register_service"]) {
 		return nil
 	}
@@ -21,9 +21,9 @@ func (d *daemon) consulRouteChecker() []callbacks.Callback {
 }
 
 func (d *daemon) checkConsulRoute(ctx context.Context, _ callbacks.Primary) error {
-	var catalog *catalogStore
+	var catalog *serviceRegisteringStore
 	if client := d.store.currentClient(); client != nil {
-		catalog, _ = client.Backend().(*catalogStore)
+		catalog, _ = client.Backend().(*serviceRegisteringStore)
 	}
 	if catalog == nil {
 		return errors.New("the agent has not connected to Consul")

@@ -13,17 +13,17 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 )
 
-// inContainerEnv is set for a daemon started by runInit. The container stops when that daemon shuts down.
+// inContainerEnv is set for a daemon started by runAsContainerInit. The container stops when that daemon shuts down.
 const inContainerEnv = "PGREGENT_IN_CONTAINER"
 
-// minUptime is how long the daemon must have run for runInit to restart it. After an earlier exit the container stops,
-// so that its supervisor notices the failure and backs off.
+// minUptime is how long the daemon must have run for runAsContainerInit to restart it. After an earlier exit the
+// container stops, so that its supervisor notices the failure and backs off.
 const minUptime = 5 * time.Second
 
-// runInit implements `pgregent run` as PID 1 of a container. PID 1 must reap orphans, and its exit kills all other
-// processes, so it acts only as an init process and runs the daemon as its child. If the daemon crashes or is detached,
-// runInit restarts it while PostgreSQL keeps running under its guard.
-func runInit(errOut io.Writer) error {
+// runAsContainerInit implements `pgregent run` as PID 1 of a container. PID 1 must reap orphans, and its exit kills all
+// other processes, so it acts only as an init process and runs the daemon as its child. If the daemon crashes or is
+// detached, runAsContainerInit restarts it while PostgreSQL keeps running under its guard.
+func runAsContainerInit(errOut io.Writer) error {
 	requests, ended := make(chan os.Signal, 16), make(chan os.Signal, 1)
 	signal.Notify(requests, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR2)
 	signal.Notify(ended, syscall.SIGCHLD)

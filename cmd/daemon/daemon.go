@@ -37,7 +37,7 @@ import (
 )
 
 func (o Options) runCommand() *cobra.Command {
-	c := daemonCommand("run", "Run the agent for this member",
+	c := newLocalMemberCommand("run", "Run the agent for this member",
 		func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 			return o.runDaemon(ctx, path, environ, out, errOut) // a method value would copy o before the flags are parsed
 		})
@@ -51,7 +51,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 		return errors.New("PostgreSQL cannot run as root: run pgregent as the user that owns the data directory, such as postgres")
 	}
 	if os.Getpid() == 1 {
-		return runInit(errOut)
+		return runAsContainerInit(errOut)
 	}
 	c, warnings, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
@@ -83,11 +83,11 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	d := &daemon{options: o, config: c, configPath: path, environ: environ, log: log, logOutput: logs,
 		scripts: newScripts(c.Scripts)}
 	defer d.catchReloadAndDetachSignals()()
-	if err := d.checkMachineBinding(); err != nil {
+	if err := d.refuseIfCopiedFromOtherMachine(); err != nil {
 		return d.logFatal(err)
 	}
-	d.renewBeforeStart(ctx)
-	d.announceWhenReady(ctx, out)
+	d.renewCertificateBeforeStart(ctx)
+	d.printSetupResultWhenReady(ctx, out)
 	run := d.run
 	if c.Embedded != nil {
 		run = d.runWithEmbeddedEtcd
@@ -163,7 +163,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	c.PostgreSQL.Log = d.log
-	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) {
+	d.store = startConnectingStore(func(ctx context.Context) (*dcs.Client, error) {
 		return d.options.openStore(ctx, c, true, d.log)
 	}, d.log)
 	defer func() { _ = d.store.Close() }()
@@ -171,9 +171,9 @@ func (d *daemon) run(ctx context.Context) error {
 		d.store.serverProblems = d.etcd.Problems
 		followCtx, stopFollowing := context.WithCancel(ctx)
 		defer stopFollowing()
-		go followEmbeddedMembers(followCtx, *c.Embedded, d.store, d.log)
+		go syncEmbeddedEtcdEndpoints(followCtx, *c.Embedded, d.store, d.log)
 	}
-	if err := d.store.checkConfiguration(); err != nil {
+	if err := d.store.awaitConfigurationError(); err != nil {
 		return err
 	}
 	d.postgres, err = local.Open(c.PostgreSQL)
@@ -181,7 +181,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return fmt.Errorf("postgresql: %w", err)
 	}
 	defer d.postgres.Close()
-	peers, err := peerOptions(c.Ctl)
+	peers, err := restClientOptions(c.Ctl)
 	if err != nil {
 		return err
 	}
@@ -194,14 +194,14 @@ func (d *daemon) run(ctx context.Context) error {
 		pause = c.Poolers.Pause
 	}
 	node, err := ha.New(ha.Config{
-		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
+		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.RestAPI.URL(), ProxyURL: postgresProxyURL(c), Store: d.store,
 		Postgres:     d.postgres,
-		GuardProgram: guardCommand(c), Fence: d.withReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
+		GuardProgram: guardCommand(c), Fence: d.withLeaseReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: ha.Tags(c.Tags),
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
-		Roster:              d.roster(),
+		Roster:              d.embeddedMemberLister(),
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		OnReload:            d.reload,
 		Ready:               func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
@@ -212,8 +212,8 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	defer d.stopAPI()
-	go d.renewCertificate(ctx, node) // the DCS may be unreachable until the certificate is renewed
-	if err := d.awaitDCS(ctx, node); err != nil {
+	go d.runCertificateRenewal(ctx, node) // the DCS may be unreachable until the certificate is renewed
+	if err := d.awaitDCSAndCheckName(ctx, node); err != nil {
 		return err
 	}
 	if ctx.Err() != nil || d.detached.Load() {
@@ -223,17 +223,17 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	go d.detachOnSignal(ctx, node)
-	go d.verifyOnSchedule(ctx, node)
+	go d.runPeriodicDeepChecks(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
-	defer d.exportSpans(ctx, node)()
+	defer d.startSpanExport(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
 	return node.Run(ctx)
 }
 
-// exportSpans starts exporting OpenTelemetry spans if that is configured. The export outlives ctx, so that it includes
-// the node's shutdown. The returned function stops the export and waits for it.
-func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
+// startSpanExport starts exporting OpenTelemetry spans if that is configured. The export outlives ctx, so that it
+// includes the node's shutdown. The returned function stops the export and waits for it.
+func (d *daemon) startSpanExport(ctx context.Context, node *ha.Node) (end func()) {
 	if !spans.Enabled() {
 		return func() {}
 	}
@@ -268,14 +268,14 @@ func (d *daemon) buildCallbacks() ([]callbacks.Callback, error) {
 		}
 		all = append(all, name)
 	}
-	custom, err := d.options.customCallbacks(d.config, d.log)
+	custom, err := d.options.createExtensionCallbacks(d.config, d.log)
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(all, custom, d.consulRouteChecker()), nil
+	return slices.Concat(all, custom, d.consulRouteCheckCallbacks()), nil
 }
 
-func proxyURL(c *config.Config) string {
+func postgresProxyURL(c *config.Config) string {
 	if c.ProxyAddress == "" {
 		return ""
 	}

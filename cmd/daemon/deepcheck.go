@@ -14,9 +14,9 @@ const (
 	deepCheckBackoff = 6 * time.Hour
 )
 
-// verifyOnSchedule verifies the member's data whenever its last verdict is older than deep_check_interval, until ctx ends.
-// It requests no checkpoint. The next verification covers the changes since the last regular one.
-func (d *daemon) verifyOnSchedule(ctx context.Context, node *ha.Node) {
+// runPeriodicDeepChecks verifies the member's data whenever its last verdict is older than deep_check_interval, until
+// ctx ends. It requests no checkpoint. The next verification covers the changes since the last regular one.
+func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
 	tick := time.NewTicker(deepCheckPollInterval)
 	defer tick.Stop()
 	var attemptedAt time.Time

@@ -17,7 +17,7 @@ import (
 // detachCommand returns the detach command.
 func (o Options) detachCommand() *cobra.Command {
 	var asJSON *bool
-	c := daemonCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade",
+	c := newLocalMemberCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade",
 		func(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
 			return o.runDetach(ctx, path, environ, out, *asJSON)
 		})
@@ -30,7 +30,7 @@ func (o Options) detachCommand() *cobra.Command {
 func (o Options) runDetach(ctx context.Context, path string, environ []string, out io.Writer, asJSON bool) error {
 	c, _, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return fmt.Errorf("load configuration %s: %w", path, err)
 	}
 	if c.IsWitness() {
 		return errors.New("detach: a witness has no PostgreSQL; restart it, or send its agent SIGUSR2 to leave etcd running")

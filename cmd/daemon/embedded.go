@@ -41,7 +41,7 @@ func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 	}()
 
 	if c.Witness || d.options.dcsOnly {
-		d.runWitness(memberCtx)
+		d.idleAsWitness(memberCtx)
 	} else {
 		err = d.run(memberCtx)
 	}
@@ -78,9 +78,9 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 // voteTimeout limits how long --dcs-only waits for its etcd before it reports readiness. There may be no quorum yet.
 const voteTimeout = 15 * time.Second
 
-// runWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
+// idleAsWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
 // With --dcs-only, a data member runs as one.
-func (d *daemon) runWitness(ctx context.Context) {
+func (d *daemon) idleAsWitness(ctx context.Context) {
 	signal.Ignore(syscall.SIGHUP) // nothing of a witness can be reloaded
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGUSR2)
 	defer stop()
@@ -95,14 +95,14 @@ func (d *daemon) runWitness(ctx context.Context) {
 		cancel()
 	}
 	notifySystemd("READY=1")
-	go d.renewCertificate(ctx, nil)
+	go d.runCertificateRenewal(ctx, nil)
 	<-ctx.Done()
 	notifySystemd("STOPPING=1")
 }
 
-// roster returns the value of ha.Config.Roster. The list is complete only if every member needs an admission to use the
-// DCS, which requires the certificates of init and join.
-func (d *daemon) roster() func(context.Context) ([]string, error) {
+// embeddedMemberLister returns the value of ha.Config.Roster. The list is complete only if every member needs an
+// admission to use the DCS, which requires the certificates of init and join.
+func (d *daemon) embeddedMemberLister() func(context.Context) ([]string, error) {
 	c := d.config
 	if c.Embedded == nil || c.PKI.Dir == "" {
 		return nil
@@ -119,8 +119,8 @@ func (d *daemon) dcsPeerProbe() func(context.Context) map[string]error {
 	return func(ctx context.Context) map[string]error { return embedded.DialPeers(ctx, *c) }
 }
 
-// followEmbeddedMembers keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
-func followEmbeddedMembers(ctx context.Context, c embedded.Config, store *connectingStore, log *slog.Logger) {
+// syncEmbeddedEtcdEndpoints keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
+func syncEmbeddedEtcdEndpoints(ctx context.Context, c embedded.Config, store *connectingStore, log *slog.Logger) {
 	select {
 	case <-ctx.Done():
 		return

@@ -132,8 +132,8 @@ func (o Options) extensionSections() []configfile.CustomSection {
 	return sections
 }
 
-// customCallbacks creates the callbacks of the extensions that c activates.
-func (o Options) customCallbacks(c *config.Config, log *slog.Logger) ([]callbacks.Callback, error) {
+// createExtensionCallbacks creates the callbacks of the extensions that c activates.
+func (o Options) createExtensionCallbacks(c *config.Config, log *slog.Logger) ([]callbacks.Callback, error) {
 	var all []callbacks.Callback
 	for _, e := range o.Extensions {
 		settings := c.Section(e.section.Name)
@@ -142,15 +142,15 @@ func (o Options) customCallbacks(c *config.Config, log *slog.Logger) ([]callback
 		}
 		callback, err := e.newCallback(settings, newEnv(c, log))
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", e.section.Name, err)
+			return nil, fmt.Errorf("create the callback of section %s: %w", e.section.Name, err)
 		}
 		all = append(all, callback)
 	}
 	return all, nil
 }
 
-// openCustomStore opens the DCS backend of the extension that c selects.
-func (o Options) openCustomStore(ctx context.Context, c *config.Config, log *slog.Logger) (dcs.Store, error) {
+// openExtensionStore opens the DCS backend of the extension that c selects.
+func (o Options) openExtensionStore(ctx context.Context, c *config.Config, log *slog.Logger) (dcs.Store, error) {
 	for _, e := range o.Extensions {
 		if e.section.Name == c.DCSSectionName() {
 			return e.openStore(ctx, c.Section(e.section.Name), newEnv(c, log))

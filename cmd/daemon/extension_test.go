@@ -97,10 +97,10 @@ func TestCustomCallbackNeedsItsSection(t *testing.T) {
 	with, _, err := config.Load(memberFile(t, "mydcs: {}\nhook: {key: k}"), nil, o.extensionSections()...)
 	require.NoError(t, err)
 
-	created, err := o.customCallbacks(without, log)
+	created, err := o.createExtensionCallbacks(without, log)
 	require.NoError(t, err)
 	require.Empty(t, created)
-	_, err = o.customCallbacks(with, log)
+	_, err = o.createExtensionCallbacks(with, log)
 	require.EqualError(t, err, "hook: created k for pg1")
 	require.Equal(t, config.Changes{configfile.ChangeAgentRestart: {"hook"}}, config.Compare(without, with))
 }

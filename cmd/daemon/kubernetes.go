@@ -28,8 +28,8 @@ func openKubernetes(ctx context.Context, c *config.Config, prefix string, member
 	}
 	k.Prefix, k.Logger = prefix, log
 	if c.PostgreSQL.DataDir != "" {
-		k.Label = podLabels(section)
-		if k.Service, err = podService(section, c); err != nil && member {
+		k.Label = podLabelsFunc(section)
+		if k.Service, err = podServiceEndpoint(section, c); err != nil && member {
 			return nil, err
 		}
 	}
@@ -43,13 +43,13 @@ func openKubernetes(ctx context.Context, c *config.Config, prefix string, member
 
 // kubernetesConfig parses the settings of the kubernetes section that describe the API objects.
 func kubernetesConfig(s configfile.Section) (kubernetes.Config, error) {
-	labels, err := stringMap(s, "labels")
+	labels, err := stringMapSetting(s, "labels")
 	return kubernetes.Config{Labels: labels, ScopeLabel: s.Text("scope_label"), UseEndpoints: s.Bool("use_endpoints"),
 		CACert: s.Text("cacert")}, err
 }
 
-// stringMap returns the named mapping with its values converted to strings.
-func stringMap(s configfile.Section, name string) (map[string]string, error) {
+// stringMapSetting returns the named mapping with its values converted to strings.
+func stringMapSetting(s configfile.Section, name string) (map[string]string, error) {
 	given, ok := s[name].(map[string]any)
 	if s[name] != nil && !ok {
 		return nil, fmt.Errorf("%s is %v, expected a mapping", name, s[name])
@@ -61,8 +61,8 @@ func stringMap(s configfile.Section, name string) (map[string]string, error) {
 	return all, nil
 }
 
-// podService returns the endpoint at which clients reach this member, from Patroni's pod_ip and ports settings.
-func podService(s configfile.Section, c *config.Config) (*kubernetes.Service, error) {
+// podServiceEndpoint returns the endpoint at which clients reach this member, from Patroni's pod_ip and ports settings.
+func podServiceEndpoint(s configfile.Section, c *config.Config) (*kubernetes.Service, error) {
 	host, _, _ := net.SplitHostPort(c.PostgreSQL.Connect) // empty if connect_address is not set
 	v := &kubernetes.Service{Pod: c.Name, IP: cmp.Or(s.Text("pod_ip"), host), Name: s.Text("service")}
 	switch {
@@ -84,7 +84,7 @@ func podService(s configfile.Section, c *config.Config) (*kubernetes.Service, er
 		port := configfile.Section(m)
 		number, err := port.Int("port")
 		if err != nil {
-			return nil, fmt.Errorf("ports: %w", err)
+			return nil, fmt.Errorf("invalid entry in ports: %w", err)
 		}
 		v.Ports = append(v.Ports, kubernetes.Port{Name: port.Text("name"), Port: cmp.Or(number, 5432),
 			Protocol: cmp.Or(port.Text("protocol"), "TCP")})
@@ -92,10 +92,10 @@ func podService(s configfile.Section, c *config.Config) (*kubernetes.Service, er
 	return v, nil
 }
 
-// podLabels returns a function that computes the Pod's labels as Patroni does. Services select Pods by these labels.
-func podLabels(s configfile.Section) func(member []byte, isLeader bool) map[string]string {
+// podLabelsFunc returns a function that computes the Pod's labels as Patroni does. Services select Pods by these labels.
+func podLabelsFunc(s configfile.Section) func(member []byte, isLeader bool) map[string]string {
 	role, tmpRoleLabel := cmp.Or(s.Text("role_label"), "role"), s.Text("tmp_role_label")
-	bootstrap, _ := stringMap(s, "bootstrap_labels") // the type was checked when the file was loaded
+	bootstrap, _ := stringMapSetting(s, "bootstrap_labels") // the type was checked when the file was loaded
 	return func(member []byte, isLeader bool) map[string]string {
 		all := make(map[string]string)
 		found := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + "x", Value: member}}).Members

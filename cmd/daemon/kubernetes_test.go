@@ -27,30 +27,30 @@ func TestKubernetesConfig(t *testing.T) {
 	require.ErrorContains(t, err, "expected a mapping")
 
 	c := &config.Config{File: configfile.File{Name: "demo-0"}}
-	v, err := podService(s, c)
+	v, err := podServiceEndpoint(s, c)
 	require.NoError(t, err)
 	require.Equal(t, &kubernetes.Service{Pod: "demo-0", IP: "10.0.0.7", Ports: []kubernetes.Port{
 		{Name: "postgresql", Port: 6432, Protocol: "TCP"}, {Port: 5432, Protocol: "TCP"}}}, v)
 	delete(s, "pod_ip")
-	_, err = podService(s, c)
+	_, err = podServiceEndpoint(s, c)
 	require.ErrorContains(t, err, `pod_ip is ""`)
 	c.PostgreSQL.Connect = "10.0.0.8:5432"
-	v, err = podService(s, c)
+	v, err = podServiceEndpoint(s, c)
 	require.NoError(t, err)
 	require.Equal(t, "10.0.0.8", v.IP)
 
 	s["service"] = "orders"
-	_, err = podService(s, c)
+	_, err = podServiceEndpoint(s, c)
 	require.ErrorContains(t, err, "remove one of the two settings")
 	s["use_endpoints"] = false
-	v, err = podService(s, c)
+	v, err = podServiceEndpoint(s, c)
 	require.NoError(t, err)
 	require.Equal(t, "orders", v.Name)
 }
 
 // The labels match Patroni's.
 func TestPodLabels(t *testing.T) {
-	label := podLabels(configfile.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
+	label := podLabelsFunc(configfile.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
 		"bootstrap_labels": map[string]any{"booting": true}})
 	for _, c := range []struct {
 		member          string

@@ -47,7 +47,7 @@ func Main(o Options) {
 	}
 	name := filepath.Base(os.Args[0])
 	args := os.Args[1:]
-	root := o.commandFor(name, args)
+	root := o.rootCommandForProgramName(name, args)
 	root.SetArgs(args)
 	err := root.ExecuteContext(context.Background())
 	var code ctl.ExitStatus
@@ -89,10 +89,10 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			o.runCommand(),
 			o.initCommand(),
 			o.joinCommand(),
-			withDefaultFile(o.validateCommand(in), env),
-			withDefaultFile(o.detachCommand(), env),
+			withDefaultConfigFile(o.validateCommand(in), env),
+			withDefaultConfigFile(o.detachCommand(), env),
 			demo.Command(env.AdminConfig),
-			hideCommand(daemonCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runRelease)),
+			hideCommand(newLocalMemberCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runLeaseRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.AddCommand(packagingCommands(root)...)
@@ -117,9 +117,9 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 	return root
 }
 
-// daemonCommand returns a command that acts on the local member. The member is configured by the file in the only
+// newLocalMemberCommand returns a command that acts on the local member. The member is configured by the file in the only
 // argument, or by the environment.
-func daemonCommand(name, short string, f func(ctx context.Context, path string, environ []string, out,
+func newLocalMemberCommand(name, short string, f func(ctx context.Context, path string, environ []string, out,
 	errOut io.Writer) error) *cobra.Command {
 	c := &cobra.Command{Use: name + " FILE.yml", Short: short, DisableFlagsInUseLine: true}
 	c.SetFlagErrorFunc(ctl.FlagError)
@@ -142,12 +142,13 @@ func isConfiguredByEnv() bool {
 	return os.Getenv("PATRONI_CONFIGURATION") != "" || os.Getenv("PATRONI_NAME") != ""
 }
 
-// withDefaultFile makes the argument of a daemonCommand default to the file of the only member on this machine.
-func withDefaultFile(c *cobra.Command, env ctl.Env) *cobra.Command {
+// withDefaultConfigFile makes the argument of a newLocalMemberCommand default to the file of the only member on this
+// machine.
+func withDefaultConfigFile(c *cobra.Command, env ctl.Env) *cobra.Command {
 	c.Use = c.Name() + " [FILE.yml]"
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if file := env.OnlyMemberFile(); file != "" && len(args) == 0 && !isConfiguredByEnv() {
+		if file := env.SoleLocalMemberConfigFile(); file != "" && len(args) == 0 && !isConfiguredByEnv() {
 			args = []string{file}
 		}
 		return run(c, args)

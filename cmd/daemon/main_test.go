@@ -110,7 +110,7 @@ func TestValidatePipes(t *testing.T) {
 func TestDefaultFile(t *testing.T) {
 	dir := t.TempDir()
 	chosen := func(args ...string) (file string) {
-		c := withDefaultFile(daemonCommand("detach", "", func(_ context.Context, path string, _ []string, _, _ io.Writer) error {
+		c := withDefaultConfigFile(newLocalMemberCommand("detach", "", func(_ context.Context, path string, _ []string, _, _ io.Writer) error {
 			file = path
 			return nil
 		}), ctl.Env{MemberConfigGlob: dir + "/*.yml"})

@@ -30,8 +30,8 @@ const detachedExitStatus = 75
 // portProbeTimeout limits the connection attempt that tells whether a port is in use.
 const portProbeTimeout = time.Second
 
-// commandFor returns the root command for the name under which the binary was invoked.
-func (o Options) commandFor(name string, args []string) *cobra.Command {
+// rootCommandForProgramName returns the root command for the name under which the binary was invoked.
+func (o Options) rootCommandForProgramName(name string, args []string) *cobra.Command {
 	// The guard runs the executable itself, which is named patroni if it is a copy or a hard link.
 	_, startedByGuard := fence.ClosedEpochFromEnv()
 	isRelease := startedByGuard && len(args) > 0 && args[0] == releaseCommandName
@@ -73,13 +73,13 @@ func (o Options) patroniCommand() *cobra.Command {
 	f.BoolVar(&p.generateSample, "generate-sample-config", false, "write a sample configuration to the file or to standard output")
 	f.BoolVar(&p.generate, "generate-config", false, "like --generate-sample-config, but for a running server on this machine")
 	f.StringVar(&p.dsn, "dsn", "", "with --generate-config, the connection `string` of a superuser")
-	acceptAbbreviations(f)
+	acceptFlagPrefixes(f)
 	c.RunE = func(c *cobra.Command, args []string) error { return o.runAsPatroni(c, p, args) }
 	return c
 }
 
-// acceptAbbreviations makes every unambiguous prefix of a long option valid, as Python's argparse does.
-func acceptAbbreviations(f *pflag.FlagSet) {
+// acceptFlagPrefixes makes every unambiguous prefix of a long option valid, as Python's argparse does.
+func acceptFlagPrefixes(f *pflag.FlagSet) {
 	var names []string
 	f.VisitAll(func(flag *pflag.Flag) { names = append(names, flag.Name) })
 	f.SetNormalizeFunc(func(_ *pflag.FlagSet, given string) pflag.NormalizedName {
@@ -124,14 +124,14 @@ func (o Options) runAsPatroni(c *cobra.Command, p patroniFlags, args []string) e
 // validateAsPatroni implements --validate-config. Unlike `pgregent validate`, it checks the ports, and it writes nothing
 // to standard output except for --print.
 func (o Options) validateAsPatroni(c *cobra.Command, p patroniFlags, path string, environ []string) error {
-	path, text, err := readInput(path, c.InOrStdin())
+	path, text, err := readConfigInput(path, c.InOrStdin())
 	if err != nil {
 		return fmt.Errorf("read configuration: %w", err)
 	}
 	member, warnings, err := config.Validate(path, text, environ, o.extensionSections()...)
 	if err == nil {
 		var more []string
-		more, err = checkMachine(c.Context(), member)
+		more, err = checkLocalFilesAndPrograms(c.Context(), member)
 		warnings = append(append(warnings, member.SecurityWarnings()...), more...)
 		if !p.ignoreListenPort {
 			err = errors.Join(err,

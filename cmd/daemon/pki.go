@@ -18,12 +18,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// certificatesOnlyKey marks the context of a reload that rereads the certificates but not the configuration file. A
+// reloadCertificatesOnlyKey marks the context of a reload that rereads the certificates but not the configuration file. A
 // renewal happens at an arbitrary time, and must neither apply an unfinished edit nor fail because of one.
-type certificatesOnlyKey struct{}
+type reloadCertificatesOnlyKey struct{}
 
-// newRenewer returns the renewer of the member's certificate, or nil if pgregent does not manage it.
-func (d *daemon) newRenewer() *pki.Renewer {
+// newCertificateRenewer returns the renewer of the member's certificate, or nil if pgregent does not manage it.
+func (d *daemon) newCertificateRenewer() *pki.Renewer {
 	c := d.config
 	if c.PKI.Dir == "" {
 		return nil
@@ -44,9 +44,9 @@ func (d *daemon) newRenewer() *pki.Renewer {
 	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
 }
 
-// checkMachineBinding refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and the REST
-// API, through which the copy would vote, acknowledge commits and give grants under the member's name.
-func (d *daemon) checkMachineBinding() error {
+// refuseIfCopiedFromOtherMachine refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and
+// the REST API, through which the copy would vote, acknowledge commits and give grants under the member's name.
+func (d *daemon) refuseIfCopiedFromOtherMachine() error {
 	c := d.config
 	if c.PKI.Dir == "" {
 		return nil
@@ -62,27 +62,27 @@ func (d *daemon) checkMachineBinding() error {
 	return nil
 }
 
-// renewBeforeStart lets a data member start even if its certificate expired while it was stopped.
-func (d *daemon) renewBeforeStart(ctx context.Context) {
-	if r := d.newRenewer(); r != nil && !d.config.IsWitness() {
+// renewCertificateBeforeStart lets a data member start even if its certificate expired while it was stopped.
+func (d *daemon) renewCertificateBeforeStart(ctx context.Context) {
+	if r := d.newCertificateRenewer(); r != nil && !d.config.IsWitness() {
 		if err := r.RenewIfDue(ctx); err != nil {
 			d.log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.Cert(), "error", err)
 		}
 	}
 }
 
-// renewCertificate keeps the member's certificate valid until ctx is canceled. node is nil for a witness.
+// runCertificateRenewal keeps the member's certificate valid until ctx is canceled. node is nil for a witness.
 //
 // etcd and its clients read the certificate for each connection, and the agent reloads PostgreSQL when the file changes.
 // Only the server and the client of the REST API need a reload.
-func (d *daemon) renewCertificate(ctx context.Context, node *ha.Node) {
-	r := d.newRenewer()
+func (d *daemon) runCertificateRenewal(ctx context.Context, node *ha.Node) {
+	r := d.newCertificateRenewer()
 	if r == nil {
 		return
 	}
 	r.Run(ctx, func(ctx context.Context) (err error) {
 		if node != nil {
-			_, err = node.Reload(context.WithValue(ctx, certificatesOnlyKey{}, true))
+			_, err = node.Reload(context.WithValue(ctx, reloadCertificatesOnlyKey{}, true))
 		}
 		return err
 	})
@@ -94,7 +94,8 @@ func (d *daemon) joinHandler() http.Handler {
 	if _, err := os.Stat(dir.CAKey()); dir == "" || err != nil {
 		return nil
 	}
-	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.describeCluster, Admit: d.admitToEmbeddedDCS, Log: d.log})
+	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.clusterInfoForJoin,
+		Admit: d.admitToEmbeddedDCS, Log: d.log})
 }
 
 // admitToEmbeddedDCS gives a new member access to the embedded DCS.
@@ -111,8 +112,8 @@ func (d *daemon) admitToEmbeddedDCS(ctx context.Context, id pki.Identity) error 
 	return client.Admit(ctx, id)
 }
 
-// describeCluster returns what a new member copies from this one.
-func (d *daemon) describeCluster(ctx context.Context) (join.Cluster, error) {
+// clusterInfoForJoin returns what a new member copies from this one.
+func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.Cluster, error) {
 	c := d.latestConfig()
 	major, err := setup.DataDirMajor(c.PostgreSQL.DataDir)
 	if err != nil {
@@ -137,11 +138,11 @@ func (d *daemon) describeCluster(ctx context.Context) (join.Cluster, error) {
 		cluster.ExternalDCS = c.ExportDCSSection()
 		return cluster, nil
 	}
-	cluster.Etcd, err = describeEtcd(ctx, *c.Embedded)
+	cluster.Etcd, err = listEtcdMembersForJoin(ctx, *c.Embedded)
 	return cluster, err
 }
 
-func describeEtcd(ctx context.Context, c embedded.Config) (described []join.EtcdMember, err error) {
+func listEtcdMembersForJoin(ctx context.Context, c embedded.Config) (described []join.EtcdMember, err error) {
 	client, err := embedded.Dial(ctx, c)
 	if err != nil {
 		return nil, err

@@ -21,9 +21,9 @@ import (
 // releaseCommandName is the name of the hidden command that only the guard runs.
 const releaseCommandName = "release"
 
-// withReleaseCommand returns o with the command that the guard runs to release the lease if this daemon is killed and
-// not restarted.
-func (d *daemon) withReleaseCommand(o fence.Options) fence.Options {
+// withLeaseReleaseCommand returns o with the command that the guard runs to release the lease if this daemon is killed
+// and not restarted.
+func (d *daemon) withLeaseReleaseCommand(o fence.Options) fence.Options {
 	self, err := os.Executable()
 	if err != nil {
 		d.log.Warn("cannot find the pgregent executable; if the agent is killed, failover waits for the lease to expire", "error", err)
@@ -40,15 +40,15 @@ func (d *daemon) withReleaseCommand(o fence.Options) fence.Options {
 	return o
 }
 
-// runRelease implements the command that withReleaseCommand configures. It retries until ctx is canceled.
-func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
+// runLeaseRelease implements the command that withLeaseReleaseCommand configures. It retries until ctx is canceled.
+func (o Options) runLeaseRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	ended, ok := fence.ClosedEpochFromEnv()
 	if !ok {
 		return errors.New("release is an internal command that the guard runs when the agent was killed and not restarted")
 	}
 	c, _, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return fmt.Errorf("load configuration %s: %w", path, err)
 	}
 	control, err := local.ReadControl(c.PostgreSQL.DataDir)
 	if err != nil {

@@ -43,7 +43,7 @@ func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error)
 // reload reads the configuration file again. It validates everything before it applies anything, so an invalid file
 // changes nothing. Settings that need a restart of the agent keep their values and are listed in the result.
 func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
-	if ctx.Value(certificatesOnlyKey{}) != nil {
+	if ctx.Value(reloadCertificatesOnlyKey{}) != nil {
 		return d.applyConfig(ctx, d.latestConfig(), nil)
 	}
 	c, warnings, err := config.Load(d.configPath, d.environ, d.options.extensionSections()...)
@@ -69,7 +69,7 @@ func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []s
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	peers, err := peerOptions(r.ctl)
+	peers, err := restClientOptions(r.ctl)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}

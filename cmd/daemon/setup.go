@@ -74,7 +74,7 @@ Other users of the machine can see command-line arguments. To hide the token, pa
 or omit the argument and set ` + setup.TokenEnv + `.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if options.Token, err = readToken(args, c.InOrStdin()); err != nil {
+			if options.Token, err = readJoinToken(args, c.InOrStdin()); err != nil {
 				return err
 			}
 			if server != "" {
@@ -93,7 +93,7 @@ or omit the argument and set ` + setup.TokenEnv + `.`,
 	return c
 }
 
-func readToken(args []string, in io.Reader) (join.Token, error) {
+func readJoinToken(args []string, in io.Reader) (join.Token, error) {
 	text := cmp.Or(strings.Join(args, ""), os.Getenv(setup.TokenEnv))
 	switch text {
 	case "":
@@ -121,8 +121,9 @@ func addMemberFlags(f *pflag.FlagSet, o *setup.Options) {
 	f.BoolVar(&o.NoStart, "no-start", false, "write the files but do not start the member")
 }
 
-// announceWhenReady prints the result of the init or join command that this daemon has replaced, once the member is ready.
-func (d *daemon) announceWhenReady(ctx context.Context, out io.Writer) {
+// printSetupResultWhenReady prints the result of the init or join command that this daemon has replaced, once the
+// member is ready.
+func (d *daemon) printSetupResultWhenReady(ctx context.Context, out io.Writer) {
 	announcement := setup.Announcement(os.Getenv(setup.AnnounceEnv))
 	if announcement == "" {
 		return

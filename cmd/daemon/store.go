@@ -55,7 +55,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	case "kubernetes":
 		store, err = openKubernetes(ctx, c, prefix, member, log)
 	default:
-		store, err = o.openCustomStore(ctx, c, log)
+		store, err = o.openExtensionStore(ctx, c, log)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.DCSSectionName(), err)

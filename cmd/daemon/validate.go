@@ -29,7 +29,7 @@ type validationResult struct {
 func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	var syntaxOnly bool
 	var asJSON *bool
-	c := daemonCommand("validate", "Check a configuration file (- reads standard input)",
+	c := newLocalMemberCommand("validate", "Check a configuration file (- reads standard input)",
 		func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 			v, err := o.validate(ctx, path, in, environ, syntaxOnly)
 			v.Valid = err == nil
@@ -52,7 +52,7 @@ func (o Options) validateCommand(in io.Reader) *cobra.Command {
 // that the configuration refers to.
 func (o Options) validate(ctx context.Context, path string, in io.Reader, environ []string,
 	syntaxOnly bool) (validationResult, error) {
-	path, text, err := readInput(path, in)
+	path, text, err := readConfigInput(path, in)
 	v := validationResult{File: path}
 	if err != nil {
 		return v, fmt.Errorf("read configuration: %w", err)
@@ -71,7 +71,7 @@ func (o Options) validate(ctx context.Context, path string, in io.Reader, enviro
 	if err != nil || syntaxOnly {
 		return v, err
 	}
-	more, err := checkMachine(ctx, c)
+	more, err := checkLocalFilesAndPrograms(ctx, c)
 	v.Warnings = append(v.Warnings, more...)
 	return v, err
 }
@@ -91,9 +91,9 @@ func (v validationResult) print(out, errOut io.Writer) {
 	}
 }
 
-// readInput returns the display name and the contents of a configuration file. The file is read only once, because it
-// may be a pipe. text is nil if path is a directory or is empty.
-func readInput(path string, in io.Reader) (name string, text []byte, err error) {
+// readConfigInput returns the display name and the contents of a configuration file. The file is read only once,
+// because it may be a pipe. text is nil if path is a directory or is empty.
+func readConfigInput(path string, in io.Reader) (name string, text []byte, err error) {
 	if path == "-" || path == "/dev/stdin" {
 		text, err = io.ReadAll(in)
 		return "standard input", text, err

@@ -410,7 +410,7 @@ func TestRegistrar(t *testing.T) {
 		if err := update(v); err != nil {
 			t.Fatal(err)
 		}
-		r.Forget()
+		r.Invalidate()
 		if e := shown(); e != nil {
 			t.Errorf("the server is stopped, and the entry is %+v", e)
 		}

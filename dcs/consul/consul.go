@@ -125,7 +125,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 			Session: kv.Session})
 	}
 	slices.SortFunc(snap.Items, func(a, b dcs.Item) int { return strings.Compare(a.Key, b.Key) })
-	s.detectLaggingWatches(snap)
+	s.restartLaggingWatches(snap)
 	return snap, nil
 }
 

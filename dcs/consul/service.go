@@ -50,7 +50,7 @@ type Service struct {
 
 // Registrar maintains one member's entry in the catalog of the Store's agent. The daemon calls Update after every HA
 // cycle; it sends no request unless something changed. If the agent loses the entry, because it left the cluster or
-// lost its data, the entry is restored at the next change, after Forget or by Restore.
+// lost its data, the entry is restored at the next change, after Invalidate or by ReregisterIfMissing.
 //
 // Do not call a Registrar from the HA loop: the local agent may hang, and safety does not depend on the catalog. It is
 // safe for concurrent use.
@@ -64,8 +64,8 @@ type Registrar struct {
 // NewRegistrar returns a Registrar that uses the Store's connection. Closing the Store cancels its calls.
 func NewRegistrar(s *Store) *Registrar { return &Registrar{store: s} }
 
-// Forget forces the next Update to write the entry.
-func (r *Registrar) Forget() {
+// Invalidate forces the next Update to write the entry.
+func (r *Registrar) Invalidate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.registered = nil

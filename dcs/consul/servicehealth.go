@@ -39,9 +39,9 @@ func (r *Registrar) CheckPrimary(ctx context.Context, scope, member string) erro
 	return err
 }
 
-// Restore registers the last entry again if the agent no longer has it. Consul removes an entry whose health check
-// keeps failing, and does not bring it back when the cause is gone.
-func (r *Registrar) Restore(ctx context.Context) error {
+// ReregisterIfMissing registers the last entry again if the agent no longer has it. Consul removes an entry whose
+// health check keeps failing, and does not bring it back when the cause is gone.
+func (r *Registrar) ReregisterIfMissing(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v := r.registered

@@ -54,7 +54,7 @@ func TestCheckPrimary(t *testing.T) {
 	await("")
 	require.NoError(t, raw.Agent().ServiceDeregister("or_ders/pg1"))
 	await("not registered")
-	require.NoError(t, r.Restore(ctx))
+	require.NoError(t, r.ReregisterIfMissing(ctx))
 	await("")
 	require.NoError(t, raw.Agent().EnableNodeMaintenance("new kernel"))
 	await("new kernel")

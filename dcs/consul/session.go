@@ -62,7 +62,7 @@ func (s *Store) createSession(ctx context.Context, cl *api.Client, ttl time.Dura
 	}
 	id, _, err := createSession(entry, new(api.WriteOptions).WithContext(ctx))
 	if err != nil && len(entry.Checks) == 0 && strings.Contains(err.Error(), "Missing node registration") {
-		if entry.Node = findServerNode(ctx, cl); entry.Node != "" {
+		if entry.Node = findServerNodeName(ctx, cl); entry.Node != "" {
 			id, _, err = createSession(entry, new(api.WriteOptions).WithContext(ctx))
 		} else {
 			err = retryableErrorf("the Consul agent is not in the catalog, and no other node is visible (the ACL token needs "+
@@ -78,11 +78,11 @@ func (s *Store) createSession(ctx context.Context, cl *api.Client, ttl time.Dura
 	return id, err
 }
 
-// findServerNode returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog
+// findServerNodeName returns the node name of a Consul server, or "" if none can be found. A session belongs to a catalog
 // node, by default the agent's. A restarted agent takes seconds to rejoin the catalog, and the PostgreSQL leader cannot
 // go that long without a session (hazard A8). A session without health checks can belong to any node, so a server's
 // node is used in the meantime.
-func findServerNode(ctx context.Context, cl *api.Client) string {
+func findServerNodeName(ctx context.Context, cl *api.Client) string {
 	servers, _, err := cl.Catalog().Service("consul", "", new(api.QueryOptions).WithContext(ctx))
 	if err != nil || len(servers) == 0 {
 		return ""
@@ -128,8 +128,8 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
-// Renewed implements dcs.Session. Only Renew renews the session.
-func (n *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+// SinceRenewal implements dcs.Session. Only Renew renews the session.
+func (n *session) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (n *session) Close(ctx context.Context) error {

@@ -145,19 +145,19 @@ func (t *blockingQuery) fetch(cl *api.Client, q *api.QueryOptions) (keyCount int
 	return 0, 0, meta, err
 }
 
-// detectLaggingWatches restarts the watches that keep lagging behind the results of Read. A blocking query may hang at
+// restartLaggingWatches restarts the watches that keep lagging behind the results of Read. A blocking query may hang at
 // a frozen or partitioned server while other calls use another one, and changes would go unreported (hazard C4). It
 // sends no request.
-func (s *Store) detectLaggingWatches(read dcs.Snapshot) {
+func (s *Store) restartLaggingWatches(read dcs.Snapshot) {
 	s.watches.RestartLagging(func(t *blockingQuery) (seen int64, behind bool) {
-		newest, keyCount := t.newestVersion(read)
+		newest, keyCount := t.newestWatchedVersion(read)
 		covered := t.seenModifyIndex.Load()
 		return int64(covered), covered != 0 && (newest > covered || keyCount != t.keyCount.Load())
 	})
 }
 
-// newestVersion returns the highest version among the keys that the query watches, and the number of those keys.
-func (t *blockingQuery) newestVersion(read dcs.Snapshot) (newest uint64, keyCount int64) {
+// newestWatchedVersion returns the highest version among the keys that the query watches, and the number of those keys.
+func (t *blockingQuery) newestWatchedVersion(read dcs.Snapshot) (newest uint64, keyCount int64) {
 	for _, it := range read.Items {
 		if t.key == "" || t.key == it.Key {
 			newest = max(newest, uint64(it.Version))

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func closeTwice(e *env) {
+func testCloseIsIdempotent(e *env) {
 	s := e.open()
 	ses := e.openLongSession(s)
 	e.put(s, "k", "v")
@@ -33,7 +33,7 @@ func closeTwice(e *env) {
 	}
 }
 
-func closeLeavesOtherStores(e *env) {
+func testCloseDoesNotAffectOtherStores(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), other, "k")
 	ses := e.openLongSession(other)
@@ -73,7 +73,7 @@ func (e *env) exerciseClient() {
 	e.wantClosed(second)
 }
 
-func closeLeaksNothing(e *env) {
+func testCloseLeaksNoGoroutines(e *env) {
 	e.exerciseClient() // start any one-time background goroutines
 	before := e.storeGoroutines()
 	for range 3 {
@@ -82,8 +82,9 @@ func closeLeaksNothing(e *env) {
 	e.wantNoNewGoroutines(before)
 }
 
-// closeAfterOutage checks for leaks after abandoned calls and a Close while the server does not respond.
-func closeAfterOutage(e *env) {
+// testCloseAfterOutageLeaksNoGoroutines checks for leaks after abandoned calls and a Close while the server does not
+// respond.
+func testCloseAfterOutageLeaksNoGoroutines(e *env) {
 	e.exerciseClient()
 	before := e.storeGoroutines()
 	s := e.h.Open(e.TB, e.prefix)
@@ -110,8 +111,8 @@ func closeAfterOutage(e *env) {
 	e.wantNoNewGoroutines(before)
 }
 
-// closeConnections checks that a closed client leaves no connection open.
-func closeConnections(e *env) {
+// testCloseLeaksNoConnections checks that a closed client leaves no connection open.
+func testCloseLeaksNoConnections(e *env) {
 	none := func() bool { return e.h.Connections() == 0 }
 	e.eventually(e.h.CallTimeout, "the connections of earlier cases are closed", none)
 	e.exerciseClient()

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func commitConditions(e *env) {
+func testCommitConditions(e *env) {
 	s := e.open()
 	old := e.put(s, "there", "1")
 	at := e.put(s, "there", "2")
@@ -45,7 +45,7 @@ func commitConditions(e *env) {
 	e.wantAbsent(s, "undone", "every transaction that would put it was refused")
 }
 
-func commitAllOrNothing(e *env) {
+func testCommitIsAtomic(e *env) {
 	s := e.open()
 	e.put(s, "old", "v")
 	at := e.put(s, "kept", "v")
@@ -70,7 +70,7 @@ func commitAllOrNothing(e *env) {
 	e.wantAbsent(s, "old", "the same transaction deleted it")
 }
 
-func commitResult(e *env) {
+func testCommitReturnsPutVersions(e *env) {
 	s := e.open()
 	e.put(s, "deleted", "v")
 	ses := e.openLongSession(s)
@@ -89,7 +89,7 @@ func commitResult(e *env) {
 	}
 }
 
-func commitDeleteAbsent(e *env) {
+func testDeleteOfAbsentKey(e *env) {
 	s := e.open()
 	e.remove(s, "never written")
 	e.put(s, "k", "v")
@@ -102,8 +102,8 @@ func commitDeleteAbsent(e *env) {
 	}
 }
 
-// commitVersions checks that versions are never reused, so that an old condition cannot hold by accident.
-func commitVersions(e *env) {
+// testVersionsAreNeverReused checks that versions are never reused, so that an old condition cannot hold by accident.
+func testVersionsAreNeverReused(e *env) {
 	s, other := e.open(), e.open()
 	seen := make(map[dcs.Version]string)
 	record := func(how string, v dcs.Version) {
@@ -132,8 +132,8 @@ func commitVersions(e *env) {
 	}
 }
 
-// commitCanceledContext checks that a call with a canceled context fails and sends nothing.
-func commitCanceledContext(e *env) {
+// testCanceledContextSendsNothing checks that a call with a canceled context fails and sends nothing.
+func testCanceledContextSendsNothing(e *env) {
 	s := e.open()
 	ses := e.openLongSession(s)
 	ctx, cancel := context.WithCancel(e.baseContext())
@@ -149,9 +149,9 @@ func commitCanceledContext(e *env) {
 	e.wantAbsent(s, "k", "the context of its Commit was already canceled")
 }
 
-// commitDuringCancellations checks that canceled calls, such as those of an HTTP client that disconnects, affect
+// testCanceledCallsDoNotAffectOthers checks that canceled calls, such as those of an HTTP client that disconnects, affect
 // neither other calls nor the session, even on a shared connection.
-func commitDuringCancellations(e *env) {
+func testCanceledCallsDoNotAffectOthers(e *env) {
 	s := e.open()
 	ses := e.openLongSession(s)
 	done := make(chan struct{})

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func keysOddNames(e *env) {
+func testUnusualKeyNames(e *env) {
 	s, other := e.open(), e.open()
 	names := []string{
 		"plain", "members/pg1", "members/pg1/x", "with space", " lead", "trail ", "per%cent", "%2F", "%", "a+b",
@@ -41,7 +41,7 @@ func keysOddNames(e *env) {
 	}
 }
 
-func keysOddValues(e *env) {
+func testUnusualValues(e *env) {
 	s, other := e.open(), e.open()
 	all := make([]byte, 256)
 	for i := range all {
@@ -70,9 +70,9 @@ func keysOddValues(e *env) {
 	}
 }
 
-// keysLimits checks that the stated limits are accepted, and that exceeding one returns ErrTooLarge and changes
-// nothing.
-func keysLimits(e *env) {
+// testLimitsAreAccurate checks that the stated limits are accepted, and that exceeding one returns ErrTooLarge and
+// changes nothing.
+func testLimitsAreAccurate(e *env) {
 	s := e.open()
 	l := s.Limits()
 	if l.MinTTL < 0 || l.MaxValue < 0 || l.MaxOps < 0 || l.MaxExpiryDelay < 0 {
@@ -107,9 +107,9 @@ func keysLimits(e *env) {
 	}
 }
 
-func keysPrefixes(e *env) {
+func testPrefixesAreIsolated(e *env) {
 	names := []string{"/a", "/ab", "/a-", "/a.b", "/b", "/a b"}
-	stores := e.openEach(names)
+	stores := e.openForEachPrefixSuffix(names)
 	for i, name := range names {
 		// The condition that the key is absent must hold, although a key of the same name exists under the other
 		// prefixes.
@@ -135,10 +135,11 @@ func keysPrefixes(e *env) {
 	}
 }
 
-// keysParallel checks that clusters with different prefixes can write keys of the same name without conflicts.
-func keysParallel(e *env) {
+// testPrefixesDoNotConflict checks that clusters with different prefixes can write keys of the same name without
+// conflicts.
+func testPrefixesDoNotConflict(e *env) {
 	names := []string{"/a", "/ab", "/a/b", "/b"}
-	stores := e.openEach(names)
+	stores := e.openForEachPrefixSuffix(names)
 	e.concurrently(len(names), func(i int) error {
 		var at dcs.Version
 		for n := range 25 {
@@ -158,8 +159,8 @@ func keysParallel(e *env) {
 	}
 }
 
-// keysMany checks that Read returns all keys of a large prefix.
-func keysMany(e *env) {
+// testReadReturnsManyKeys checks that Read returns all keys of a large prefix.
+func testReadReturnsManyKeys(e *env) {
 	s := e.open()
 	const keys, batch = 320, 8
 	value := strings.Repeat("v", 1000)

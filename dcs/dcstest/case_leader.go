@@ -4,7 +4,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func leaderCalls(e *env) {
+func testCallsSurviveDCSLeaderLoss(e *env) {
 	s := e.open()
 	e.writeLatency(s) // measure while all servers are up
 	old := e.put(s, "k", "1")
@@ -24,8 +24,8 @@ func leaderCalls(e *env) {
 	e.wantValue(s, "k", "2")
 }
 
-// leaderSessions checks that a change of the DCS leader may extend a session but never shortens it.
-func leaderSessions(e *env) {
+// testSessionsSurviveDCSLeaderLoss checks that a change of the DCS leader may extend a session but never shortens it.
+func testSessionsSurviveDCSLeaderLoss(e *env) {
 	s := e.open()
 	long, short := e.openLongSession(s), e.openSession(s, e.shortTTL(s))
 	e.putWithSession(s, "lasting", "v", long)
@@ -55,7 +55,7 @@ func leaderSessions(e *env) {
 	e.wantValue(s, "lasting", "v")
 }
 
-func leaderWatch(e *env) {
+func testWatchSurvivesDCSLeaderLoss(e *env) {
 	var restore func()
-	e.wantNotificationAfterEach(func() { restore = e.injectFault(e.h.LoseLeader) }, func() { restore() })
+	e.wantNotificationAfterEachFault(func() { restore = e.injectFault(e.h.LoseLeader) }, func() { restore() })
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// networkSlow checks that a client has no internal timeout shorter than the caller's.
-func networkSlow(e *env) {
+// testSlowResponsesSucceed checks that a client has no internal timeout shorter than the caller's.
+func testSlowResponsesSucceed(e *env) {
 	s, ses := e.openConnected()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.drainNotifications(ch)
@@ -25,11 +25,13 @@ func networkSlow(e *env) {
 	e.wantValue(s, "k", "v")
 }
 
-// networkTooSlow lets the deadline expire while the response is in flight.
-func networkTooSlow(e *env) { e.wantAccurateErrors(e.networkFaultHook(Slow), slowDelay/2) }
+// testLateResponseIsUnknownOutcome lets the deadline expire while the response is in flight.
+func testLateResponseIsUnknownOutcome(e *env) {
+	e.wantNoFalseRejections(e.networkFaultHook(Slow), slowDelay/2)
+}
 
-// networkLowBandwidth limits the bandwidth so that 100 kB take half a second.
-func networkLowBandwidth(e *env) {
+// testLargeValuesAtLowBandwidth limits the bandwidth so that 100 kB take half a second.
+func testLargeValuesAtLowBandwidth(e *env) {
 	s, _ := e.openConnected()
 	undo := e.injectFault(e.networkFaultHook(LowBandwidth))
 	value := bytes.Repeat([]byte("v"), 100_000)
@@ -41,28 +43,29 @@ func networkLowBandwidth(e *env) {
 	undo()
 }
 
-// networkRequestLoss drops requests only. Messages from the server still arrive, so the connection looks healthy.
-func networkRequestLoss(e *env) {
-	e.wantAccurateErrors(e.networkFaultHook(RequestLoss), 300*time.Millisecond)
+// testLostRequestIsNotARejection drops requests only. Messages from the server still arrive, so the connection looks
+// healthy.
+func testLostRequestIsNotARejection(e *env) {
+	e.wantNoFalseRejections(e.networkFaultHook(RequestLoss), 300*time.Millisecond)
 }
 
-// networkStalled drops all traffic on open connections without closing them. New connections work.
-func networkStalled(e *env) {
+// testStalledConnectionIsReplaced drops all traffic on open connections without closing them. New connections work.
+func testStalledConnectionIsReplaced(e *env) {
 	e.wantReconnect(Stalled, e.h.StallTimeout, "replaces a stalled connection")
 }
 
-func networkHalfClosed(e *env) {
+func testHalfClosedConnectionIsReplaced(e *env) {
 	e.wantReconnect(HalfClosed, e.h.RecoveryTimeout, "replaces a half-closed connection")
 }
 
 // wantReconnect asserts that calls and watches recover during a fault that affects only existing connections.
 func (e *env) wantReconnect(fault NetworkFault, limit time.Duration, what string) {
 	e.Helper()
-	direct := e.openDirect()
+	direct := e.openBypassingFaults()
 	s, _ := e.openConnected()
 	ses := e.openSession(s, max(2*limit, s.Limits().MinTTL))
 	e.putWithSession(s, "bound", "v", ses)
-	ch := e.verifiedWatch(s, direct)
+	ch := e.startAndVerifyWatch(s, direct)
 	undo := e.injectFault(e.networkFaultHook(fault))
 	start := time.Now()
 	e.put(direct, "k", "after")

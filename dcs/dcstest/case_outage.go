@@ -119,7 +119,7 @@ func (e *env) waitForRecoveryWithin(s dcs.Store, limit time.Duration, what strin
 	e.report.recordDuration(what, time.Since(start))
 }
 
-func outageDeadline(e *env) {
+func testCallsHonorDeadlineInOutage(e *env) {
 	s, ses := e.openConnected()
 	unblock := e.injectFault(e.h.Block)
 	for range 2 { // a client may behave differently once it has noticed the outage
@@ -129,7 +129,7 @@ func outageDeadline(e *env) {
 	e.waitForRecovery(s)
 }
 
-func outageCancel(e *env) {
+func testCallsHonorCancellationInOutage(e *env) {
 	s, ses := e.openConnected()
 	unblock := e.injectFault(e.h.Block)
 	ctx, cancel := context.WithCancel(e.baseContext())
@@ -140,13 +140,15 @@ func outageCancel(e *env) {
 	e.waitForRecovery(s)
 }
 
-// outageCommit checks that a Commit without a response returns ErrUnknown. Any other error is allowed only if the
-// transaction was really not applied.
-func outageCommit(e *env) { e.wantAccurateErrors(e.h.Block, 200*time.Millisecond) }
+// testCommitInOutageIsUnknownOrUnsent checks that a Commit without a response returns ErrUnknown. Any other error is
+// allowed only if the transaction was really not applied.
+func testCommitInOutageIsUnknownOrUnsent(e *env) {
+	e.wantNoFalseRejections(e.h.Block, 200*time.Millisecond)
+}
 
-// wantAccurateErrors makes all calls while no response can arrive in time, and asserts that no error claims a rejection
-// by the server. It returns a client and the keys that it tried to put, in order.
-func (e *env) wantAccurateErrors(hook func(testing.TB) func(), limit time.Duration) (dcs.Store, []string) {
+// wantNoFalseRejections makes all calls while no response can arrive in time, and asserts that no error claims a
+// rejection by the server. It returns a client and the keys that it tried to put, in order.
+func (e *env) wantNoFalseRejections(hook func(testing.TB) func(), limit time.Duration) (dcs.Store, []string) {
 	e.Helper()
 	s, ses := e.openConnected()
 	other := e.open()
@@ -196,11 +198,11 @@ func (e *env) wantFailedCommitsNotApplied(s dcs.Store, unknown map[string]bool) 
 	}
 }
 
-// outageWatch checks that a watch works after an outage that may have broken its stream.
-func outageWatch(e *env) {
+// testWatchWorksAfterOutage checks that a watch works after an outage that may have broken its stream.
+func testWatchWorksAfterOutage(e *env) {
 	s, _ := e.openConnected()
 	other := e.open()
-	ch := e.verifiedWatch(s, other)
+	ch := e.startAndVerifyWatch(s, other)
 	unblock := e.injectFault(e.h.Block)
 	sleep(300 * time.Millisecond)
 	unblock()
@@ -209,11 +211,12 @@ func outageWatch(e *env) {
 	e.wantWatchedValue(s, ch, "after", e.h.RecoveryTimeout)
 }
 
-// outageChange checks that a watch reports a change made during an outage, even if nothing changes afterward.
-func outageChange(e *env) {
-	direct := e.openDirect()
+// testWatchReportsChangeMadeInOutage checks that a watch reports a change made during an outage, even if nothing
+// changes afterward.
+func testWatchReportsChangeMadeInOutage(e *env) {
+	direct := e.openBypassingFaults()
 	s, _ := e.openConnected()
-	ch := e.verifiedWatch(s, direct)
+	ch := e.startAndVerifyWatch(s, direct)
 	unblock := e.injectFault(e.h.Block)
 	sleep(300 * time.Millisecond)
 	e.put(direct, "k", "during")
@@ -222,9 +225,9 @@ func outageChange(e *env) {
 	e.wantWatchedValue(s, ch, "during", e.h.RecoveryTimeout)
 }
 
-// outageLateCommit checks that a Commit with an unknown outcome cannot take effect after a later conditional write to its
-// key, however late it arrives.
-func outageLateCommit(e *env) {
+// testLateCommitCannotOverrideLaterWrite checks that a Commit with an unknown outcome cannot take effect after a later
+// conditional write to its key, however late it arrives.
+func testLateCommitCannotOverrideLaterWrite(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
 		at := e.put(s, "k", "begin")
@@ -268,16 +271,16 @@ func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, lim
 	}
 }
 
-// outageLostReply lets the server apply every request and drops the responses.
-func outageLostReply(e *env) {
-	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.hasKey(s, keys[0]) {
+// testLostReplyIsUnknownOutcome lets the server apply every request and drops the responses.
+func testLostReplyIsUnknownOutcome(e *env) {
+	if s, keys := e.wantNoFalseRejections(e.h.DropReplies, 300*time.Millisecond); !e.hasKey(s, keys[0]) {
 		e.Errorf("the first Commit was not applied: Harness.DropReplies must let requests through")
 	}
 }
 
-// outageReplyCutOff cuts the connection while a Commit waits for its response. A client that retries runs into its own
-// write, and must not report that as a conflict.
-func outageReplyCutOff(e *env) {
+// testCutOffReplyIsNotAConflict cuts the connection while a Commit waits for its response. A client that retries runs
+// into its own write, and must not report that as a conflict.
+func testCutOffReplyIsNotAConflict(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
 		restoreReplies := e.injectFault(e.h.DropReplies)
@@ -297,6 +300,8 @@ func outageReplyCutOff(e *env) {
 	}
 }
 
-// outageRefused checks that, while connections are refused, no call claims that the server rejected it, and no Commit
-// that reported a definite failure is applied.
-func outageRefused(e *env) { e.wantAccurateErrors(e.h.Refuse, 300*time.Millisecond) }
+// testRefusedConnectionIsNotARejection checks that, while connections are refused, no call claims that the server
+// rejected it, and no Commit that reported a definite failure is applied.
+func testRefusedConnectionIsNotARejection(e *env) {
+	e.wantNoFalseRejections(e.h.Refuse, 300*time.Millisecond)
+}

@@ -65,7 +65,7 @@ func (e *env) raceCommits(what string, stores []dcs.Store, txn func(i int) dcs.T
 	return winner, results[winner]
 }
 
-func raceCreate(e *env) {
+func testOneConcurrentCreateWins(e *env) {
 	stores := e.openMany(racers)
 	for round := range rounds {
 		what := fmt.Sprintf("round %d", round+1)
@@ -77,10 +77,12 @@ func raceCreate(e *env) {
 	}
 }
 
-func raceUpdate(e *env) { e.raceUpdates(racers, func(round int) bool { return round < rounds }) }
+func testOneConcurrentUpdateWins(e *env) {
+	e.raceUpdates(racers, func(round int) bool { return round < rounds })
+}
 
-// raceLong runs two racers for a thousand rounds, or as many as Harness.RaceDuration allows.
-func raceLong(e *env) {
+// testOneOfTwoUpdatesWinsEveryRound runs two racers for a thousand rounds, or as many as Harness.RaceDuration allows.
+func testOneOfTwoUpdatesWinsEveryRound(e *env) {
 	end := time.Now().Add(e.h.RaceDuration)
 	e.raceUpdates(2, func(round int) bool { return round < 1000 && (round < 50 || time.Now().Before(end)) })
 }
@@ -107,7 +109,7 @@ func (e *env) raceUpdates(n int, more func(round int) bool) {
 	}
 }
 
-func raceTwoKeys(e *env) {
+func testOneConcurrentTwoKeyCommitWins(e *env) {
 	stores := e.openMany(racers)
 	var lease, leader dcs.Version
 	for round := range rounds {
@@ -125,7 +127,7 @@ func raceTwoKeys(e *env) {
 	}
 }
 
-func raceSessions(e *env) {
+func testOneConcurrentSessionPutWins(e *env) {
 	stores := e.openMany(racers)
 	for round := range rounds / 4 {
 		sessions := make([]dcs.Session, racers)
@@ -146,9 +148,9 @@ func raceSessions(e *env) {
 	}
 }
 
-// raceSkew checks for write skew: each of two transactions changes a key that the other only checks. At most one may
-// succeed, so snapshot isolation is not enough.
-func raceSkew(e *env) {
+// testNoWriteSkew checks for write skew: each of two transactions changes a key that the other only checks. At most one
+// may succeed, so snapshot isolation is not enough.
+func testNoWriteSkew(e *env) {
 	stores := e.openMany(2)
 	keys := []string{"a", "b"}
 	for round := range rounds {
@@ -170,8 +172,9 @@ func raceSkew(e *env) {
 	}
 }
 
-// raceSnapshots updates several keys atomically, and checks that readers never see them differ or go backward.
-func raceSnapshots(e *env) {
+// testSnapshotsAreConsistent updates several keys atomically, and checks that readers never see them differ or go
+// backward.
+func testSnapshotsAreConsistent(e *env) {
 	stores := e.openMany(4)
 	txn := func(n byte) dcs.Txn {
 		value := []byte{n}

@@ -7,13 +7,13 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func readEmptyPrefix(e *env) {
+func testReadEmptyPrefix(e *env) {
 	if snap := e.read(e.open()); len(snap.Items) != 0 {
 		e.Errorf("an unused prefix has %d keys", len(snap.Items))
 	}
 }
 
-func readOwnWrite(e *env) {
+func testReadSeesOwnWrite(e *env) {
 	s := e.open()
 	for _, value := range []string{"first", "second"} {
 		version := e.put(s, "k", value)
@@ -26,7 +26,7 @@ func readOwnWrite(e *env) {
 	e.wantAbsent(s, "k", "it was deleted")
 }
 
-func readOthersWrite(e *env) {
+func testReadSeesOtherClientsWrite(e *env) {
 	stores := e.openMany(2)
 	for i := range 20 {
 		writer, reader := stores[i%2], stores[1-i%2]
@@ -37,7 +37,7 @@ func readOthersWrite(e *env) {
 	}
 }
 
-func readSorted(e *env) {
+func testReadIsSortedByKey(e *env) {
 	s := e.open()
 	// In byte order '.' < '/' < '0' < 'A' < 'a', and a key sorts before those it is a prefix of.
 	want := []string{"A", "a", "a.x", "a/x", "a0", "b", "é"}
@@ -53,7 +53,7 @@ func readSorted(e *env) {
 	}
 }
 
-func readIsACopy(e *env) {
+func testReadReturnsCopy(e *env) {
 	s := e.open()
 	value := []byte("value")
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", value), dcs.Put("l", []byte("other"))}})

@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func restartKeepsData(e *env) {
+func testServerRestartKeepsDataAndSessions(e *env) {
 	s := e.open()
 	// The session cannot be renewed during the restart, and a JVM on a busy machine can take a minute to start.
 	ttl := max(2*time.Minute, 60*e.writeLatency(s))
@@ -40,14 +40,14 @@ func restartKeepsData(e *env) {
 	}
 }
 
-// restartWatch checks that a watch survives a server restart that silently breaks its stream.
-func restartWatch(e *env) {
+// testWatchSurvivesServerRestart checks that a watch survives a server restart that silently breaks its stream.
+func testWatchSurvivesServerRestart(e *env) {
 	restart := func() { e.h.Restart(e.TB) }
-	e.wantNotificationAfterEach(restart, restart)
+	e.wantNotificationAfterEachFault(restart, restart)
 }
 
-// restartUnrenewed checks that a restart gives a session at most one more TTL.
-func restartUnrenewed(e *env) {
+// testUnrenewedSessionExpiresAfterRestart checks that a restart gives a session at most one more TTL.
+func testUnrenewedSessionExpiresAfterRestart(e *env) {
 	s := e.open()
 	ses := e.openSession(s, e.shortTTL(s))
 	e.putWithSession(s, "k", "v", ses)

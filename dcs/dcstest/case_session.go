@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-func sessionIdentity(e *env) {
+func testSessionIDAndTTL(e *env) {
 	s, other := e.open(), e.open()
 	least := s.Limits().MinTTL
 	seen := make(map[string]bool)
@@ -31,7 +31,7 @@ func sessionIdentity(e *env) {
 	}
 }
 
-func sessionBind(e *env) {
+func testBindAndUnbindSessionKeys(e *env) {
 	s, other := e.open(), e.open()
 	one, two := e.openLongSession(s), e.openLongSession(s)
 	bound := func(key, want, why string) {
@@ -59,7 +59,7 @@ func sessionBind(e *env) {
 	bound("moved", two.ID(), "after its former session was closed")
 }
 
-func sessionClose(e *env) {
+func testSessionCloseDeletesKeys(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openLongSession(s)
 	for _, key := range []string{"a", "members/b", "z"} {
@@ -87,7 +87,7 @@ func (e *env) wantSessionGone(s dcs.Store, ses dcs.Session, when string) {
 	}
 }
 
-func sessionStoreClose(e *env) {
+func testSessionSurvivesStoreClose(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openLongSession(s)
 	e.putWithSession(s, "k", "v", ses)
@@ -100,7 +100,7 @@ func sessionStoreClose(e *env) {
 	}
 }
 
-func sessionRenew(e *env) {
+func testRenewKeepsSessionAlive(e *env) {
 	s := e.open()
 	ses := e.openSession(s, e.shortTTL(s))
 	e.putWithSession(s, "k", "v", ses)
@@ -111,9 +111,9 @@ func sessionRenew(e *env) {
 	e.wantValue(s, "k", "v")
 }
 
-// sessionExpire renews a session once and waits for it to expire. The client keeps making other calls, which must not
-// keep the session alive, or an agent whose HA loop hangs would keep its keys (hazard A2).
-func sessionExpire(e *env) {
+// testSessionExpiresOnTime renews a session once and waits for it to expire. The client keeps making other calls, which
+// must not keep the session alive, or an agent whose HA loop hangs would keep its keys (hazard A2).
+func testSessionExpiresOnTime(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openSession(s, e.shortTTL(s))
 	e.putWithSession(s, "k", "v", ses)
@@ -166,8 +166,8 @@ func expiryPollInterval(now, earliest, latest, ttl time.Duration) time.Duration 
 	return step
 }
 
-// sessionEnded lets several sessions expire together and checks that the keys of a live one remain.
-func sessionEnded(e *env) {
+// testExpiredSessionIsNotRevived lets several sessions expire together and checks that the keys of a live one remain.
+func testExpiredSessionIsNotRevived(e *env) {
 	s := e.open()
 	liveSession := e.openLongSession(s)
 	e.putWithSession(s, "living", "v", liveSession)

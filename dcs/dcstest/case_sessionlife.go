@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// sessionClientGone checks that the keys of a client that disappears remain until its session expires.
-func sessionClientGone(e *env) {
+// testSessionExpiresAfterClientLoss checks that the keys of a client that disappears remain until its session expires.
+func testSessionExpiresAfterClientLoss(e *env) {
 	s, other := e.open(), e.open()
 	sent := e.elapsed()
 	ses := e.openSession(s, e.shortTTL(s))
@@ -21,8 +21,8 @@ func sessionClientGone(e *env) {
 	e.wantExpiry(other, ses, sent, func() {})
 }
 
-// sessionLoad checks that renewals succeed in time while this client and others load the server.
-func sessionLoad(e *env) {
+// testSessionSurvivesLoad checks that renewals succeed in time while this client and others load the server.
+func testSessionSurvivesLoad(e *env) {
 	stores := e.openMany(3)
 	s := stores[0]
 	ses := e.openSession(s, e.shortTTL(s))
@@ -69,12 +69,12 @@ func (e *env) generateLoad(s dcs.Store, key string, done <-chan struct{}) error 
 	}
 }
 
-// sessionMany checks that closing one of many sessions deletes only its own key.
-func sessionMany(e *env) {
+// testManySessionsAreIndependent checks that closing one of many sessions deletes only its own key.
+func testManySessionsAreIndependent(e *env) {
 	s, other := e.open(), e.open()
 	sessions := make([]dcs.Session, e.h.Sessions)
 	key := func(i int) string { return fmt.Sprintf("members/%05d", i) }
-	e.eachSession(len(sessions), func(i int) (err error) {
+	e.forEachSessionIndex(len(sessions), func(i int) (err error) {
 		ctx, cancel := e.callContext()
 		defer cancel()
 		if sessions[i], err = s.OpenSession(ctx, max(time.Minute, s.Limits().MinTTL)); err != nil {
@@ -83,8 +83,8 @@ func sessionMany(e *env) {
 		_, err = e.tryCommit(s, dcs.Txn{Then: []dcs.Op{dcs.PutSession(key(i), nil, sessions[i].ID())}})
 		return err
 	})
-	e.eachSession(len(sessions), func(i int) error { return e.renew(sessions[i]) })
-	e.eachSession(len(sessions)/2, func(i int) error { return e.closeSession(sessions[2*i+1]) })
+	e.forEachSessionIndex(len(sessions), func(i int) error { return e.renew(sessions[i]) })
+	e.forEachSessionIndex(len(sessions)/2, func(i int) error { return e.closeSession(sessions[2*i+1]) })
 	snap := e.read(other)
 	if want := (len(sessions) + 1) / 2; len(snap.Items) != want {
 		e.Errorf("half of %d sessions were closed; there are %d keys, want %d", len(sessions), len(snap.Items),
@@ -95,14 +95,14 @@ func sessionMany(e *env) {
 			e.Fatalf("the key of session %d is bound to %q (exists: %v), want %q", i+1, it.Session, ok, sessions[i].ID())
 		}
 	}
-	e.eachSession(len(sessions), func(i int) error { return e.closeSession(sessions[i]) })
+	e.forEachSessionIndex(len(sessions), func(i int) error { return e.closeSession(sessions[i]) })
 	if left := e.read(other).Items; len(left) != 0 {
 		e.Errorf("%d keys remain after all sessions were closed", len(left))
 	}
 }
 
-// eachSession calls f for n sessions, a few at a time.
-func (e *env) eachSession(n int, f func(i int) error) {
+// forEachSessionIndex calls f for n sessions, a few at a time.
+func (e *env) forEachSessionIndex(n int, f func(i int) error) {
 	e.Helper()
 	const workers = 8
 	e.concurrently(workers, func(w int) error {
@@ -115,8 +115,8 @@ func (e *env) eachSession(n int, f func(i int) error) {
 	})
 }
 
-// sessionShortOutage checks that a renewal that times out does not end the session before its TTL.
-func sessionShortOutage(e *env) {
+// testSessionSurvivesShortOutage checks that a renewal that times out does not end the session before its TTL.
+func testSessionSurvivesShortOutage(e *env) {
 	s, _ := e.openConnected()
 	ses := e.openLongSession(s)
 	e.putWithSession(s, "k", "v", ses)
@@ -136,10 +136,10 @@ func sessionShortOutage(e *env) {
 	}
 }
 
-// sessionLongOutage checks that a client that was partitioned for too long finds its session lost. The session and its
-// keys must not be recreated.
-func sessionLongOutage(e *env) {
-	direct := e.openDirect()
+// testSessionExpiresInLongOutage checks that a client that was partitioned for too long finds its session lost. The
+// session and its keys must not be recreated.
+func testSessionExpiresInLongOutage(e *env) {
+	direct := e.openBypassingFaults()
 	s, _ := e.openConnected()
 	ses := e.openSession(s, e.shortTTL(s))
 	e.putWithSession(s, "k", "v", ses)

@@ -59,9 +59,9 @@ func (e *env) wantNotification(ch <-chan struct{}, limit time.Duration, why stri
 	}
 }
 
-// verifiedWatch starts a watch of s on the key k, and checks that it reports a put by writer. It returns the watch's
-// channel, with no notification pending.
-func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
+// startAndVerifyWatch starts a watch of s on the key k, and checks that it reports a put by writer. It returns the
+// watch's channel, with no notification pending.
+func (e *env) startAndVerifyWatch(s, writer dcs.Store) <-chan struct{} {
 	e.Helper()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.put(writer, "k", "before")
@@ -70,8 +70,9 @@ func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	return ch
 }
 
-// wantNotificationAfterEach asserts that watches report another client's changes before and after each injected fault.
-func (e *env) wantNotificationAfterEach(disturbances ...func()) {
+// wantNotificationAfterEachFault asserts that watches report another client's changes before and after each injected
+// fault.
+func (e *env) wantNotificationAfterEachFault(disturbances ...func()) {
 	e.Helper()
 	s, other := e.open(), e.open()
 	ctx := e.watchContext()
@@ -89,7 +90,7 @@ func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 	}
 }
 
-func watchChanges(e *env) {
+func testWatchNotifiesOfEveryChange(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openLongSession(other)
 	e.put(s, "there", "v")
@@ -123,7 +124,7 @@ func watchChanges(e *env) {
 	}
 }
 
-func watchExpiry(e *env) {
+func testWatchNotifiesOfSessionExpiry(e *env) {
 	s, other := e.open(), e.open()
 	ses := e.openSession(other, e.shortTTL(other))
 	e.putWithSession(other, "k", "v", ses)
@@ -137,8 +138,8 @@ func watchExpiry(e *env) {
 	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is deleted", func() bool { return !e.hasKey(s, "k") })
 }
 
-// watchKeys checks that several watches on one Store each report their own keys.
-func watchKeys(e *env) {
+// testWatchNotifiesOfItsOwnKeys checks that several watches on one Store each report their own keys.
+func testWatchNotifiesOfItsOwnKeys(e *env) {
 	s := e.open()
 	ctx, end := context.WithCancel(e.baseContext())
 	defer end()
@@ -157,9 +158,9 @@ func watchKeys(e *env) {
 	}
 }
 
-// watchCoalesces makes many changes while nothing receives. That must block no call, queue few notifications, and leave
-// the watch working.
-func watchCoalesces(e *env) {
+// testWatchCoalescesNotifications makes many changes while nothing receives. That must block no call, queue few
+// notifications, and leave the watch working.
+func testWatchCoalescesNotifications(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), s)
 	const changes = 60
@@ -174,8 +175,8 @@ func watchCoalesces(e *env) {
 	e.wantNotification(ch, e.h.CallTimeout, "a put after many unread notifications")
 }
 
-// watchLosesNothing checks that a client that reads only when notified sees the last change.
-func watchLosesNothing(e *env) {
+// testWatchNeverMissesLastChange checks that a client that reads only when notified sees the last change.
+func testWatchNeverMissesLastChange(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), s, "k")
 	for round := range 25 {
@@ -201,7 +202,7 @@ func (e *env) wantClosed(ch <-chan struct{}) {
 	}
 }
 
-func watchCloses(e *env) {
+func testWatchClosesOnlyWithItsContext(e *env) {
 	s, other := e.open(), e.open()
 	ctx, cancel := context.WithCancel(e.baseContext())
 	defer cancel()

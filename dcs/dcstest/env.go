@@ -44,11 +44,11 @@ var prefixCounter atomic.Int32
 // open returns a new client for the case's prefix. It is closed when the case finishes.
 func (e *env) open() dcs.Store {
 	e.Helper()
-	return e.openAt("")
+	return e.openWithPrefixSuffix("")
 }
 
-// openAt is like open, with a suffix appended to the prefix.
-func (e *env) openAt(more string) dcs.Store {
+// openWithPrefixSuffix is like open, with a suffix appended to the prefix.
+func (e *env) openWithPrefixSuffix(more string) dcs.Store {
 	e.Helper()
 	s := e.h.Open(e.TB, e.prefix+more)
 	e.Cleanup(func() { _ = s.Close() })
@@ -56,8 +56,8 @@ func (e *env) openAt(more string) dcs.Store {
 	return s
 }
 
-// openDirect returns a client that bypasses the injected network faults; see Harness.Direct.
-func (e *env) openDirect() dcs.Store {
+// openBypassingFaults returns a client that bypasses the injected network faults; see Harness.Direct.
+func (e *env) openBypassingFaults() dcs.Store {
 	e.Helper()
 	s := e.h.Direct(e.TB, e.prefix)
 	e.Cleanup(func() { _ = s.Close() })
@@ -67,15 +67,15 @@ func (e *env) openDirect() dcs.Store {
 // openMany returns n clients for the prefix of this case.
 func (e *env) openMany(n int) []dcs.Store {
 	e.Helper()
-	return e.openEach(make([]string, n))
+	return e.openForEachPrefixSuffix(make([]string, n))
 }
 
-// openEach calls openAt for each suffix.
-func (e *env) openEach(more []string) []dcs.Store {
+// openForEachPrefixSuffix calls openWithPrefixSuffix for each suffix.
+func (e *env) openForEachPrefixSuffix(more []string) []dcs.Store {
 	e.Helper()
 	stores := make([]dcs.Store, len(more))
 	for i, m := range more {
-		stores[i] = e.openAt(m)
+		stores[i] = e.openWithPrefixSuffix(m)
 	}
 	return stores
 }

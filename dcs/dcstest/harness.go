@@ -121,7 +121,7 @@ func Run(t *testing.T, h Harness) Report {
 		return open(t, prefix)
 	}
 	r := newReport()
-	for _, g := range allGroups() {
+	for _, g := range allCaseGroups() {
 		t.Run(g.name, func(t *testing.T) {
 			for _, c := range g.cases {
 				full := g.name + "/" + c.name

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// historyClient makes random calls and records them with their results.
-type historyClient struct {
+// recordingClient makes random calls and records them with their results.
+type recordingClient struct {
 	e            *env
 	id           int
 	store        dcs.Store
@@ -22,7 +22,7 @@ type historyClient struct {
 	rec          *historyRecorder
 	random       *rand.Rand
 	callCount    int // made so far
-	seenValues   historyState
+	seenValues   modelState
 	seenVersions [len(historyKeys)]dcs.Version // versions of the values in seenValues
 
 	failingSince time.Duration // start of the current series of writes with unknown outcomes, or 0
@@ -36,7 +36,7 @@ const maxFailingWrites = time.Second
 // last values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
 //
 // An error means that the failed call was reported as not applied, and is not part of the history.
-func (c *historyClient) makeRandomCall() error {
+func (c *recordingClient) makeRandomCall() error {
 	c.callCount++
 	ctx, cancel := context.WithTimeout(c.e.baseContext(), c.timeout)
 	defer cancel()
@@ -56,7 +56,7 @@ func (c *historyClient) makeRandomCall() error {
 	switch {
 	case err == nil:
 		c.failingSince = 0
-		c.rec.record(c.id, call, in, historyOutput{})
+		c.rec.record(c.id, call, in, modelOutput{})
 		for i, key := range historyKeys {
 			if in.hasOperation[i] {
 				c.seenValues[i], c.seenVersions[i] = in.put[i], r.Versions[key]
@@ -65,10 +65,10 @@ func (c *historyClient) makeRandomCall() error {
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
 		c.failingSince = 0
-		c.rec.record(c.id, call, in, historyOutput{conflict: true})
+		c.rec.record(c.id, call, in, modelOutput{conflict: true})
 	case errors.Is(err, dcs.ErrUnknown):
 		c.failingSince = cmp.Or(c.failingSince, call)
-		c.rec.record(c.id, call, in, historyOutput{unknown: true})
+		c.rec.record(c.id, call, in, modelOutput{unknown: true})
 	default:
 		return err
 	}
@@ -76,9 +76,9 @@ func (c *historyClient) makeRandomCall() error {
 }
 
 // randomTxn returns a random transaction.
-func (c *historyClient) randomTxn() (dcs.Txn, historyInput) {
+func (c *recordingClient) randomTxn() (dcs.Txn, modelInput) {
 	var txn dcs.Txn
-	var in historyInput
+	var in modelInput
 	if c.random.IntN(10) > 0 {
 		for _, i := range c.random.Perm(len(historyKeys))[:1+c.random.IntN(len(historyKeys))] {
 			in.hasCondition[i], in.want[i] = true, c.seenValues[i]
@@ -97,7 +97,7 @@ func (c *historyClient) randomTxn() (dcs.Txn, historyInput) {
 	return txn, in
 }
 
-func (c *historyClient) read(ctx context.Context, call time.Duration) error {
+func (c *recordingClient) read(ctx context.Context, call time.Duration) error {
 	snap, err := c.store.Read(ctx)
 	if err != nil {
 		return err
@@ -106,23 +106,23 @@ func (c *historyClient) read(ctx context.Context, call time.Duration) error {
 		it, _ := snap.Item(key)
 		c.seenValues[i], c.seenVersions[i] = string(it.Value), it.Version
 	}
-	c.rec.record(c.id, call, historyInput{isRead: true}, historyOutput{seen: c.seenValues})
+	c.rec.record(c.id, call, modelInput{isRead: true}, modelOutput{seen: c.seenValues})
 	return nil
 }
 
-// openHistoryClients opens n clients that record their calls in one shared history.
-func (e *env) openHistoryClients(n int, limit time.Duration) ([]*historyClient, *historyRecorder) {
+// openRecordingClients opens n clients that record their calls in one shared history.
+func (e *env) openRecordingClients(n int, limit time.Duration) ([]*recordingClient, *historyRecorder) {
 	rec := &historyRecorder{startedAt: time.Now()}
-	list := make([]*historyClient, n)
+	list := make([]*recordingClient, n)
 	for i := range list {
-		list[i] = &historyClient{id: i, e: e, store: e.open(), timeout: limit, rec: rec,
+		list[i] = &recordingClient{id: i, e: e, store: e.open(), timeout: limit, rec: rec,
 			random: rand.New(rand.NewPCG(1, uint64(i)))}
 	}
 	return list, rec
 }
 
-func historyNoFaults(e *env) {
-	clients, rec := e.openHistoryClients(4, e.h.CallTimeout)
+func testLinearizableWithoutFaults(e *env) {
+	clients, rec := e.openRecordingClients(4, e.h.CallTimeout)
 	e.concurrently(len(clients), func(i int) error {
 		for range 60 {
 			if err := clients[i].makeRandomCall(); err != nil {
@@ -135,7 +135,7 @@ func historyNoFaults(e *env) {
 }
 
 // startRandomCalls runs all clients concurrently, ignoring errors, until done is closed and each has made n more calls.
-func startRandomCalls(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGroup {
+func startRandomCalls(clients []*recordingClient, n int, done <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for _, c := range clients {
 		wg.Go(func() {
@@ -153,12 +153,12 @@ func startRandomCalls(clients []*historyClient, n int, done <-chan struct{}) *sy
 	return &wg
 }
 
-// checkHistoryDuringFault makes random calls while it injects a fault once for each of the given durations, and checks
-// that the results are linearizable.
-func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
+// checkLinearizableDuringFault makes random calls while it injects a fault once for each of the given durations, and
+// checks that the results are linearizable.
+func (e *env) checkLinearizableDuringFault(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
 	e.Helper()
 	const calls = 8
-	clients, rec := e.openHistoryClients(3, limit)
+	clients, rec := e.openRecordingClients(3, limit)
 	for _, c := range clients {
 		c.timeout = max(limit, 4*e.writeLatency(c.store))
 	}
@@ -180,26 +180,27 @@ func (e *env) checkHistoryDuringFault(hook func(testing.TB) func(), limit time.D
 	e.checkLinearizable(rec)
 }
 
-// historyDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own successful
-// write must not be reported as a conflict.
-func historyDroppedReplies(e *env) {
+// testLinearizableWithDroppedReplies drops some responses. Errors must remain accurate; in particular, a client's own
+// successful write must not be reported as a conflict.
+func testLinearizableWithDroppedReplies(e *env) {
 	// A call fails because its connection is reset when a short fault ends, and times out during a long fault.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
-	e.checkHistoryDuringFault(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
+	e.checkLinearizableDuringFault(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
 }
 
-// historyLossy repeatedly cuts connections in the middle of calls.
-func historyLossy(e *env) {
-	e.checkHistoryDuringFault(e.networkFaultHook(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
+// testLinearizableWithCutConnections repeatedly cuts connections in the middle of calls.
+func testLinearizableWithCutConnections(e *env) {
+	e.checkLinearizableDuringFault(e.networkFaultHook(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
 }
 
-// historyRestart restarts the server in the middle of calls. No acknowledged write may be lost.
-func historyRestart(e *env) {
+// testLinearizableAcrossServerRestart restarts the server in the middle of calls. No acknowledged write may be lost.
+func testLinearizableAcrossServerRestart(e *env) {
 	restart := func(t testing.TB) func() { e.h.Restart(t); return func() {} }
-	e.checkHistoryDuringFault(restart, min(time.Second, e.h.CallTimeout), 0, 0)
+	e.checkLinearizableDuringFault(restart, min(time.Second, e.h.CallTimeout), 0, 0)
 }
 
-// historyLeader removes and restores the DCS leader in the middle of calls. A former leader must not serve stale data.
-func historyLeader(e *env) {
-	e.checkHistoryDuringFault(e.h.LoseLeader, min(time.Second, e.h.CallTimeout), 2*time.Second, time.Second)
+// testLinearizableAcrossDCSLeaderLoss removes and restores the DCS leader in the middle of calls. A former leader must
+// not serve stale data.
+func testLinearizableAcrossDCSLeaderLoss(e *env) {
+	e.checkLinearizableDuringFault(e.h.LoseLeader, min(time.Second, e.h.CallTimeout), 2*time.Second, time.Second)
 }

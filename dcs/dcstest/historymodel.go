@@ -19,18 +19,18 @@ import (
 // historyKeys are the keys that a history uses.
 var historyKeys = [...]string{"a", "members/b", "z"}
 
-// historyState is the value of each key, "" for absent.
-type historyState [len(historyKeys)]string
+// modelState is the value of each key, "" for absent.
+type modelState [len(historyKeys)]string
 
-// historyInput is one call: a Read, or a Commit with conditions on some keys and operations on some keys.
-type historyInput struct {
+// modelInput is one call: a Read, or a Commit with conditions on some keys and operations on some keys.
+type modelInput struct {
 	isRead                     bool
 	hasCondition, hasOperation [len(historyKeys)]bool
-	want                       historyState // the value that each condition requires, "" for absent
-	put                        historyState // the new value, "" for a delete
+	want                       modelState // the value that each condition requires, "" for absent
+	put                        modelState // the new value, "" for a delete
 }
 
-func (in historyInput) String() string {
+func (in modelInput) String() string {
 	if in.isRead {
 		return "read"
 	}
@@ -47,7 +47,7 @@ func (in historyInput) String() string {
 }
 
 // conditionsHold reports whether all conditions hold in s.
-func (in historyInput) conditionsHold(s historyState) bool {
+func (in modelInput) conditionsHold(s modelState) bool {
 	for i := range s {
 		if in.hasCondition[i] && s[i] != in.want[i] {
 			return false
@@ -57,7 +57,7 @@ func (in historyInput) conditionsHold(s historyState) bool {
 }
 
 // applyTo returns the state after the call is applied.
-func (in historyInput) applyTo(s historyState) historyState {
+func (in modelInput) applyTo(s modelState) modelState {
 	for i := range s {
 		if in.hasOperation[i] {
 			s[i] = in.put[i]
@@ -66,18 +66,18 @@ func (in historyInput) applyTo(s historyState) historyState {
 	return s
 }
 
-// historyOutput is the result of a call. A call with an unknown outcome may take effect at any later time.
-type historyOutput struct {
-	seen     historyState // the values that a Read returned
+// modelOutput is the result of a call. A call with an unknown outcome may take effect at any later time.
+type modelOutput struct {
+	seen     modelState // the values that a Read returned
 	conflict bool
 	unknown  bool
 }
 
-func historyModel() porcupine.Model {
+func linearizabilityModel() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return historyState{} },
+		Init: func() any { return modelState{} },
 		Step: func(state, input, output any) (bool, any) {
-			s, in, out := state.(historyState), input.(historyInput), output.(historyOutput)
+			s, in, out := state.(modelState), input.(modelInput), output.(modelOutput)
 			switch {
 			case in.isRead:
 				return out.seen == s, s
@@ -101,7 +101,7 @@ type historyRecorder struct {
 }
 
 // record records a call that started at the time call and has just returned.
-func (r *historyRecorder) record(client int, call time.Duration, in historyInput, out historyOutput) {
+func (r *historyRecorder) record(client int, call time.Duration, in modelInput, out modelOutput) {
 	end := int64(time.Since(r.startedAt))
 	if out.unknown {
 		end = math.MaxInt64
@@ -111,17 +111,18 @@ func (r *historyRecorder) record(client int, call time.Duration, in historyInput
 	r.ops = append(r.ops, porcupine.Operation{ClientId: client, Input: in, Call: int64(call), Output: out, Return: end})
 }
 
-// boundObservedWrites ends each call with an unknown outcome at the first read that returned one of its values. Values
-// are unique, so the call had taken effect by then. The search is exponential in the number of calls that never end.
-func (r *historyRecorder) boundObservedWrites() {
+// boundUnknownWritesByFirstRead ends each call with an unknown outcome at the first read that returned one of its
+// values. Values are unique, so the call had taken effect by then. The search is exponential in the number of calls
+// that never end.
+func (r *historyRecorder) boundUnknownWritesByFirstRead() {
 	for i := range r.ops {
 		write := &r.ops[i]
-		if !write.Output.(historyOutput).unknown {
+		if !write.Output.(modelOutput).unknown {
 			continue
 		}
 		for _, read := range r.ops {
-			seen := read.Output.(historyOutput).seen
-			for key, value := range write.Input.(historyInput).put {
+			seen := read.Output.(modelOutput).seen
+			for key, value := range write.Input.(modelInput).put {
 				if value != "" && seen[key] == value {
 					write.Return = min(write.Return, max(read.Return, write.Call))
 				}
@@ -133,9 +134,9 @@ func (r *historyRecorder) boundObservedWrites() {
 // checkLinearizable fails the case unless the history is linearizable.
 func (e *env) checkLinearizable(rec *historyRecorder) {
 	e.Helper()
-	rec.boundObservedWrites()
+	rec.boundUnknownWritesByFirstRead()
 	const timeout = 3 * time.Minute
-	switch porcupine.CheckOperationsTimeout(historyModel(), rec.ops, timeout) {
+	switch porcupine.CheckOperationsTimeout(linearizabilityModel(), rec.ops, timeout) {
 	case porcupine.Ok:
 	case porcupine.Illegal:
 		for _, op := range rec.ops {

@@ -22,7 +22,7 @@ func (e *env) storeGoroutines() map[string]string {
 
 // isHarnessGoroutine reports whether a goroutine belongs to the test runner, a Proxy or the server.
 func (e *env) isHarnessGoroutine(stack string) bool {
-	marks := []string{"testing.(*T).Run(", "testing.runTests", methodsOf[Proxy](), methodsOf[proxyConn]()}
+	marks := []string{"testing.(*T).Run(", "testing.runTests", stackFramePrefixOf[Proxy](), stackFramePrefixOf[proxyConn]()}
 	for _, mark := range append(marks, e.h.Ignore...) {
 		if strings.Contains(stack, mark) {
 			return true
@@ -31,8 +31,8 @@ func (e *env) isHarnessGoroutine(stack string) bool {
 	return false
 }
 
-// methodsOf returns the prefix that the methods of *T have in a stack trace.
-func methodsOf[T any]() string { return "dcstest.(*" + reflect.TypeFor[T]().Name() + ")." }
+// stackFramePrefixOf returns the prefix that the methods of *T have in a stack trace.
+func stackFramePrefixOf[T any]() string { return "dcstest.(*" + reflect.TypeFor[T]().Name() + ")." }
 
 // wantNoNewGoroutines asserts that all goroutines that are not in before exit soon.
 func (e *env) wantNoNewGoroutines(before map[string]string) {

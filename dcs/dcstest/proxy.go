@@ -123,7 +123,7 @@ func (p *Proxy) SetMode(m Mode) {
 		_ = p.listener.Close()
 		p.listener = nil
 	case m != Refuse && p.listener == nil:
-		p.listenAgain()
+		p.reopenListener()
 	}
 }
 
@@ -173,8 +173,8 @@ func (p *Proxy) listen() error {
 	return nil
 }
 
-// listenAgain reopens the port after Refuse. It retries, because an outgoing connection may be using the port briefly.
-func (p *Proxy) listenAgain() {
+// reopenListener reopens the port after Refuse. It retries, because an outgoing connection may be using the port briefly.
+func (p *Proxy) reopenListener() {
 	for end := time.Now().Add(10 * time.Second); ; sleep(10 * time.Millisecond) {
 		err := p.listen()
 		if err == nil {
@@ -277,7 +277,7 @@ func (l *proxyConn) copy(to, from net.Conn, direction int) {
 			l.clientClosed = true
 			l.proxy.mu.Unlock()
 		}
-		if n > 0 && l.forwards(direction) {
+		if n > 0 && l.forwardsOrRecordsLoss(direction) {
 			l.proxy.bytesForwarded[direction].Add(int64(n))
 			if writeErr := l.forward(to, buf[:n], direction, delayed); writeErr != nil {
 				err = writeErr
@@ -286,7 +286,7 @@ func (l *proxyConn) copy(to, from net.Conn, direction int) {
 		if err == nil {
 			continue
 		}
-		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.isIntact(direction) {
+		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.hasLostNoBytes(direction) {
 			delayed.flush()
 			_ = tcp.CloseWrite() // a graceful close; the other direction may continue
 			return
@@ -300,8 +300,8 @@ func (l *proxyConn) copy(to, from net.Conn, direction int) {
 	}
 }
 
-// forwards reports whether bytes are currently forwarded, and records a loss if they are not.
-func (l *proxyConn) forwards(direction int) bool {
+// forwardsOrRecordsLoss reports whether bytes are currently forwarded, and records a loss if they are not.
+func (l *proxyConn) forwardsOrRecordsLoss(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	switch l.proxy.mode {
@@ -317,8 +317,8 @@ func (l *proxyConn) forwards(direction int) bool {
 	return !l.lostBytes[direction]
 }
 
-// isIntact reports whether no byte was lost in this direction.
-func (l *proxyConn) isIntact(direction int) bool {
+// hasLostNoBytes reports whether no byte was lost in this direction.
+func (l *proxyConn) hasLostNoBytes(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	return !l.lostBytes[direction]

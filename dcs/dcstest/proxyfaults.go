@@ -88,7 +88,7 @@ func (q *delayQueue) run(queue <-chan chunk) {
 	defer close(q.done)
 	for p := range queue {
 		sleep(time.Until(p.dueAt))
-		if q.link.forwards(q.direction) {
+		if q.link.forwardsOrRecordsLoss(q.direction) {
 			_, _ = q.to.Write(p.data) // the reader detects a closed connection itself
 		}
 	}

@@ -77,7 +77,7 @@ func (r *recorder) Cleanup(f func())    { r.cleanups = append(r.cleanups, f) }
 // allCases returns every case by its full name.
 func allCases() map[string]testCase {
 	all := make(map[string]testCase)
-	for _, g := range allGroups() {
+	for _, g := range allCaseGroups() {
 		for _, c := range g.cases {
 			all[g.name+"/"+c.name] = c
 		}

@@ -34,7 +34,7 @@ func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 		return result, v, why
 	})
 	if err == nil {
-		s.discoverIfDue()
+		s.refreshMemberListIfDue()
 	}
 	return r, err
 }
@@ -59,7 +59,7 @@ func attemptAtEndpoint[R any](ctx context.Context, e *endpoint, sent *atomic.Boo
 	}
 	for again := false; ; again = true {
 		sent.Store(false)
-		err = e.verifyConnection(ctx, cl)
+		err = e.verifyClusterIDOnFirstUse(ctx, cl)
 		if err == nil {
 			result, err = do(withRequestSentFlag(ctx, sent), e, cl)
 		}

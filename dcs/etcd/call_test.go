@@ -26,7 +26,7 @@ type behavior func(ctx context.Context) (string, error)
 
 // markSent marks the request of ctx as sent.
 func markSent(ctx context.Context) {
-	if s, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
+	if s, ok := ctx.Value(requestSentKey{}).(*atomic.Bool); ok {
 		s.Store(true)
 	}
 }
@@ -235,7 +235,7 @@ func TestAdvance(t *testing.T) {
 		{one, 11, 3, true, 3},
 		{two, 3, 3, true, 3}, {one, 3, 2, false, 3},
 	} {
-		if err := step.e.checkRevision(step.seen, step.got); (err == nil) != step.ok || s.pool.highestRevision() != step.newest {
+		if err := step.e.rejectStaleRevision(step.seen, step.got); (err == nil) != step.ok || s.pool.highestRevision() != step.newest {
 			t.Errorf("step %d: %v, newest %d; want accepted %v, newest %d", i, err, s.pool.highestRevision(), step.ok,
 				step.newest)
 		}

@@ -74,11 +74,11 @@ type Config struct {
 	// are discarded.
 	Logger *slog.Logger
 
-	lookupSRV lookupFunc // resolves SRV records; nil: the system resolver
+	lookupSRV lookupSRVFunc // resolves SRV records; nil: the system resolver
 }
 
-// lookupFunc has the signature of net.Resolver.LookupSRV.
-type lookupFunc func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
+// lookupSRVFunc has the signature of net.Resolver.LookupSRV.
+type lookupSRVFunc func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
 
 const defaultPort = 2379
 

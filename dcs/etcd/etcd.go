@@ -134,7 +134,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 		}
 		snap.Items = append(snap.Items, it)
 	}
-	s.detectLaggingWatches(resp)
+	s.restartLaggingWatches(resp)
 	return snap, nil
 }
 

@@ -58,9 +58,9 @@ func (e *endpoint) checkClusterID(conn *grpc.ClientConn, header *pb.ResponseHead
 	return nil
 }
 
-// verifyConnection checks, before a connection is first used, that it reaches the expected cluster. The very first
-// connection needs no check.
-func (e *endpoint) verifyConnection(ctx context.Context, cl *clientv3.Client) error {
+// verifyClusterIDOnFirstUse checks, before a connection is first used, that it reaches the expected cluster. The very
+// first connection needs no check.
+func (e *endpoint) verifyClusterIDOnFirstUse(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()
 	known := e.pool.clusterID == 0 || e.verifiedConn == cl.ActiveConnection()
 	e.pool.mu.Unlock()
@@ -89,7 +89,7 @@ func (e *endpoint) interceptUnary(ctx context.Context, method string, req, reply
 	if err := e.checkClusterID(cc, r.GetHeader()); err != nil || !isLinearizable(req) {
 		return err
 	}
-	return e.checkRevision(seen, r.GetHeader().GetRevision())
+	return e.rejectStaleRevision(seen, r.GetHeader().GetRevision())
 }
 
 // isLinearizable reports whether the response to req must reflect every response received before req was sent.
@@ -110,10 +110,10 @@ func (p *pool) highestRevision() int64 {
 	return p.revision
 }
 
-// checkRevision rejects a response whose revision, got, is lower than seen, the result of highestRevision when the
+// rejectStaleRevision rejects a response whose revision, got, is lower than seen, the result of highestRevision when the
 // request was sent. A lower revision is accepted only after every configured endpoint has returned one twice: the
 // cluster has then lost data, and rejecting its responses would not help.
-func (e *endpoint) checkRevision(seen, got int64) error {
+func (e *endpoint) rejectStaleRevision(seen, got int64) error {
 	p := e.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()

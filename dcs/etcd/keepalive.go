@@ -27,10 +27,10 @@ type keepAliveStream struct {
 //
 // The cached stream may have broken since its last use, so a failure on it is retried on a new stream.
 func (e *endpoint) keepAlive(ctx context.Context, conn *grpc.ClientConn, lease clientv3.LeaseID) error {
-	if r := e.takeKeepAliveStream(conn); r != nil {
+	if r := e.takeIdleKeepAliveStream(conn); r != nil {
 		if resp, err := r.renew(ctx, lease); err == nil {
-			e.returnKeepAliveStream(r)
-			return e.checkKeepAlive(conn, resp)
+			e.putIdleKeepAliveStream(r)
+			return e.checkKeepAliveResponse(conn, resp)
 		}
 		if err := ctx.Err(); err != nil {
 			return status.FromContextError(err).Err()
@@ -44,12 +44,12 @@ func (e *endpoint) keepAlive(ctx context.Context, conn *grpc.ClientConn, lease c
 	if err != nil {
 		return err
 	}
-	e.returnKeepAliveStream(r)
-	return e.checkKeepAlive(conn, resp)
+	e.putIdleKeepAliveStream(r)
+	return e.checkKeepAliveResponse(conn, resp)
 }
 
-// checkKeepAlive validates the response to a renewal.
-func (e *endpoint) checkKeepAlive(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveResponse) error {
+// checkKeepAliveResponse validates the response to a renewal.
+func (e *endpoint) checkKeepAliveResponse(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveResponse) error {
 	if err := e.checkClusterID(conn, resp.Header); err != nil {
 		return err // another cluster's response says nothing about the lease
 	}
@@ -101,8 +101,8 @@ func (r *keepAliveStream) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveRe
 	return resp, err
 }
 
-// takeKeepAliveStream returns the idle stream on conn for the caller's exclusive use, or nil.
-func (e *endpoint) takeKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
+// takeIdleKeepAliveStream returns the idle stream on conn for the caller's exclusive use, or nil.
+func (e *endpoint) takeIdleKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
 	r := e.idleKeepAlive
@@ -114,8 +114,8 @@ func (e *endpoint) takeKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
 	return r
 }
 
-// returnKeepAliveStream caches a stream for the next renewal. One is enough, because concurrent renewals are rare.
-func (e *endpoint) returnKeepAliveStream(r *keepAliveStream) {
+// putIdleKeepAliveStream caches a stream for the next renewal. One is enough, because concurrent renewals are rare.
+func (e *endpoint) putIdleKeepAliveStream(r *keepAliveStream) {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
 	if e.idleKeepAlive != nil || e.pool.closed {

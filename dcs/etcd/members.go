@@ -22,9 +22,9 @@ const (
 	discoveryTimeout  = 10 * time.Second
 )
 
-// discoverIfDue refreshes the member list if it is old. It is called after a successful call, so an idle Store sends
-// nothing.
-func (s *Store) discoverIfDue() {
+// refreshMemberListIfDue refreshes the member list if it is old. It is called after a successful call, so an idle Store
+// sends nothing.
+func (s *Store) refreshMemberListIfDue() {
 	if s.pool.discoveryDisabled() {
 		return
 	}
@@ -35,15 +35,15 @@ func (s *Store) discoverIfDue() {
 	go func() {
 		ctx, cancel := context.WithTimeout(s.ctx, discoveryTimeout)
 		defer cancel()
-		if err := s.discoverMembers(ctx); err != nil && s.ctx.Err() == nil {
+		if err := s.discoverEndpoints(ctx); err != nil && s.ctx.Err() == nil {
 			s.config.Logger.DebugContext(ctx, "etcd: failed to list members", slog.Any("error", err))
 		}
 	}()
 }
 
-// discoverMembers adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
+// discoverEndpoints adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
 // endpoints come first.
-func (s *Store) discoverMembers(ctx context.Context) error {
+func (s *Store) discoverEndpoints(ctx context.Context) error {
 	urls, err := hedgedCall(ctx, s, hedged.ReadOnly,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) ([]string, error) {
 			resp, err := cl.MemberList(ctx)

@@ -198,7 +198,7 @@ func (e *endpoint) newClient() (*clientv3.Client, error) {
 			grpc.WithStaticConnWindowSize(flowControlWindow),
 			grpc.WithChainUnaryInterceptor(e.interceptUnary),
 			grpc.WithChainStreamInterceptor(interceptStream),
-			grpc.WithStatsHandler(sentHandler{}),
+			grpc.WithStatsHandler(requestSentStatsHandler{}),
 		},
 	}
 	if e.pool.tokens.hasUser() {

@@ -64,8 +64,8 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
-// Renewed implements dcs.Session. Only Renew renews the session.
-func (n *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+// SinceRenewal implements dcs.Session. Only Renew renews the session.
+func (n *session) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session by revoking the lease.
 func (n *session) Close(ctx context.Context) error {

@@ -73,7 +73,7 @@ func (w *watch) runAtEndpoint(ctx context.Context, e *endpoint) (established boo
 	if err != nil {
 		return false, err
 	}
-	if err = e.verifyConnection(ctx, cl); err == nil {
+	if err = e.verifyClusterIDOnFirstUse(ctx, cl); err == nil {
 		established, err = w.receive(ctx, cl, limit)
 	}
 	switch {
@@ -96,7 +96,7 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 	if err != nil {
 		return false, err
 	}
-	requests := w.createRequests()
+	requests := w.watchCreateRequests()
 	for _, r := range requests {
 		err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}})
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -128,8 +128,8 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 	}
 }
 
-// createRequests returns the watchers to create.
-func (w *watch) createRequests() []*pb.WatchCreateRequest {
+// watchCreateRequests returns the watchers to create.
+func (w *watch) watchCreateRequests() []*pb.WatchCreateRequest {
 	if len(w.keys) == 0 {
 		prefix := w.store.prefix
 		return []*pb.WatchCreateRequest{{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}}
@@ -167,17 +167,17 @@ func (w *watch) recordRevision(resp *pb.WatchResponse) {
 	w.seenRevision.Store(newest)
 }
 
-// detectLaggingWatches restarts the watches that keep lagging behind the results of Read. etcd is known to lose events
+// restartLaggingWatches restarts the watches that keep lagging behind the results of Read. etcd is known to lose events
 // and stall streams while other requests work, so changes would otherwise go unreported (hazard C4).
-func (s *Store) detectLaggingWatches(read *clientv3.GetResponse) {
+func (s *Store) restartLaggingWatches(read *clientv3.GetResponse) {
 	s.watches.RestartLagging(func(w *watch) (seen int64, behind bool) {
 		seen = w.seenRevision.Load()
-		return seen, seen != 0 && w.newestRevision(read.Kvs) > seen
+		return seen, seen != 0 && w.newestWatchedRevision(read.Kvs) > seen
 	})
 }
 
-// newestRevision returns the highest revision among the watched keys.
-func (w *watch) newestRevision(kvs []*mvccpb.KeyValue) int64 {
+// newestWatchedRevision returns the highest revision among the watched keys.
+func (w *watch) newestWatchedRevision(kvs []*mvccpb.KeyValue) int64 {
 	var newest int64
 	for _, kv := range kvs {
 		watched := len(w.keys) == 0

@@ -40,7 +40,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		}
 		versions, err := s.applyTxn(ctx, c, txn)
 		if errors.Is(err, errObjectModified) && !errors.Is(err, dcs.ErrUnknown) {
-			s.recordConflict()
+			s.bypassCacheAfterConflict()
 			continue // another writer was faster, possibly on other keys; check the conditions again
 		}
 		return s.commitResult(versions), err
@@ -72,8 +72,9 @@ func acquireWriteSlot(ctx context.Context, txnSlot chan struct{}) (leave func())
 // read would keep winning against those that must read again, until they time out.
 const contentionWindow = 2 * time.Second
 
-// recordConflict records that a write has lost a race, so that transactions bypass the cache for contentionWindow.
-func (s *Store) recordConflict() {
+// bypassCacheAfterConflict records that a write has lost a race, so that transactions bypass the cache for
+// contentionWindow.
+func (s *Store) bypassCacheAfterConflict() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastConflictAt = s.clock.Now()
@@ -89,7 +90,7 @@ func (s *Store) cachedViewFor(txn dcs.Txn) *clusterView {
 	ownSessions := maps.Clone(s.ownSessions)
 	uncontended := s.lastConflictAt == 0 || s.clock.Now()-s.lastConflictAt > contentionWindow
 	s.mu.Unlock()
-	if !uncontended || c == nil || s.isRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
+	if !uncontended || c == nil || s.isLeaderObjectRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
 		return nil
 	}
 	isCertain := func(session string) bool {
@@ -199,7 +200,7 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 			}
 		}
 	}
-	after.deriveItems(s.patroniLeaderExpired)
+	after.buildItemsFromObjects(s.patroniLeaderExpired)
 	s.cacheView(after)
 	return versions, nil
 }
@@ -210,7 +211,7 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
 	sent := s.clock.Now()
 	next, change := s.planLeaderObjectUpdate(c, ops, versions)
-	c, err := s.prepareObjects(ctx, c, next)
+	c, err := s.ensureObjectsWritable(ctx, c, next)
 	if err != nil {
 		return nil, err
 	}
@@ -225,16 +226,16 @@ func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []
 	s.updateEndpointSlice(next)
 	after := c.withObject(rootSuffix, o)
 	after.txnLog = next
-	if after, err = s.finishCommit(ctx, after); err != nil {
+	if after, err = s.propagateCommittedChanges(ctx, after); err != nil {
 		return nil, err
 	}
-	after.deriveItems(s.patroniLeaderExpired)
+	after.buildItemsFromObjects(s.patroniLeaderExpired)
 	return after, nil
 }
 
-// finishCommit copies the changes of a transaction that has just committed from the transaction log to the objects in
-// which Patroni expects them. The transaction stays committed even if this fails.
-func (s *Store) finishCommit(ctx context.Context, c *clusterView) (*clusterView, error) {
+// propagateCommittedChanges copies the changes of a transaction that has just committed from the transaction log to the
+// objects in which Patroni expects them. The transaction stays committed even if this fails.
+func (s *Store) propagateCommittedChanges(ctx context.Context, c *clusterView) (*clusterView, error) {
 	c, err := s.applyPendingWrites(ctx, c)
 	if errors.Is(err, errObjectModified) { // another Store has written the changes or is doing so
 		c, err = s.refreshView(ctx)
@@ -258,7 +259,7 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 			next.Keys[key] = e
 		}
 	}
-	change, ttl := make(map[string]*string), c.leaderTTL(ops)
+	change, ttl := make(map[string]*string), c.leaderTTLAnnotation(ops)
 	for _, o := range ops {
 		delete(next.Keys, o.Key)
 		value := append([]byte{}, o.Value...) // not nil
@@ -278,7 +279,7 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 		}
 	}
 	if _, ok := versions["lease"]; ok {
-		s.renewLeader(c, next, change, ttl)
+		s.updateLeaderRenewTime(c, next, change, ttl)
 	}
 	maps.DeleteFunc(next.Ahead, func(_ string, set map[string]*string) bool { return len(set) == 0 })
 	if len(next.Ahead) > 0 {
@@ -331,8 +332,8 @@ func setLeaderAnnotations(was map[string]string, o dcs.Op, ttl *string, set map[
 	set[annotationTransitions] = new(strconv.Itoa(n))
 }
 
-// renewLeader updates renewTime with each lease renewal. It is the only heartbeat that Patroni members see.
-func (s *Store) renewLeader(c *clusterView, next txnLog, change map[string]*string,
+// updateLeaderRenewTime updates renewTime with each lease renewal. It is the only heartbeat that Patroni members see.
+func (s *Store) updateLeaderRenewTime(c *clusterView, next txnLog, change map[string]*string,
 	ttl *string) {
 	e, ok := next.Keys[annotationLeader]
 	_, put := change[annotationLeader]
@@ -373,7 +374,7 @@ func (s *Store) writeMemberKey(ctx context.Context, c *clusterView, o dcs.Op, ve
 		}
 	} else {
 		text := strings.ToValidUTF8(string(o.Value), "?")
-		e := txnLogEntry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: foldChecksum(memberChecksum(text))}
+		e := txnLogEntry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: foldChecksum(memberKeyChecksum(text))}
 		if text != string(o.Value) {
 			e.Value = &o.Value
 		}

@@ -39,7 +39,7 @@ func (s *Store) addWatch(ctx context.Context, t *keyWatch) {
 		followCtx, stop := context.WithCancel(s.ctx)
 		f := &informer{store: s, stop: stop, watchAdded: make(chan struct{}, 1), watches: make(map[*keyWatch]struct{})}
 		s.informer = f
-		go s.watches.Maintain(followCtx, f, f.followStreams)
+		go s.watches.Maintain(followCtx, f, f.runWatchStreams)
 	}
 	f := s.informer
 	f.mu.Lock()
@@ -109,7 +109,7 @@ func (s *Store) latestView() *clusterView {
 			next = *merged
 		}
 	}
-	next.deriveItems(s.patroniLeaderExpired)
+	next.buildItemsFromObjects(s.patroniLeaderExpired)
 	return &next
 }
 
@@ -139,9 +139,9 @@ func parseResourceVersion(version string) int64 {
 	return n
 }
 
-// followStreams follows both streams until one fails. It also expires sessions, because no event would announce their
+// runWatchStreams follows both streams until one fails. It also expires sessions, because no event would announce their
 // expiry.
-func (f *informer) followStreams(ctx context.Context, e *endpoint) (established bool, err error) {
+func (f *informer) runWatchStreams(ctx context.Context, e *endpoint) (established bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c, err := f.store.listObjectsAndPods(ctx)
@@ -154,7 +154,7 @@ func (f *informer) followStreams(ctx context.Context, e *endpoint) (established 
 	go func() { broken <- f.store.forwardEvents(ctx, e, "pods", podsFrom, events) }()
 	lastEvent := f.store.clock.Now()
 	for {
-		next, err := f.notifyChanged(ctx, c, lastEvent)
+		next, err := f.notifyChangedWatches(ctx, c, lastEvent)
 		if err != nil {
 			return true, err
 		}
@@ -183,10 +183,11 @@ func (f *informer) setView(c *clusterView) {
 	f.view = c
 }
 
-// notifyChanged notifies the watches whose keys have changed, and returns the time until it must run again.
-func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent time.Duration) (next time.Duration, err error) {
+// notifyChangedWatches notifies the watches whose keys have changed, and returns the time until it must run again.
+func (f *informer) notifyChangedWatches(ctx context.Context, c *clusterView,
+	lastEvent time.Duration) (next time.Duration, err error) {
 	f.store.mu.Lock()
-	f.store.advanceHighWaterMark(c)
+	f.store.recordNewestSeenTxn(c)
 	f.store.mu.Unlock()
 	expired, next := f.store.expiredSessions(c)
 	if len(expired) > 0 {
@@ -200,7 +201,7 @@ func (f *informer) notifyChanged(ctx context.Context, c *clusterView, lastEvent 
 		next = leaderPollInterval
 	}
 	c = new(*c) // A published view is read without the lock, so it must not be modified.
-	c.deriveItems(f.store.patroniLeaderExpired)
+	c.buildItemsFromObjects(f.store.patroniLeaderExpired)
 	if it := c.items[annotationLeader]; strings.HasPrefix(it.Session, patroniSessionPrefix) {
 		next = min(next, leaderPollInterval)
 	}

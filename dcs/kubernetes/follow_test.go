@@ -10,7 +10,7 @@ import (
 func TestPublishedViewIsNotModified(t *testing.T) {
 	published := &clusterView{}
 	f := &informer{store: &Store{clock: dcs.ProcessClock()}, view: published}
-	if _, err := f.notifyChanged(t.Context(), published, 0); err != nil {
+	if _, err := f.notifyChangedWatches(t.Context(), published, 0); err != nil {
 		t.Fatal(err)
 	}
 	if published.items != nil {

@@ -275,7 +275,7 @@ func renewedByWrites(w *world) {
 				op.Session = n.ID()
 			}
 			w.commit(dcs.Txn{Then: []dcs.Op{op}})
-			if ago, ok := n.Renewed(); !ok || ago > time.Since(last) {
+			if ago, ok := n.SinceRenewal(); !ok || ago > time.Since(last) {
 				w.Errorf("%s: the session was renewed %v ago", key, ago)
 			}
 			if it, exists := w.read(other).Item(key); !exists || it.Session != n.ID() {

@@ -14,10 +14,10 @@ import (
 // maxAnnotationBytes is the server's limit on an object's annotations, including their names.
 const maxAnnotationBytes = 256 << 10
 
-// prepareObjects ensures, before a transaction commits, that the objects that it changes after its commit point can be
-// written. A quota, an RBAC role or the size limit may prevent that, and a committed change that cannot be written
+// ensureObjectsWritable ensures, before a transaction commits, that the objects that it changes after its commit point
+// can be written. A quota, an RBAC role or the size limit may prevent that, and a committed change that cannot be written
 // would make the cluster's keys unreadable.
-func (s *Store) prepareObjects(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
+func (s *Store) ensureObjectsWritable(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
 	for _, name := range sortedKeys(next.Ahead) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
 		for annotation, text := range withAnnotationChanges(was.Metadata.Annotations, next.Ahead[name]) {
@@ -81,8 +81,8 @@ func (s *Store) restoreLabels(ctx context.Context, name string) error {
 	return err
 }
 
-// recoverUnlabeledObjects checks whether objects that disappeared from the list have only lost their labels.
-func (s *Store) recoverUnlabeledObjects(ctx context.Context, c *clusterView) error {
+// relabelMissingObjects checks whether objects that disappeared from the list have only lost their labels.
+func (s *Store) relabelMissingObjects(ctx context.Context, c *clusterView) error {
 	s.mu.Lock()
 	last := s.cachedView
 	s.mu.Unlock()
@@ -99,9 +99,9 @@ func (s *Store) recoverUnlabeledObjects(ctx context.Context, c *clusterView) err
 	return nil
 }
 
-// checkObjectKind fails if other members store the keys in the other kind of object and none uses this kind. The same
-// Pods would otherwise form two clusters, each with a leader.
-func (s *Store) checkObjectKind() (err error) {
+// checkMembersUseSameObjectKind fails if other members store the keys in the other kind of object and none uses this
+// kind. The same Pods would otherwise form two clusters, each with a leader.
+func (s *Store) checkMembersUseSameObjectKind() (err error) {
 	for name, pod := range s.latestView().pods {
 		b, broken := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 		switch own := s.config.Service != nil && s.config.Service.Pod == name; {

@@ -32,7 +32,7 @@ func (s *Store) Problems() []problem.Problem {
 			Remedy: "add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
 		})
 	}
-	if err := s.sliceState.lastErr; err != nil && s.ownSessions[c.txnLog.Keys[annotationLeader].Session] != nil {
+	if err := s.endpointSliceState.lastErr; err != nil && s.ownSessions[c.txnLog.Keys[annotationLeader].Session] != nil {
 		all = append(all, problem.Problem{
 			Code:   problem.ServiceNotUpdated,
 			Cause:  fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err),

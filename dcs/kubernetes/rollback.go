@@ -2,17 +2,17 @@ package kubernetes
 
 import "context"
 
-// highWaterMark is the newest transaction that this process has seen, with the resourceVersion of the object that holds
+// newestSeenTxn is the newest transaction that this process has seen, with the resourceVersion of the object that holds
 // the transaction log. It is used to detect that this object was replaced by an older copy.
-type highWaterMark struct {
+type newestSeenTxn struct {
 	lastTxn     uint64
 	rootVersion int64
 }
 
-// advanceHighWaterMark records the view's last transaction if it is the newest seen so far. s.mu must be held.
-func (s *Store) advanceHighWaterMark(c *clusterView) {
+// recordNewestSeenTxn records the view's last transaction if it is the newest seen so far. s.mu must be held.
+func (s *Store) recordNewestSeenTxn(c *clusterView) {
 	if c.txnLog.Last > s.highWater.lastTxn {
-		s.highWater = highWaterMark{c.txnLog.Last, c.objects[rootSuffix].resourceVersion()}
+		s.highWater = newestSeenTxn{c.txnLog.Last, c.objects[rootSuffix].resourceVersion()}
 	}
 }
 
@@ -26,18 +26,18 @@ func (s *Store) newestListVersion() int64 {
 	return parseResourceVersion(s.cachedView.objectsVersion)
 }
 
-// resetAfterRestore discards the cache after resourceVersions went backward, which means that the API server's etcd was
-// restored from a backup. Earlier versions are no longer comparable.
-func (s *Store) resetAfterRestore(ctx context.Context) {
+// dropCacheAfterEtcdRestore discards the cache after resourceVersions went backward, which means that the API server's
+// etcd was restored from a backup. Earlier versions are no longer comparable.
+func (s *Store) dropCacheAfterEtcdRestore(ctx context.Context) {
 	s.mu.Lock()
-	s.highWater, s.cachedView = highWaterMark{}, nil
+	s.highWater, s.cachedView = newestSeenTxn{}, nil
 	s.mu.Unlock()
 	s.config.Logger.WarnContext(ctx, "kubernetes: resource versions went backward; the API server was restored from a backup")
 }
 
-// isRolledBack reports whether the object that holds the leader key was replaced by an older copy, from a manifest or a
-// backup. Its resourceVersion is then newer than any seen before, but its transaction log is older.
-func (s *Store) isRolledBack(c *clusterView) bool {
+// isLeaderObjectRolledBack reports whether the object that holds the leader key was replaced by an older copy, from a
+// manifest or a backup. Its resourceVersion is then newer than any seen before, but its transaction log is older.
+func (s *Store) isLeaderObjectRolledBack(c *clusterView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[rootSuffix].resourceVersion() > s.highWater.rootVersion

@@ -58,8 +58,8 @@ const (
 	sliceWriteTimeout = 5 * time.Second
 )
 
-// sliceState tracks this Store's writes of the Service's EndpointSlice.
-type sliceState struct {
+// endpointSliceState tracks this Store's writes of the Service's EndpointSlice.
+type endpointSliceState struct {
 	leaderKeyVersion uint64        // version of the leader key at the last write
 	lastWriteAt      time.Duration // time of the last write; 0 if never
 	writtenTwice     bool          // written twice for this version; see refreshInterval
@@ -70,7 +70,7 @@ type sliceState struct {
 
 // refreshInterval returns the time until the next write. On a slow server, the previous leader's last write may arrive
 // after this leader's first, so the second write follows as soon as that one must have timed out.
-func (p *sliceState) refreshInterval() time.Duration {
+func (p *endpointSliceState) refreshInterval() time.Duration {
 	if p.writtenTwice {
 		return sliceRefreshInterval
 	}
@@ -87,7 +87,7 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p, now := &s.sliceState, s.clock.Now()
+	p, now := &s.endpointSliceState, s.clock.Now()
 	if s.ownSessions[e.Session] == nil || p.writeInFlight || p.leaderKeyVersion == e.Version && now-p.lastWriteAt < p.refreshInterval() {
 		return
 	}

@@ -48,7 +48,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), take); err != nil {
 			t.Fatal(err)
 		}
-		s.sliceState.writers.Wait()
+		s.endpointSliceState.writers.Wait()
 		read := func() string {
 			api.MustRequest(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &got)
 			return got.Metadata.ResourceVersion
@@ -61,7 +61,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{lease}}); err != nil {
 			t.Fatal(err)
 		}
-		if s.sliceState.writers.Wait(); read() != was {
+		if s.endpointSliceState.writers.Wait(); read() != was {
 			t.Error("a renewal wrote the EndpointSlice")
 		}
 		late := map[string]any{"endpoints": []any{map[string]any{"addresses": []string{"10.0.0.9"}}}}
@@ -70,7 +70,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{lease}}); err != nil {
 			t.Fatal(err)
 		}
-		if s.sliceState.writers.Wait(); read() == "" || got.Endpoints[0].Addresses[0] != ip {
+		if s.endpointSliceState.writers.Wait(); read() == "" || got.Endpoints[0].Addresses[0] != ip {
 			t.Errorf("a delayed write of the previous leader was not corrected; the EndpointSlice is %+v", got)
 		}
 	}
@@ -111,7 +111,7 @@ func TestProblems(t *testing.T) {
 	if _, err := s.Commit(t.Context(), take); err != nil {
 		t.Fatal(err)
 	}
-	s.sliceState.writers.Wait()
+	s.endpointSliceState.writers.Wait()
 	all := s.Problems()
 	if !strings.Contains(problem.Find(all, problem.PodLabelsMissing).Cause, "cluster-name=demo") ||
 		!strings.Contains(problem.Find(all, problem.ServiceNotUpdated).Cause, "lacks an RBAC permission") {

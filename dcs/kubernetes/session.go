@@ -42,7 +42,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		sent := s.clock.Now()
 		// This request must not be repeated: a duplicate that arrives after Close would revive the session.
 		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPatch, path: s.objectKind + "/" + s.objectName(sessionsSuffix),
-			contentType: formatMergePatch, body: mergePatch(change, s.sessionsManagedFields(), nil)})
+			contentType: formatMergePatch, body: mergePatch(change, s.cachedSessionsManagedFields(), nil)})
 		if errors.Is(err, errObjectNotFound) {
 			a.object, err = s.writeObject(ctx, sessionsSuffix, object{}, change, nil)
 		}
@@ -55,7 +55,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 			return nil, err
 		default:
 			n.value, n.lastRenewalSentAt = value, sent
-			s.cacheSessions(a.object)
+			s.cacheSessionsObject(a.object)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.ownSessions[n.id] = n
@@ -103,7 +103,7 @@ func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id strin
 		case errors.Is(err, errObjectModified): // too many concurrent writers
 			continue
 		case err == nil:
-			s.cacheSessions(a.object)
+			s.cacheSessionsObject(a.object)
 			return a, nil
 		case !errors.Is(err, errInvalidRequest):
 			return a, err
@@ -153,8 +153,8 @@ func (n *session) Renew(ctx context.Context) error {
 	return dcs.ErrSessionLost
 }
 
-// Renewed implements dcs.Session.
-func (n *session) Renewed() (ago time.Duration, ok bool) {
+// SinceRenewal implements dcs.Session.
+func (n *session) SinceRenewal() (ago time.Duration, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.store.clock.Now() - n.lastRenewalSentAt, true
@@ -196,8 +196,8 @@ func (n *session) markEnded() {
 	delete(n.store.ownSessions, n.id)
 }
 
-// observedValue tracks how long a value that its owner must keep changing has been unchanged.
-type observedValue struct {
+// stalenessTracker tracks how long a value that its owner must keep changing has been unchanged.
+type stalenessTracker struct {
 	value       string
 	firstSeenAt time.Duration // when this value was first seen
 
@@ -207,9 +207,9 @@ type observedValue struct {
 	heartbeatAt time.Duration
 }
 
-// heartbeats returns, by session ID, a value that the session's owner rewrites regularly anyway: the leader's
+// implicitHeartbeats returns, by session ID, a value that the session's owner rewrites regularly anyway: the leader's
 // renewTime, or a member's key with its WAL position. A change of that value counts as a renewal of the session.
-func (c *clusterView) heartbeats() map[string]string {
+func (c *clusterView) implicitHeartbeats() map[string]string {
 	all := make(map[string]string)
 	// A Patroni member that takes over as the leader leaves the previous leader's entry in the transaction log. Verify
 	// the entry's checksum, so that Patroni's renewals do not keep the previous leader's session alive.
@@ -254,7 +254,7 @@ func (s *Store) sinceHeartbeat(id, value, sign string) time.Duration {
 // expiredSessions returns the expired sessions with their values, and the time until the next may expire.
 func (s *Store) expiredSessions(c *clusterView) (expired map[string]string, next time.Duration) {
 	expired, next = make(map[string]string), time.Hour
-	all, heartbeats := c.objects[sessionsSuffix].Metadata.Annotations, c.heartbeats()
+	all, heartbeats := c.objects[sessionsSuffix].Metadata.Annotations, c.implicitHeartbeats()
 	for id, value := range all {
 		ttl, ok := sessionTTL(value)
 		if !ok {

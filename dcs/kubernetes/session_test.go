@@ -11,7 +11,7 @@ import (
 // A Patroni leader's renewals are not heartbeats of the previous leader, whose log entry it leaves in place.
 func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Store{clock: dcs.ProcessClock(), observedValues: map[string]observedValue{}}
+		s := &Store{clock: dcs.ProcessClock(), observedValues: map[string]stalenessTracker{}}
 		began := time.Now()
 		for expired := map[string]string{}; len(expired) == 0; <-time.After(10 * time.Second) {
 			if time.Since(began) > 11*time.Minute {

@@ -30,13 +30,13 @@ type Store struct {
 
 	watches hedged.Watches[*endpoint, *informer]
 
-	mu             sync.Mutex
-	informer       *informer                // nil while there is no watch
-	observedValues map[string]observedValue // by session ID, and under "leader" for a Patroni leader
-	ownSessions    map[string]*session      // opened by this Store, by ID
-	cachedView     *clusterView             // the newest known view
-	sliceState     sliceState
-	highWater      highWaterMark
+	mu                 sync.Mutex
+	informer           *informer                   // nil while there is no watch
+	observedValues     map[string]stalenessTracker // by session ID, and under "leader" for a Patroni leader
+	ownSessions        map[string]*session         // opened by this Store, by ID
+	cachedView         *clusterView                // the newest known view
+	endpointSliceState endpointSliceState
+	highWater          newestSeenTxn
 	// Time of the last conflict with another Store's transaction; 0 if never.
 	lastConflictAt time.Duration
 
@@ -69,7 +69,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
 	s := &Store{config: c, keyPrefix: c.keyPrefix(), objectKind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
-		observedValues: make(map[string]observedValue), ownSessions: make(map[string]*session),
+		observedValues: make(map[string]stalenessTracker), ownSessions: make(map[string]*session),
 		txnSlot: make(chan struct{}, 1), sessionSlot: make(chan struct{}, 1)}
 	if c.UseEndpoints {
 		s.objectKind = "endpoints"
@@ -78,7 +78,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	s.watches = hedged.Watches[*endpoint, *informer]{Preferred: s.pool.Preferred, Deprioritize: s.pool.Deprioritize, Logger: c.Logger,
 		Name: "kubernetes", StoreContext: s.ctx}
 	if _, err = s.Read(ctx); err == nil {
-		err = s.checkObjectKind()
+		err = s.checkMembersUseSameObjectKind()
 	}
 	if err != nil {
 		_ = s.Close()
@@ -139,9 +139,9 @@ func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 			return nil, err
 		}
 		if parseResourceVersion(c.objectsVersion) < known { // a later request returned an older version
-			s.resetAfterRestore(ctx)
+			s.dropCacheAfterEtcdRestore(ctx)
 		}
-		if err = s.recoverUnlabeledObjects(ctx, c); err == nil && s.isRolledBack(c) {
+		if err = s.relabelMissingObjects(ctx, c); err == nil && s.isLeaderObjectRolledBack(c) {
 			err = s.clearRolledBackLeaderObject(ctx, c)
 		}
 		if err == nil {
@@ -156,7 +156,7 @@ func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.deriveItems(s.patroniLeaderExpired)
+		c.buildItemsFromObjects(s.patroniLeaderExpired)
 		s.cacheView(c)
 		return c, nil
 	}
@@ -167,7 +167,7 @@ func (s *Store) refreshView(ctx context.Context) (*clusterView, error) {
 func (s *Store) cacheView(c *clusterView) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.advanceHighWaterMark(c)
+	s.recordNewestSeenTxn(c)
 	if last := s.cachedView; last != nil {
 		if parseResourceVersion(last.objectsVersion) > parseResourceVersion(c.objectsVersion) {
 			last, c = c, last
@@ -179,8 +179,8 @@ func (s *Store) cacheView(c *clusterView) {
 	s.cachedView = c
 }
 
-// cacheSessions caches the sessions object and counts it as an observation of each session.
-func (s *Store) cacheSessions(o object) {
+// cacheSessionsObject caches the sessions object and counts it as an observation of each session.
+func (s *Store) cacheSessionsObject(o object) {
 	s.expiredSessions(&clusterView{objects: map[string]object{sessionsSuffix: o}})
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,8 +189,8 @@ func (s *Store) cacheSessions(o object) {
 	}
 }
 
-// sessionsManagedFields returns an object that has only the cached managedFields of the sessions object.
-func (s *Store) sessionsManagedFields() (o object) {
+// cachedSessionsManagedFields returns an object that has only the cached managedFields of the sessions object.
+func (s *Store) cachedSessionsManagedFields() (o object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cachedView != nil {

@@ -145,9 +145,9 @@ func (b txnLog) nextTxnNumber() uint64 {
 	return b.Last + 1
 }
 
-// foreignVersionOf derives a version from the checksum of a value that another program wrote. It cannot collide with
+// externalWriteVersion derives a version from the checksum of a value that another program wrote. It cannot collide with
 // transaction numbers, which count microseconds and fit in 52 bits for a century.
-func foreignVersionOf(sum uint64) uint64 { return 1<<52 | sum>>12 }
+func externalWriteVersion(sum uint64) uint64 { return 1<<52 | sum>>12 }
 
 // lastAppliedTxn returns the last transaction whose pending writes the object has received.
 func lastAppliedTxn(o object) uint64 {

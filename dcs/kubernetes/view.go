@@ -51,7 +51,7 @@ func (c *clusterView) hasSession(session string) bool {
 // keysOfSession returns the keys that are bound to a session.
 func (c *clusterView) keysOfSession(session string) (keys []string) {
 	all := *c
-	all.deriveItems(func(map[string]string) bool { return true })
+	all.buildItemsFromObjects(func(map[string]string) bool { return true })
 	for _, key := range sortedKeys(all.items) {
 		if all.items[key].Session == session {
 			keys = append(keys, key)
@@ -60,9 +60,9 @@ func (c *clusterView) keysOfSession(session string) (keys []string) {
 	return keys
 }
 
-// leaderTTL returns the ttl annotation for Patroni members, in seconds, after ops are applied. It is the TTL of the
-// lease record or, without one, of the leader's session.
-func (c *clusterView) leaderTTL(ops []dcs.Op) *string {
+// leaderTTLAnnotation returns the ttl annotation for Patroni members, in seconds, after ops are applied. It is the TTL
+// of the lease record or, without one, of the leader's session.
+func (c *clusterView) leaderTTLAnnotation(ops []dcs.Op) *string {
 	text, ttl := []byte(c.objects[rootSuffix].Metadata.Annotations["lease"]), defaultPatroniTTL.Seconds()
 	for _, o := range ops {
 		switch o.Key {
@@ -83,8 +83,8 @@ func (c *clusterView) leaderTTL(ops []dcs.Op) *string {
 	return new(strconv.Itoa(int(math.Ceil(ttl))))
 }
 
-// deriveItems derives the keys from the objects. gone reports whether a Patroni leader has expired.
-func (c *clusterView) deriveItems(gone func(annotations map[string]string) bool) {
+// buildItemsFromObjects derives the keys from the objects. gone reports whether a Patroni leader has expired.
+func (c *clusterView) buildItemsFromObjects(gone func(annotations map[string]string) bool) {
 	c.items = make(map[string]dcs.Item)
 	put := func(key string, value []byte, version uint64, session string) {
 		c.items[key] = dcs.Item{Key: key, Value: value, Version: dcs.Version(version), Session: session}
@@ -110,9 +110,9 @@ func (c *clusterView) deriveItems(gone func(annotations map[string]string) bool)
 			}
 		case !exists:
 		case key != annotationLeader:
-			put(key, value, c.foreignVersion(p, annotations), "")
+			put(key, value, c.externallyWrittenKeyVersion(p, annotations), "")
 		case len(value) > 0 && !gone(annotations):
-			put(key, value, c.foreignVersion(p, annotations), patroniSessionPrefix+string(value))
+			put(key, value, c.externallyWrittenKeyVersion(p, annotations), patroniSessionPrefix+string(value))
 		}
 	}
 	for name, pod := range c.pods {
@@ -122,9 +122,9 @@ func (c *clusterView) deriveItems(gone func(annotations map[string]string) bool)
 	}
 }
 
-// foreignVersion returns the version of a key that another program wrote. For the leader key it ignores renewTime,
-// because a renewal is not a new leader. For other keys, any write to the object counts as a new value.
-func (c *clusterView) foreignVersion(p keyLocation, annotations map[string]string) uint64 {
+// externallyWrittenKeyVersion returns the version of a key that another program wrote. For the leader key it ignores
+// renewTime, because a renewal is not a new leader. For other keys, any write to the object counts as a new value.
+func (c *clusterView) externallyWrittenKeyVersion(p keyLocation, annotations map[string]string) uint64 {
 	h := fnv.New64a()
 	if p.fields[0].name == annotationLeader && p.objectSuffix == rootSuffix {
 		for _, name := range []string{annotationLeader, annotationAcquireTime, annotationTransitions} {
@@ -133,7 +133,7 @@ func (c *clusterView) foreignVersion(p keyLocation, annotations map[string]strin
 	} else {
 		hashAnnotation(h, map[string]string{"": c.objects[p.objectSuffix].Metadata.Version}, "")
 	}
-	return foreignVersionOf(h.Sum64())
+	return externalWriteVersion(h.Sum64())
 }
 
 // patroniSessionPrefix starts the placeholder session ID of a Patroni leader, which has no real session.
@@ -142,8 +142,8 @@ const patroniSessionPrefix = "patroni/"
 // annotationStatus is the annotation of a Pod that holds the member's key.
 const annotationStatus = "status"
 
-// memberChecksum returns the checksum of a member key in a Pod.
-func memberChecksum(text string) uint64 {
+// memberKeyChecksum returns the checksum of a member key in a Pod.
+func memberKeyChecksum(text string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(text))
 	return h.Sum64()
@@ -151,12 +151,12 @@ func memberChecksum(text string) uint64 {
 
 // readMemberKey reads a member key from its Pod.
 func (c *clusterView) readMemberKey(name, text string, pod object, put func(string, []byte, uint64, string)) {
-	sum := memberChecksum(text)
+	sum := memberKeyChecksum(text)
 	b, err := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 	e := b.Keys[name]
 	switch {
 	case err != nil || e.Sum != foldChecksum(sum):
-		put(membersPrefix+name, []byte(text), foreignVersionOf(sum), "")
+		put(membersPrefix+name, []byte(text), externalWriteVersion(sum), "")
 	case e.Session == "" || c.hasSession(e.Session):
 		value := []byte(text)
 		if e.Value != nil {

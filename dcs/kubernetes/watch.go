@@ -44,12 +44,12 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 
 // detectLaggingWatches detects watches that lag behind a Read, now and again after recheckDelay. It sends no request.
 func (s *Store) detectLaggingWatches(read *clusterView) {
-	if s.checkWatchLag(read.newestVersion) {
-		time.AfterFunc(recheckDelay, func() { s.checkWatchLag(read.newestVersion) })
+	if s.restartWatchesBehind(read.newestVersion) {
+		time.AfterFunc(recheckDelay, func() { s.restartWatchesBehind(read.newestVersion) })
 	}
 }
 
-func (s *Store) checkWatchLag(newest int64) (lagging bool) {
+func (s *Store) restartWatchesBehind(newest int64) (lagging bool) {
 	s.watches.RestartLagging(func(f *informer) (seen int64, behind bool) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -76,14 +76,14 @@ func (s *Store) applyEvent(c *clusterView, ev watchEvent) (*clusterView, error) 
 	if ev.isPod {
 		version, podsVersion = c.objectsVersion, version
 	}
-	next, err := s.withEventObject(c, ev)
+	next, err := s.viewWithEventObject(c, ev)
 	if err == nil {
 		next.objectsVersion, next.podsVersion = version, podsVersion
 	}
 	return next, err
 }
 
-func (s *Store) withEventObject(c *clusterView, ev watchEvent) (*clusterView, error) {
+func (s *Store) viewWithEventObject(c *clusterView, ev watchEvent) (*clusterView, error) {
 	if ev.Type == "BOOKMARK" { // no change up to this version
 		same := *c
 		return &same, nil

@@ -54,8 +54,8 @@ func (c *ManualClock) Advance(d time.Duration) {
 	c.mu.Unlock()
 }
 
-// Next returns how far the clock must be advanced for the next timer to fire, and whether there is one.
-func (c *ManualClock) Next() (time.Duration, bool) {
+// UntilNextTimer returns how far the clock must be advanced for the next timer to fire, and whether there is one.
+func (c *ManualClock) UntilNextTimer() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.pending) == 0 {

@@ -224,8 +224,8 @@ func TestManualClock(t *testing.T) {
 	clock.AfterFunc(1, func() { record(); clock.AfterFunc(1, record) })
 	clock.AfterFunc(2, record)()
 	timer := clock.Timer(5)
-	if next, ok := clock.Next(); next != 1 || !ok {
-		t.Errorf("Next: %v, %v", next, ok)
+	if next, ok := clock.UntilNextTimer(); next != 1 || !ok {
+		t.Errorf("UntilNextTimer: %v, %v", next, ok)
 	}
 	clock.Advance(4)
 	if want := []time.Duration{1, 2, 3}; len(fired) != 3 || fired[0] != want[0] || fired[1] != want[1] ||

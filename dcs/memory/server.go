@@ -103,7 +103,7 @@ func (s *Server) Restart() {
 	defer s.mu.Unlock()
 	s.expireSessions()
 	for _, ses := range s.sessions {
-		ses.expiresAt = s.expiryOf(ses.ttl)
+		ses.expiresAt = s.expiryFromNow(ses.ttl)
 	}
 	for _, w := range s.watches {
 		w.notify()
@@ -199,7 +199,7 @@ func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 func (s *Server) openSession(ttl time.Duration) *session {
 	s.sessionCounter++
 	ttl = max(ttl, s.limits.MinTTL)
-	ses := &session{id: fmt.Sprintf("session-%d", s.sessionCounter), ttl: ttl, expiresAt: s.expiryOf(ttl)}
+	ses := &session{id: fmt.Sprintf("session-%d", s.sessionCounter), ttl: ttl, expiresAt: s.expiryFromNow(ttl)}
 	s.sessions[ses.id] = ses
 	s.armExpiryTimer()
 	return ses
@@ -210,7 +210,7 @@ func (s *Server) renewSession(id string) error {
 	if ses == nil {
 		return fmt.Errorf("%w: %q", dcs.ErrSessionLost, id)
 	}
-	ses.expiresAt = s.expiryOf(ses.ttl)
+	ses.expiresAt = s.expiryFromNow(ses.ttl)
 	return nil
 }
 
@@ -239,8 +239,8 @@ func (s *Server) expireSessions() {
 	}
 }
 
-// expiryOf returns the expiry time of a session that is renewed now.
-func (s *Server) expiryOf(ttl time.Duration) time.Duration {
+// expiryFromNow returns the expiry time of a session that is renewed now.
+func (s *Server) expiryFromNow(ttl time.Duration) time.Duration {
 	now := s.clock.Now()
 	if end := now + ttl + s.limits.MaxExpiryDelay; end > now {
 		return end

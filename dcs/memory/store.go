@@ -164,8 +164,8 @@ func (s *memorySession) Renew(ctx context.Context) error {
 	return s.store.callWithFaults(ctx, dcs.CallRenew, func() error { return s.store.server.renewSession(s.id) }, nil)
 }
 
-// Renewed implements dcs.Session. Only Renew renews the session.
-func (s *memorySession) Renewed() (ago time.Duration, ok bool) { return 0, false }
+// SinceRenewal implements dcs.Session. Only Renew renews the session.
+func (s *memorySession) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *memorySession) Close(ctx context.Context) error {

@@ -87,7 +87,7 @@ func (s *Store) prepareCommit(txn dcs.Txn) (*pendingCommit, error) {
 		}
 		n, err := s.sessionOf(o.Session)
 		if err != nil {
-			return nil, fmt.Errorf("the put of %q: %w", o.Key, err)
+			return nil, fmt.Errorf("cannot bind the key %q to its session: %w", o.Key, err)
 		}
 		if w.session != nil && w.session != n {
 			return nil, fmt.Errorf("%w: keys are bound to two sessions, but a ZooKeeper transaction can use only one",
@@ -168,7 +168,7 @@ func (w *pendingCommit) attempt(ctx context.Context) (r dcs.Result, done bool, e
 			return r, false, err
 		}
 		// The condition may have failed only because this server lags. Let it catch up, and read again.
-		if err := w.store.syncWithLeader(ctx, l); err != nil {
+		if err := w.store.awaitServerCaughtUp(ctx, l); err != nil {
 			return r, false, w.handleError(ctx, l, err)
 		}
 		w.syncedClient = l
@@ -204,7 +204,7 @@ func (w *pendingCommit) commitMulti(ctx context.Context, l *zkClient, prefix *zn
 		if hedged.RetryPolicyOf(w.txn) != hedged.Conditional {
 			return r, false, fmt.Errorf("%w: %w", dcs.ErrUnknown, w.unknownCause)
 		}
-		w.abandonClient(ctx, l, err)
+		w.dropUnresponsiveConnection(ctx, l, err)
 		return r, false, nil
 	case !isRejection(err):
 		return r, false, fmt.Errorf("%w: %s: %w", dcs.ErrUnknown, l.serverHost(), err)
@@ -223,7 +223,7 @@ func isRejection(err error) bool {
 func (w *pendingCommit) sendMulti(ctx context.Context, l *zkClient, ops []any) ([]zk.MultiResponse, error) {
 	do := request[[]zk.MultiResponse]
 	if hedged.RetryPolicyOf(w.txn) == hedged.Conditional {
-		do = hedgedRequest[[]zk.MultiResponse]
+		do = requestWithAttemptTimeout[[]zk.MultiResponse]
 	}
 	return do(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
 		responses, err := c.Multi(ops...)
@@ -241,7 +241,7 @@ func (w *pendingCommit) handleError(ctx context.Context, l *zkClient, err error)
 		l.stop(dcs.ErrSessionLost)
 		return dcs.ErrSessionLost
 	case isRetryable(err):
-		w.abandonClient(ctx, l, err)
+		w.dropUnresponsiveConnection(ctx, l, err)
 		if ctx.Err() != nil {
 			return fmt.Errorf("nothing was written: %w", err)
 		}
@@ -253,9 +253,9 @@ func (w *pendingCommit) handleError(ctx context.Context, l *zkClient, err error)
 	return fmt.Errorf("%s: %w", l.serverHost(), err)
 }
 
-// abandonClient closes an unresponsive connection, so that the next attempt uses another server. If ctx was canceled,
-// the server may be healthy, and zkClient.request decides whether to close the connection.
-func (w *pendingCommit) abandonClient(ctx context.Context, l *zkClient, err error) {
+// dropUnresponsiveConnection closes an unresponsive connection, so that the next attempt uses another server. If ctx
+// was canceled, the server may be healthy, and zkClient.request decides whether to close the connection.
+func (w *pendingCommit) dropUnresponsiveConnection(ctx context.Context, l *zkClient, err error) {
 	w.syncedClient = nil
 	switch {
 	case isCanceled(ctx):

@@ -108,7 +108,7 @@ func splitHosts(list []string, port int) ([]string, error) {
 			err = errors.New("the host is missing: expected host:port")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the host %q: %w", text, err)
+			return nil, fmt.Errorf("invalid host %q: %w", text, err)
 		}
 		all = append(all, net.JoinHostPort(host, number))
 	}

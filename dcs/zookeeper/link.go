@@ -38,7 +38,7 @@ type zkClient struct {
 	exited chan struct{} // closed when the library's goroutines have exited
 
 	mu               sync.Mutex
-	conn             *sniffingConn
+	conn             *headerInspectingConn
 	connected        bool
 	connectedChanged chan struct{} // closed, and replaced, when connected changes
 	sessionID        int64
@@ -130,7 +130,7 @@ func (l *zkClient) connect(_, host string, _ time.Duration) (net.Conn, error) {
 		l.recordHostFailure(host, err)
 		return nil, err
 	}
-	w := &sniffingConn{Conn: c, server: host, handshakeDeadline: time.Now().Add(handshakeTimeout), closed: make(chan struct{}),
+	w := &headerInspectingConn{Conn: c, server: host, handshakeDeadline: time.Now().Add(handshakeTimeout), closed: make(chan struct{}),
 		onHandshake: l.onHandshake, onCloseAck: sync.OnceFunc(func() { close(l.closeConfirmed) })}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,7 +272,7 @@ func (l *zkClient) lastErrors() (all []error) {
 
 // dropConnection closes w, which fails all its calls, and marks the client as disconnected. It does nothing if w is no
 // longer the current connection.
-func (l *zkClient) dropConnection(w *sniffingConn) {
+func (l *zkClient) dropConnection(w *headerInspectingConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w != nil && w == l.conn {
@@ -282,7 +282,7 @@ func (l *zkClient) dropConnection(w *sniffingConn) {
 }
 
 // connection returns the most recent connection, or nil.
-func (l *zkClient) connection() *sniffingConn {
+func (l *zkClient) connection() *headerInspectingConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.conn

@@ -40,7 +40,7 @@ func escapePathPart(part string) string {
 	var b strings.Builder
 	for i := 0; i < len(part); {
 		r, n := utf8.DecodeRuneInString(part[i:])
-		_, escape := unhex(part[i:])
+		_, escape := decodePercentEscape(part[i:])
 		if escape || !isValidRune(r, n) {
 			for _, c := range []byte(part[i : i+n]) {
 				fmt.Fprintf(&b, "%%%02X", c)
@@ -67,7 +67,7 @@ func isValidRune(r rune, bytes int) bool {
 func unescapePath(path string) string {
 	var b strings.Builder
 	for i := 0; i < len(path); i++ {
-		if c, ok := unhex(path[i:]); ok {
+		if c, ok := decodePercentEscape(path[i:]); ok {
 			b.WriteByte(c)
 			i += 2
 			continue
@@ -77,8 +77,8 @@ func unescapePath(path string) string {
 	return b.String()
 }
 
-// unhex decodes a %XX escape at the start of text.
-func unhex(text string) (byte, bool) {
+// decodePercentEscape decodes a %XX escape at the start of text.
+func decodePercentEscape(text string) (byte, bool) {
 	if len(text) < 3 || text[0] != '%' {
 		return 0, false
 	}

@@ -49,7 +49,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 		if err != nil {
 			return dcs.Snapshot{}, withLastError(err, last)
 		}
-		if err = s.syncWithLeader(ctx, l); err == nil {
+		if err = s.awaitServerCaughtUp(ctx, l); err == nil {
 			var nodes []*znode
 			if nodes, err = s.readConsistentTree(ctx, l); err == nil {
 				return s.snapshot(nodes), nil
@@ -105,7 +105,7 @@ func (s *Store) readConsistentTree(ctx context.Context, l *zkClient) ([]*znode, 
 	for {
 		z := l.latestZxid()
 		nodes, err := s.walkTree(ctx, l)
-		if err == nil && !unchangedSince(nodes, z) {
+		if err == nil && !noNodeChangedAfter(nodes, z) {
 			err = s.verifyUnchanged(ctx, l, nodes)
 		}
 		if !errors.Is(err, errTreeChanged) {
@@ -117,15 +117,15 @@ func (s *Store) readConsistentTree(ctx context.Context, l *zkClient) ([]*znode, 
 	}
 }
 
-// unchangedSince reports whether no node has changed after z.
-func unchangedSince(nodes []*znode, z int64) bool {
+// noNodeChangedAfter reports whether no node has changed after z.
+func noNodeChangedAfter(nodes []*znode, z int64) bool {
 	return !slices.ContainsFunc(nodes, func(n *znode) bool { return max(n.stat.Czxid, n.stat.Mzxid, n.stat.Pzxid) > z })
 }
 
 // walkTree reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels
 // cost no extra round trips unless nodes were created or deleted.
 func (s *Store) walkTree(ctx context.Context, l *zkClient) (all []*znode, err error) {
-	known, err := s.prefetch(ctx, l)
+	known, err := s.prefetchKnownNodes(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (s *Store) verifyUnchanged(ctx context.Context, l *zkClient, nodes []*znode
 
 // getNode reads one node. It returns nil if the node does not exist.
 func getNode(ctx context.Context, l *zkClient, path string) (*znode, error) {
-	n, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*znode, error) {
+	n, err := requestWithAttemptTimeout(ctx, l, func(c *zk.Conn) (*znode, error) {
 		data, stat, err := c.Get(path)
 		if err != nil {
 			return nil, err
@@ -208,7 +208,7 @@ type childList struct {
 }
 
 func listChildren(ctx context.Context, l *zkClient, path string) (*childList, error) {
-	c, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*childList, error) {
+	c, err := requestWithAttemptTimeout(ctx, l, func(c *zk.Conn) (*childList, error) {
 		names, stat, err := c.Children(path)
 		if err != nil {
 			return nil, err
@@ -230,8 +230,8 @@ type prefetchedNode struct {
 	children *childList // nil if not requested or the node is gone
 }
 
-// prefetch reads all nodes of the previous Read concurrently.
-func (s *Store) prefetch(ctx context.Context, l *zkClient) (map[string]prefetchedNode, error) {
+// prefetchKnownNodes reads all nodes of the previous Read concurrently.
+func (s *Store) prefetchKnownNodes(ctx context.Context, l *zkClient) (map[string]prefetchedNode, error) {
 	type query struct {
 		path     string
 		children bool

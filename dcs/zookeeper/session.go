@@ -58,7 +58,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	}
 	n := &session{store: s, closeLock: make(chan struct{}, 1)}
 	var err error
-	if n.client, err = newZKClient(s, ttl, true, s.hostsInOrder, nil); err != nil {
+	if n.client, err = newZKClient(s, ttl, true, s.hostsConnectedFirst, nil); err != nil {
 		return nil, err
 	}
 	if err = n.client.awaitConnection(ctx); err == nil {
@@ -148,8 +148,8 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
-// Renewed implements dcs.Session. Only Renew renews the session.
-func (n *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+// SinceRenewal implements dcs.Session. Only Renew renews the session.
+func (n *session) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 func (n *session) renew(ctx context.Context) error {
 	ctx, cancel := n.store.withTimeout(ctx)

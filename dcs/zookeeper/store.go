@@ -133,8 +133,8 @@ func (s *Store) setHosts(hosts []string) {
 	s.hosts = hosts
 }
 
-// hostsInOrder returns the hosts, starting with the connected one.
-func (s *Store) hostsInOrder() []string {
+// hostsConnectedFirst returns the hosts, starting with the connected one.
+func (s *Store) hostsConnectedFirst() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := slices.Clone(s.hosts)
@@ -288,8 +288,8 @@ const (
 	minAttemptTimeout = 50 * time.Millisecond
 )
 
-// attemptContext limits an attempt to a third of the remaining time, so that three servers can be tried.
-func attemptContext(ctx context.Context) (context.Context, context.CancelFunc) {
+// withAttemptTimeout limits an attempt to a third of the remaining time, so that three servers can be tried.
+func withAttemptTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	d := maxAttemptTimeout
 	if end, callTimeout := ctx.Deadline(); callTimeout {
 		d = min(max(time.Until(end)/3, minAttemptTimeout), maxAttemptTimeout)
@@ -297,16 +297,16 @@ func attemptContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, d)
 }
 
-// hedgedRequest makes a repeatable request, leaving time to retry it at other servers.
-func hedgedRequest[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R, error)) (R, error) {
-	ctx, cancel := attemptContext(ctx)
+// requestWithAttemptTimeout makes a repeatable request, leaving time to retry it at other servers.
+func requestWithAttemptTimeout[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R, error)) (R, error) {
+	ctx, cancel := withAttemptTimeout(ctx)
 	defer cancel()
 	return request(ctx, l, f)
 }
 
-// syncWithLeader waits until the client's server has every write that was acknowledged before the call. It uses a no-op
-// multi, which the quorum commits even if its check fails.
-func (s *Store) syncWithLeader(ctx context.Context, l *zkClient) error {
+// awaitServerCaughtUp waits until the client's server has every write that was acknowledged before the call. It uses a
+// no-op multi, which the quorum commits even if its check fails.
+func (s *Store) awaitServerCaughtUp(ctx context.Context, l *zkClient) error {
 	if err := s.commitNoop(ctx, l); !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}
@@ -315,7 +315,7 @@ func (s *Store) syncWithLeader(ctx context.Context, l *zkClient) error {
 
 // commitNoop commits a multi that only checks that the prefix exists.
 func (s *Store) commitNoop(ctx context.Context, l *zkClient) error {
-	_, err := hedgedRequest(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
+	_, err := requestWithAttemptTimeout(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
 		return c.Multi(&zk.CheckVersionRequest{Path: s.prefix, Version: -1})
 	})
 	return err
@@ -324,7 +324,7 @@ func (s *Store) commitNoop(ctx context.Context, l *zkClient) error {
 // mkdirs creates the missing directories, in order.
 func (s *Store) mkdirs(ctx context.Context, l *zkClient, dirs []string) error {
 	for _, dir := range dirs {
-		_, err := hedgedRequest(ctx, l, func(c *zk.Conn) (string, error) { return c.Create(dir, nil, 0, s.config.acl) })
+		_, err := requestWithAttemptTimeout(ctx, l, func(c *zk.Conn) (string, error) { return c.Create(dir, nil, 0, s.config.acl) })
 		if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			// ZooKeeper checks permissions before existence.
 			if stat, _ := statNode(ctx, l, dir); stat != nil {
@@ -338,7 +338,7 @@ func (s *Store) mkdirs(ctx context.Context, l *zkClient, dirs []string) error {
 
 // statNode returns the metadata of a node, or nil if it does not exist.
 func statNode(ctx context.Context, l *zkClient, path string) (*zk.Stat, error) {
-	return hedgedRequest(ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
+	return requestWithAttemptTimeout(ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
 		found, stat, err := c.Exists(path)
 		if !found {
 			return nil, err

@@ -169,7 +169,7 @@ func TestWire(t *testing.T) {
 		var ttl time.Duration
 		var id int64
 		closed := 0
-		w := &sniffingConn{onHandshake: func(d time.Duration, session int64) {
+		w := &headerInspectingConn{onHandshake: func(d time.Duration, session int64) {
 			ttl, id = d, session
 		}, onCloseAck: func() { closed++ }, closeSent: true, closeXid: 9}
 		for part := range slices.Chunk(stream, size) {

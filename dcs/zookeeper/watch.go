@@ -35,11 +35,11 @@ type watchHub struct {
 	store  *Store
 	wakeup chan struct{} // signals that watches must be set or callers notified
 
-	mu           sync.Mutex
-	watches      map[*watch]struct{}
-	client       *zkClient
-	armedWatches map[string]int      // watches set on the current client, by path
-	children     map[string][]string // last known children, by path
+	mu                sync.Mutex
+	watches           map[*watch]struct{}
+	client            *zkClient
+	registeredWatches map[string]int      // watches set on the current client, by path
+	children          map[string][]string // last known children, by path
 }
 
 func newWatchHub(s *Store) *watchHub {
@@ -89,7 +89,7 @@ func (h *watchHub) wake() {
 // switchClient switches to a new connection.
 func (h *watchHub) switchClient(l *zkClient) {
 	h.mu.Lock()
-	h.client, h.armedWatches, h.children = l, make(map[string]int), make(map[string][]string)
+	h.client, h.registeredWatches, h.children = l, make(map[string]int), make(map[string][]string)
 	for w := range h.watches {
 		w.needsNotify = true
 	}
@@ -112,13 +112,13 @@ func (h *watchHub) onEvent(e zk.Event) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.armedWatches == nil {
+	if h.registeredWatches == nil {
 		return
 	}
-	h.armedWatches[e.Path] &^= fired
+	h.registeredWatches[e.Path] &^= fired
 	if e.Type == zk.EventNodeDeleted {
 		delete(h.children, e.Path)
-		delete(h.armedWatches, e.Path)
+		delete(h.registeredWatches, e.Path)
 	}
 	below := e.Path == h.store.prefix || strings.HasPrefix(e.Path, h.store.prefix+"/")
 	for w := range h.watches {
@@ -135,7 +135,7 @@ func (h *watchHub) run() {
 			return
 		case <-h.wakeup:
 		}
-		if err := h.armAndNotify(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
+		if err := h.registerWatchesAndNotify(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
 			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: failed to set watches", "error", err)
 			hedged.Sleep(h.store.ctx, watchBackoff)
 			h.wake()
@@ -143,9 +143,9 @@ func (h *watchHub) run() {
 	}
 }
 
-// armAndNotify sets the missing watches and then sends the notifications that are due. After a connection error,
-// switchClient starts over on the next connection.
-func (h *watchHub) armAndNotify() error {
+// registerWatchesAndNotify sets the missing watches and then sends the notifications that are due. After a connection
+// error, switchClient starts over on the next connection.
+func (h *watchHub) registerWatchesAndNotify() error {
 	h.mu.Lock()
 	l := h.client
 	var due []*watch
@@ -161,7 +161,7 @@ func (h *watchHub) armAndNotify() error {
 		}
 	}
 	h.mu.Unlock()
-	err := h.armWatches(l, all, paths)
+	err := h.registerMissingWatches(l, all, paths)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range due {
@@ -180,13 +180,13 @@ func (h *watchHub) armAndNotify() error {
 	return err
 }
 
-// armWatches sets the missing watches.
-func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) error {
+// registerMissingWatches sets the missing watches.
+func (h *watchHub) registerMissingWatches(l *zkClient, all bool, paths map[string]bool) error {
 	if l == nil || l.ctx.Err() != nil {
 		return errConnClosed
 	}
 	for p := range paths {
-		if err := h.armDataWatch(l, p); err != nil {
+		if err := h.registerDataWatch(l, p); err != nil {
 			return err
 		}
 	}
@@ -195,7 +195,7 @@ func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) erro
 	}
 	for level := []string{h.store.prefix}; len(level) > 0; {
 		children, err := mapConcurrently(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
-			return h.armNodeWatches(l, p)
+			return h.registerNodeAndChildWatches(l, p)
 		})
 		if err != nil {
 			return err
@@ -208,37 +208,37 @@ func (h *watchHub) armWatches(l *zkClient, all bool, paths map[string]bool) erro
 	return nil
 }
 
-// armNodeWatches watches a node and its children, and returns their paths. For the prefix itself, it watches only the
-// children or, if it does not exist, its creation.
-func (h *watchHub) armNodeWatches(l *zkClient, path string) ([]string, error) {
+// registerNodeAndChildWatches watches a node and its children, and returns their paths. For the prefix itself, it
+// watches only the children or, if it does not exist, its creation.
+func (h *watchHub) registerNodeAndChildWatches(l *zkClient, path string) ([]string, error) {
 	if path != h.store.prefix {
-		if err := h.armDataWatch(l, path); err != nil {
+		if err := h.registerDataWatch(l, path); err != nil {
 			return nil, err
 		}
 	}
 	h.mu.Lock()
-	set := h.armedWatches[path]&watchedChild != 0
+	set := h.registeredWatches[path]&watchedChild != 0
 	known := h.children[path]
 	if !set {
-		h.armedWatches[path] |= watchedChild // before the request, because the watch may fire before the response is processed
+		h.registeredWatches[path] |= watchedChild // before the request, because the watch may fire before the response is processed
 	}
 	h.mu.Unlock()
 	if set {
 		return known, nil
 	}
-	names, err := hedgedRequest(h.store.ctx, l, func(c *zk.Conn) ([]string, error) {
+	names, err := requestWithAttemptTimeout(h.store.ctx, l, func(c *zk.Conn) ([]string, error) {
 		names, _, _, err := c.ChildrenW(path)
 		return names, err
 	})
 	if errors.Is(err, zk.ErrNoNode) {
-		h.markUnarmed(path, watchedChild)
+		h.markUnregistered(path, watchedChild)
 		if path != h.store.prefix {
 			return nil, nil // the data watch reports the deletion
 		}
-		return nil, h.armDataWatch(l, path)
+		return nil, h.registerDataWatch(l, path)
 	}
 	if err != nil {
-		h.markUnarmed(path, watchedChild)
+		h.markUnregistered(path, watchedChild)
 		return nil, err
 	}
 	for i := range names {
@@ -250,33 +250,33 @@ func (h *watchHub) armNodeWatches(l *zkClient, path string) ([]string, error) {
 	return names, nil
 }
 
-func (h *watchHub) markUnarmed(path string, what int) {
+func (h *watchHub) markUnregistered(path string, what int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.armedWatches[path] &^= what
+	h.registeredWatches[path] &^= what
 }
 
-// armDataWatch watches the value, creation and deletion of a node.
-func (h *watchHub) armDataWatch(l *zkClient, path string) error {
+// registerDataWatch watches the value, creation and deletion of a node.
+func (h *watchHub) registerDataWatch(l *zkClient, path string) error {
 	h.mu.Lock()
-	set := h.armedWatches[path]&watchedData != 0
-	h.armedWatches[path] |= watchedData // before the request, because the watch may fire before the response is processed
+	set := h.registeredWatches[path]&watchedData != 0
+	h.registeredWatches[path] |= watchedData // before the request, because the watch may fire before the response is processed
 	h.mu.Unlock()
 	if set {
 		return nil
 	}
-	stat, err := hedgedRequest(h.store.ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
+	stat, err := requestWithAttemptTimeout(h.store.ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
 		_, stat, _, err := c.ExistsW(path)
 		return stat, err
 	})
 	if err != nil {
-		h.markUnarmed(path, watchedData)
+		h.markUnregistered(path, watchedData)
 		return err
 	}
 	if stat != nil && stat.EphemeralOwner != 0 { // an ephemeral node has no children
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.armedWatches[path] |= watchedChild
+		h.registeredWatches[path] |= watchedChild
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ const (
 	opClose    = -11 // closeSession
 )
 
-// sniffingConn wraps a TCP connection of the library. It limits the handshake, for which the library allows ten times the
-// normal timeout, and inspects the message headers.
-type sniffingConn struct {
+// headerInspectingConn wraps a TCP connection of the library. It limits the handshake, for which the library allows ten
+// times the normal timeout, and inspects the message headers.
+type headerInspectingConn struct {
 	net.Conn
 	server            string
 	handshakeDeadline time.Time // deadline of the handshake
@@ -38,7 +38,7 @@ type sniffingConn struct {
 }
 
 // SetReadDeadline implements net.Conn.
-func (w *sniffingConn) SetReadDeadline(t time.Time) error {
+func (w *headerInspectingConn) SetReadDeadline(t time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.handshakeDone {
@@ -48,7 +48,7 @@ func (w *sniffingConn) SetReadDeadline(t time.Time) error {
 }
 
 // Close implements net.Conn.
-func (w *sniffingConn) Close() error {
+func (w *headerInspectingConn) Close() error {
 	w.closeOnce.Do(func() { close(w.closed) })
 	return w.Conn.Close()
 }
@@ -56,7 +56,7 @@ func (w *sniffingConn) Close() error {
 // Write implements net.Conn. The library writes one whole request per call. A failure closes the connection but is not
 // returned; the library notices when it reads. After a write error it would complete the request twice, or three times
 // during Close, which overflows the response channel and blocks its goroutine forever.
-func (w *sniffingConn) Write(b []byte) (int, error) {
+func (w *headerInspectingConn) Write(b []byte) (int, error) {
 	if len(b) >= 12 && int32(binary.BigEndian.Uint32(b[8:])) == opClose {
 		w.mu.Lock()
 		w.closeSent, w.closeXid = true, int32(binary.BigEndian.Uint32(b[4:]))
@@ -69,14 +69,14 @@ func (w *sniffingConn) Write(b []byte) (int, error) {
 }
 
 // Read implements net.Conn.
-func (w *sniffingConn) Read(b []byte) (int, error) {
+func (w *headerInspectingConn) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
 	w.scanMessages(b[:n])
 	return n, err
 }
 
 // scanMessages tracks the message boundaries in received bytes.
-func (w *sniffingConn) scanMessages(b []byte) {
+func (w *headerInspectingConn) scanMessages(b []byte) {
 	for len(b) > 0 {
 		if n := min(w.bytesToSkip, len(b)); n > 0 {
 			w.bytesToSkip -= n
@@ -95,7 +95,7 @@ func (w *sniffingConn) scanMessages(b []byte) {
 }
 
 // handleHeader processes the header of a received message.
-func (w *sniffingConn) handleHeader(head []byte) {
+func (w *headerInspectingConn) handleHeader(head []byte) {
 	w.mu.Lock()
 	first := !w.handshakeDone
 	w.handshakeDone = true

@@ -57,8 +57,8 @@ func (s *session) Renew(ctx context.Context) error {
 	return s.store.execWrite(ctx, &id, sql, s.id)
 }
 
-// Renewed implements dcs.Session. Only Renew renews the session.
-func (s *session) Renewed() (ago time.Duration, ok bool) { return 0, false }
+// SinceRenewal implements dcs.Session. Only Renew renews the session.
+func (s *session) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *session) Close(ctx context.Context) error {

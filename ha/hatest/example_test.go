@@ -14,7 +14,7 @@ func TestFollowsPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var primary atomic.Value
 		record := callbacks.Func(func(_ context.Context, e callbacks.Event) error {
-			if e.Primary() {
+			if e.IsPrimary() {
 				primary.Store(e.Member)
 			}
 			return nil

@@ -8,7 +8,7 @@
 //		synctest.Test(t, func(t *testing.T) {
 //			var primary atomic.Value
 //			record := callbacks.Func(func(_ context.Context, e callbacks.Event) error {
-//				if e.Primary() {
+//				if e.IsPrimary() {
 //					primary.Store(e.Member)
 //				}
 //				return nil

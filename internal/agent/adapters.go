@@ -109,7 +109,7 @@ func (s sessionAdapter) Renew(ctx context.Context) error {
 	return sched.CallErr(s.host, func() error { return s.session.Renew(ctx) })
 }
 
-func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) { return s.session.Renewed() }
+func (s sessionAdapter) SinceRenewal() (ago time.Duration, ok bool) { return s.session.SinceRenewal() }
 
 // peerRequestGrace is how long a request to another member may take to return after its context is done. It is much
 // shorter than sched.UserCodeGrace, because elections wait for these requests.

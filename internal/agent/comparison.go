@@ -51,7 +51,7 @@ func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
 	c := &n.comparison
 	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
 		interval := idleComparisonInterval
-		isUnsettled := c.result.Error != "" || problem.Degradation(c.result.Differences) != ""
+		isUnsettled := c.result.Error != "" || problem.DegradationCause(c.result.Differences) != ""
 		if isUnsettled || c.replayed != n.server.Replayed {
 			interval = comparisonInterval
 		}

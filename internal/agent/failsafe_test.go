@@ -125,7 +125,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 			fakes[name] = b.make(name)
 			b.nodes[name].callbacks = []callbacks.Callback{callbacks.With(callbacks.Func(
 				func(_ context.Context, e callbacks.Event) error {
-					if e.Primary() {
+					if e.IsPrimary() {
 						until.Store(e.Until.UnixNano())
 					}
 					return nil

@@ -538,7 +538,7 @@ func TestCallbacksAreRetried(t *testing.T) {
 				if broken.Load() {
 					return errors.New("SERVFAIL")
 				}
-				if e.Primary() && !time.Now().Before(e.Until) {
+				if e.IsPrimary() && !time.Now().Before(e.Until) {
 					return errors.New("notified of a past epoch")
 				}
 				return nil

@@ -283,7 +283,7 @@ func (n *Node) localMember() cluster.Member {
 		Site:                 n.cfg.Site,
 		NoVote:               n.failsafe.VoterStateLost(),
 		Incomplete:           s.Incomplete != "",
-		Degraded:             problem.Degradation(n.problems.All()),
+		Degraded:             problem.DegradationCause(n.problems.All()),
 		DiskFull:             n.server.DiskProblem != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
 		DiskFailed:           n.diskFailed(),

@@ -96,7 +96,9 @@ func (s *countedSession) Renew(ctx context.Context) error {
 	return s.Session.Renew(ctx)
 }
 
-func (s *countedSession) Renewed() (time.Duration, bool) { return time.Since(*s.renewed.Load()), true }
+func (s *countedSession) SinceRenewal() (time.Duration, bool) {
+	return time.Since(*s.renewed.Load()), true
+}
 
 // With a watch cache, idle members only renew the lease and occasionally their sessions. A member reads the DCS before
 // it acts, a leader change is as fast as without the cache, and an expired session is replaced promptly.

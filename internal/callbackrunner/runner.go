@@ -103,7 +103,7 @@ func (r *Runner) LeaseRenewed(until time.Time) {
 	defer r.mu.Unlock()
 	r.primaryUntil = until
 	for _, w := range r.workers {
-		idleAsPrimary := !w.callRunning && w.newestEvent != nil && w.newestEvent.Primary()
+		idleAsPrimary := !w.callRunning && w.newestEvent != nil && w.newestEvent.IsPrimary()
 		if w.ReapplyOnRenewal && idleAsPrimary && !r.closed {
 			r.scheduleCall(w)
 		}
@@ -126,7 +126,7 @@ func (r *Runner) scheduleCall(w *worker) {
 // applyNewestEvent calls the callback with the newest event in a new goroutine. r.mu must be held.
 func (r *Runner) applyNewestEvent(w *worker) {
 	e := *w.newestEvent
-	if e.Primary() {
+	if e.IsPrimary() {
 		e.Until = r.primaryUntil
 	}
 	timeout := w.Timeout

@@ -55,18 +55,18 @@ type file struct {
 func Write(w io.Writer, dir string, in Input) (omitted []string, err error) {
 	b := &bundle{}
 	local := in.Config.Redacted()
-	b.scrubber.addRedactedValues(in.Config.Tree(), local)
-	for _, secret := range in.Config.FileSecrets() {
+	b.scrubber.addSecretsFromRedaction(in.Config.Tree(), local)
+	for _, secret := range in.Config.SecretsReadFromFiles() {
 		b.scrubber.addSecretAndItsWords(secret)
 	}
 	for _, variable := range in.Environ {
 		name, value, _ := strings.Cut(variable, "=")
 		if name != "PWD" && !strings.HasSuffix(name, "_COMMAND") { // the shell's, although their names look secret
 			original := map[string]any{name: value}
-			b.scrubber.addRedactedValues(original, dynconfig.Redact(original))
+			b.scrubber.addSecretsFromRedaction(original, dynconfig.Redact(original))
 		}
 	}
-	keys := b.redactKeys(in.Diagnostics.Snapshot) // the scrubber now knows all secrets
+	keys := b.redactDCSKeys(in.Diagnostics.Snapshot) // the scrubber now knows all secrets
 
 	result := in.Diagnostics.Check
 	b.addText("check.txt", result.Text())
@@ -75,7 +75,7 @@ func Write(w io.Writer, dir string, in Input) (omitted []string, err error) {
 	b.addJSON("config.json", local)
 	b.addJSON("dcs.json", keys)
 	if err := in.Diagnostics.DCSErr; err != nil {
-		b.recordOmission("current DCS state", err)
+		b.recordMissingPart("current DCS state", err)
 	}
 	for _, m := range in.Diagnostics.Members {
 		b.addMember(m)
@@ -92,18 +92,18 @@ func (b *bundle) addText(name, text string) {
 func (b *bundle) addJSON(name string, v any) {
 	content, err := b.scrubber.scrubJSON(v)
 	if err != nil {
-		b.recordOmission(name, err)
+		b.recordMissingPart(name, err)
 		return
 	}
 	b.files = append(b.files, file{name, content})
 }
 
-func (b *bundle) recordOmission(what string, err error) {
+func (b *bundle) recordMissingPart(what string, err error) {
 	b.omissions = append(b.omissions, b.scrubber.scrubText(fmt.Sprintf("%s: %v", what, err)))
 }
 
-// redactKeys decodes and redacts the keys of the DCS, and registers their secrets with the scrubber.
-func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
+// redactDCSKeys decodes and redacts the keys of the DCS, and registers their secrets with the scrubber.
+func (b *bundle) redactDCSKeys(snapshot dcs.Snapshot) map[string]any {
 	keys := map[string]any{}
 	for _, item := range snapshot.Items {
 		decoded, _ := decodeJSON(item.Value)
@@ -115,7 +115,7 @@ func (b *bundle) redactKeys(snapshot dcs.Snapshot) map[string]any {
 			if item.Key == cluster.KeyLease {
 				redacted["nonce"] = redact.Placeholder
 			}
-			b.scrubber.addRedactedValues(object, redacted)
+			b.scrubber.addSecretsFromRedaction(object, redacted)
 			keys[item.Key] = redacted
 		case item.Key == cluster.KeyConfig: // secrets cannot be located in invalid JSON
 			keys[item.Key] = redact.Placeholder
@@ -147,24 +147,24 @@ func (b *bundle) addMember(m admin.MemberDiagnostics) {
 	add := func(name string, d admin.Document, filter func(any) any) {
 		switch {
 		case d.Err != nil:
-			b.recordOmission(dir+name, d.Err)
+			b.recordMissingPart(dir+name, d.Err)
 		case d.JSON != nil:
 			body, _ := decodeJSON(d.JSON) // The client has validated it.
 			b.addJSON(dir+name, filter(body))
 		}
 	}
-	add("status.json", m.Status, redactByName)
+	add("status.json", m.Status, redactSensitiveSettings)
 	add("diagnostics.json", m.Diagnostics, func(body any) any { return body }) // Its field names are not those of settings.
-	add("decisions.json", m.Decisions, redactByName)
-	add("events.json", m.Events, redactByName)
+	add("decisions.json", m.Decisions, redactSensitiveSettings)
+	add("events.json", m.Events, redactSensitiveSettings)
 }
 
-// redactByName redacts the settings in a member's response, such as the old value of a parameter, in place.
-func redactByName(value any) any {
+// redactSensitiveSettings redacts the settings in a member's response, such as the old value of a parameter, in place.
+func redactSensitiveSettings(value any) any {
 	switch v := value.(type) {
 	case []any:
 		for i := range v {
-			v[i] = redactByName(v[i])
+			v[i] = redactSensitiveSettings(v[i])
 		}
 	case map[string]any:
 		for name, inner := range v {
@@ -172,7 +172,7 @@ func redactByName(value any) any {
 			if secret && name != "Key" { // a cluster.Key in a decision holds the version of a DCS key
 				v[name] = dynconfig.Redact(map[string]any{name: inner})[name]
 			} else {
-				v[name] = redactByName(inner)
+				v[name] = redactSensitiveSettings(inner)
 			}
 		}
 	}
@@ -184,7 +184,7 @@ func (b *bundle) addLogs(in Input) {
 	add := func(name, path string, filter func(string) string) {
 		text, err := readTail(path)
 		if err != nil {
-			b.recordOmission(name, err)
+			b.recordMissingPart(name, err)
 			return
 		}
 		b.addText(name, filter(text))
@@ -193,12 +193,12 @@ func (b *bundle) addLogs(in Input) {
 	if dir := in.Config.Log.Dir; dir != "" {
 		add("logs/pgregent.log", agentLogPath(dir), whole)
 	} else if len(in.ExtraLogFiles) == 0 {
-		b.recordOmission("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
+		b.recordMissingPart("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
 	}
 	if pg := in.Config.PostgreSQL; pg.DataDir != "" {
 		stateDir := cmp.Or(pg.StateDir, filepath.Clean(pg.DataDir)+".pgregent")
 		add("logs/guard.log", filepath.Join(stateDir, "guard.log"), whole)
-		add("logs/postgresql.log", filepath.Join(stateDir, "postgresql.log"), filterServerLog)
+		add("logs/postgresql.log", filepath.Join(stateDir, "postgresql.log"), stripUserDataFromServerLog)
 	}
 	for i, path := range in.ExtraLogFiles {
 		add(fmt.Sprintf("logs/%d-%s", i+1, filepath.Base(path)), path, whole)

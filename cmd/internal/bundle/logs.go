@@ -45,9 +45,9 @@ var (
 	quotedTextPattern = regexp.MustCompile(`["'].*`)
 )
 
-// filterServerLog removes SQL and user data from PostgreSQL's log. It keeps the server's own messages, and drops
-// statements, details, continuation lines and the output of commands, which can contain anything.
-func filterServerLog(log string) string {
+// stripUserDataFromServerLog removes SQL and user data from PostgreSQL's log. It keeps the server's own messages, and
+// drops statements, details, continuation lines and the output of commands, which can contain anything.
+func stripUserDataFromServerLog(log string) string {
 	var b strings.Builder
 	for line := range strings.Lines(log) {
 		parts := serverLogLinePattern.FindStringSubmatch(line)

@@ -58,18 +58,18 @@ func (s *scrubber) addSecret(secret string) {
 // minWordLength is the length from which a word of a redacted value counts as a secret of its own.
 const minWordLength = 8
 
-// addRedactedValues registers the values that redaction has removed from a configuration.
-func (s *scrubber) addRedactedValues(original, redacted any) {
+// addSecretsFromRedaction registers the values that redaction has removed from a configuration.
+func (s *scrubber) addSecretsFromRedaction(original, redacted any) {
 	switch r := redacted.(type) {
 	case map[string]any:
 		o, _ := original.(map[string]any)
 		for name := range r {
-			s.addRedactedValues(o[name], r[name])
+			s.addSecretsFromRedaction(o[name], r[name])
 		}
 	case []any:
 		o, _ := original.([]any)
 		for i := range min(len(o), len(r)) {
-			s.addRedactedValues(o[i], r[i])
+			s.addSecretsFromRedaction(o[i], r[i])
 		}
 	case string:
 		if !strings.Contains(r, redact.Placeholder) {

@@ -41,7 +41,7 @@ func Backends(custom []configfile.CustomSection, open OpenFunc) []admin.Backend 
 	for _, section := range configfile.AllDCSSectionNames(custom) {
 		backends = append(backends, admin.Backend{Section: section,
 			Open: func(ctx context.Context, c admin.BackendConfig) (dcs.Store, error) {
-				return open(ctx, ForClient(c.Settings, custom))
+				return open(ctx, FromClientSettings(c.Settings, custom))
 			}})
 	}
 	return backends

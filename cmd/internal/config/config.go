@@ -83,7 +83,7 @@ func readFile(path string, text []byte, environ []string, all bool,
 		c, errs = buildConfig(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
 		if c.DCSSectionName() == "" {
-			errs = append(errs, checkEtcdV2Variables(environ))
+			errs = append(errs, rejectEtcdV2Variables(environ))
 		} else if tree["etcd"] != nil { // without another DCS, CheckOneDCS has reported it
 			errs = append(errs, configfile.ErrEtcdV2Section)
 		}
@@ -117,7 +117,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.Embedded = etcdsection.Embedded(r, &c.File)
 	c.RestAPI = buildRestAPI(r, &c.File)
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
-	r.Errs = append(r.Errs, c.checkPeerAccess()) // errors.Join drops nil errors
+	r.Errs = append(r.Errs, c.checkMembersCanCallEachOther()) // errors.Join drops nil errors
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope
 	c.LocalSettings = postgres.Settings{
@@ -137,7 +137,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.Fence = buildFence(r)
 	c.VIP = buildVIPs(r)
 	c.Poolers = buildPoolers(r)
-	c.DNS = buildDNS(r)
+	c.DNS = buildDNSOptions(r)
 	c.Scripts = buildScripts(r)
 	c.PostgreSQL.PostBootstrapTimeout = r.Seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
 	warnIneffectiveSettings(r)

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// buildDNS returns the options of the dns section, if present. The target defaults to the host of
+// buildDNSOptions returns the options of the dns section, if present. The target defaults to the host of
 // postgresql.connect_address.
-func buildDNS(r *configfile.Reader) []dns.Options {
+func buildDNSOptions(r *configfile.Reader) []dns.Options {
 	if r.Value("dns") == nil {
 		return nil
 	}

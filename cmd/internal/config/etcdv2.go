@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// checkEtcdV2Variables returns an error that names the replacements of the PATRONI_ETCD_* variables, if there are any.
-func checkEtcdV2Variables(environ []string) error {
+// rejectEtcdV2Variables returns an error that names the replacements of the PATRONI_ETCD_* variables, if there are any.
+func rejectEtcdV2Variables(environ []string) error {
 	var renames []string
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")

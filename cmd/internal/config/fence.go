@@ -28,7 +28,7 @@ const defaultAwaitAgent = time.Second
 // buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.
 func buildFence(r *configfile.Reader) Fence {
 	choice := func(path, fallback string, allowed ...string) string {
-		v := lowerScalar(r.Value(path))
+		v := lowercaseScalarText(r.Value(path))
 		if v == "" || slices.Contains(allowed, v) {
 			return cmp.Or(v, fallback)
 		}
@@ -64,7 +64,7 @@ func buildFence(r *configfile.Reader) Fence {
 // buildWatchdog reads Patroni's watchdog section, including the aliases of its modes.
 func buildWatchdog(r *configfile.Reader) fence.Watchdog {
 	w := fence.Watchdog{Device: r.Text("watchdog.device"), Margin: 5 * time.Second}
-	switch m := lowerScalar(r.Value("watchdog.mode")); m {
+	switch m := lowercaseScalarText(r.Value("watchdog.mode")); m {
 	case "", "automatic", "auto":
 		w.Mode = fence.WatchdogAutomatic
 	case "off", "disable", "disabled":
@@ -82,7 +82,7 @@ func buildWatchdog(r *configfile.Reader) fence.Watchdog {
 		}
 		w.Margin = time.Duration(n) * time.Second
 	}
-	switch d := lowerScalar(r.Value("watchdog.driver")); d {
+	switch d := lowercaseScalarText(r.Value("watchdog.driver")); d {
 	case "", "default":
 	case "testing":
 		w.Testing = true
@@ -92,5 +92,5 @@ func buildWatchdog(r *configfile.Reader) fence.Watchdog {
 	return w
 }
 
-// lowerScalar returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
-func lowerScalar(v any) string { return strings.ToLower(configfile.ScalarText(v)) }
+// lowercaseScalarText returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
+func lowercaseScalarText(v any) string { return strings.ToLower(configfile.ScalarText(v)) }

@@ -15,7 +15,7 @@ func warnIneffectiveSettings(r *configfile.Reader) {
 	for _, path := range slices.Sorted(maps.Keys(configfile.Schema())) {
 		setting := configfile.Schema()[path]
 		if setting.Change != configfile.ChangeIgnored {
-			checkStrings(r, setting)
+			checkStringTypes(r, setting)
 		} else if r.Value(path) != nil {
 			r.Warnf("%s is ignored. %s", path, setting.Description)
 		}
@@ -51,12 +51,13 @@ func warnIneffectiveSettings(r *configfile.Reader) {
 			}
 		}
 	}
-	checkSiteName(r)
+	warnIfSiteNameAmbiguous(r)
 	checkParameters(r)
 }
 
-// checkSiteName warns about a name that is ambiguous on the command line. It is no error, because Patroni accepts it.
-func checkSiteName(r *configfile.Reader) {
+// warnIfSiteNameAmbiguous warns about a name that is ambiguous on the command line. It is no error, because Patroni
+// accepts it.
+func warnIfSiteNameAmbiguous(r *configfile.Reader) {
 	switch site := r.Text("site"); {
 	case site == "dcs":
 		r.Warnf("site is %q, which whatif --lost-site also uses for an outage of the DCS; choose another name", site)

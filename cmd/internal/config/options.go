@@ -7,9 +7,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// programOptions returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted
-// word is unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
-func programOptions(r *configfile.Reader, path, program string) []string {
+// postgresProgramArgs returns the command-line options configured for a PostgreSQL program. As in Patroni, a single
+// quoted word is unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the
+// agent.
+func postgresProgramArgs(r *configfile.Reader, path, program string) []string {
 	var out []string
 	for _, option := range postgres.Options(unquoteOptions(r.Value(path))) {
 		if err := local.CheckOption(program, option); err != nil {

@@ -12,8 +12,8 @@ import (
 // Tree returns the merged configuration, including its secrets. The caller must not modify it.
 func (c *Config) Tree() map[string]any { return c.Settings }
 
-// FileSecrets returns the secrets that were read from files and are not part of Tree.
-func (c *Config) FileSecrets() (secrets []string) {
+// SecretsReadFromFiles returns the secrets that were read from files and are not part of Tree.
+func (c *Config) SecretsReadFromFiles() (secrets []string) {
 	for _, user := range c.RestAPI.Credentials {
 		secrets = append(secrets, user.Password)
 	}
@@ -45,7 +45,7 @@ func redactSetting(path string, value any) any {
 		return redactSection(path+".", table)
 	case !known, slices.Contains(configfile.SecretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
 		return redactAll(value)
-	case isTable && !keysIdentifySecrets(path):
+	case isTable && !canRedactByKeyName(path):
 		return redactAll(value)
 	case path == "restapi.access.credentials":
 		return redactCredentials(value)
@@ -55,8 +55,8 @@ func redactSetting(path string, value any) any {
 	return dynconfig.Redact(map[string]any{name: value})[name]
 }
 
-// keysIdentifySecrets reports whether the keys of a free-form mapping tell which of its values are secrets.
-func keysIdentifySecrets(path string) bool {
+// canRedactByKeyName reports whether the keys of a free-form mapping tell which of its values are secrets.
+func canRedactByKeyName(path string) bool {
 	return strings.HasPrefix(path, "postgresql.parameters") ||
 		slices.Contains([]string{"postgresql.recovery_conf", "tags", "log", "kubernetes.labels"}, path)
 }

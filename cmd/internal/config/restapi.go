@@ -63,7 +63,7 @@ func buildRestAPI(r *configfile.Reader, f *configfile.File) RestAPI {
 	if (c.Username == "") != (c.Password == "") {
 		r.Errorf("restapi.authentication needs both username and password")
 	}
-	c.readAccess(r)
+	c.readAccessRules(r)
 	if len(c.Certificates) > 0 && !c.ClientCert {
 		r.Errorf("restapi.access.certificates requires restapi.certfile, restapi.cafile, and restapi.verify_client set to " +
 			"optional or required")
@@ -71,8 +71,8 @@ func buildRestAPI(r *configfile.Reader, f *configfile.File) RestAPI {
 	return c
 }
 
-// readAccess reads the users and certificates of restapi.access, a pgregent extension.
-func (c *RestAPI) readAccess(r *configfile.Reader) {
+// readAccessRules reads the users and certificates of restapi.access, a pgregent extension.
+func (c *RestAPI) readAccessRules(r *configfile.Reader) {
 	items, _ := r.Value("restapi.access.credentials").([]any)
 	for i, it := range items {
 		u, err := parseCredential(it)
@@ -143,9 +143,9 @@ func parseCredential(v any) (rest.Credential, error) {
 	return c, nil
 }
 
-// checkPeerAccess rejects access rules that exclude the members themselves. Their requests to each other would be
-// denied, which breaks failsafe mode.
-func (c *Config) checkPeerAccess() error {
+// checkMembersCanCallEachOther rejects access rules that exclude the members themselves. Their requests to each other
+// would be denied, which breaks failsafe mode.
+func (c *Config) checkMembersCanCallEachOther() error {
 	a := c.RestAPI
 	switch {
 	case len(a.Credentials) == 0 && len(a.Certificates) == 0,

@@ -67,7 +67,7 @@ func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 			"the cluster; set restapi.authentication on all members", api.Listen)
 		found = append(found, insecureSetting{warning: text, problem: text})
 	}
-	if names := c.placeholderPasswords(); len(names) > 0 {
+	if names := c.settingsWithPlaceholderPassword(); len(names) > 0 {
 		found = append(found, insecureSetting{
 			warning: "placeholder password in " + strings.Join(names, ", ") + "; replace it with a random one",
 			problem: "the local configuration has a placeholder password; pgregent validate names the setting",
@@ -85,26 +85,27 @@ func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 	return found
 }
 
-// placeholderPasswords returns the settings whose password comes from a sample configuration or equals the user name.
-func (c *Config) placeholderPasswords() (names []string) {
+// settingsWithPlaceholderPassword returns the settings whose password comes from a sample configuration or equals the
+// user name.
+func (c *Config) settingsWithPlaceholderPassword() (names []string) {
 	for _, path := range configfile.SecretSettings() {
 		user := ""
 		if section, ok := strings.CutSuffix(path, ".password"); ok {
 			user = c.Settings.Text(section + ".username")
 		}
-		if isPlaceholder(c.Settings.Text(path), user) {
+		if isPlaceholderPassword(c.Settings.Text(path), user) {
 			names = append(names, path)
 		}
 	}
 	for i, u := range c.RestAPI.Credentials {
-		if isPlaceholder(u.Password, u.Name) {
+		if isPlaceholderPassword(u.Password, u.Name) {
 			names = append(names, fmt.Sprintf("restapi.access.credentials[%d]", i))
 		}
 	}
 	return names
 }
 
-func isPlaceholder(password, user string) bool {
+func isPlaceholderPassword(password, user string) bool {
 	if password == "" {
 		return false
 	}

@@ -13,8 +13,8 @@ import (
 var stringMappings = []string{"kubernetes.bootstrap_labels", "kubernetes.labels", "postgresql.bin_name",
 	"restapi.http_extra_headers", "restapi.https_extra_headers", "zookeeper.auth_data"}
 
-// checkStrings reports the parts of a setting that should be strings, but that YAML has read as something else.
-func checkStrings(r *configfile.Reader, s configfile.Setting) {
+// checkStringTypes reports the parts of a setting that should be strings, but that YAML has read as something else.
+func checkStringTypes(r *configfile.Reader, s configfile.Setting) {
 	switch value := r.Value(s.Path).(type) {
 	case nil:
 		warnIfSecretEmpty(r, s.Path)
@@ -22,24 +22,24 @@ func checkStrings(r *configfile.Reader, s configfile.Setting) {
 		isList := s.Type == configfile.KindList || s.Type == configfile.KindTextOrList
 		if isList && s.Path != "restapi.access.credentials" {
 			for i, item := range value {
-				checkString(r, fmt.Sprintf("%s[%d]", s.Path, i), item)
+				checkStringType(r, fmt.Sprintf("%s[%d]", s.Path, i), item)
 			}
 		}
 	case map[string]any:
 		if slices.Contains(stringMappings, s.Path) {
 			for _, key := range slices.Sorted(maps.Keys(value)) {
-				checkString(r, s.Path+"."+key, value[key])
+				checkStringType(r, s.Path+"."+key, value[key])
 			}
 		}
 	default:
 		if s.Type == configfile.KindText {
-			checkString(r, s.Path, value)
+			checkStringType(r, s.Path, value)
 		}
 	}
 }
 
-// checkString reports a value that is not a string. A scalar is no error, because Patroni accepts it.
-func checkString(r *configfile.Reader, path string, value any) {
+// checkStringType reports a value that is not a string. A scalar is no error, because Patroni accepts it.
+func checkStringType(r *configfile.Reader, path string, value any) {
 	switch value.(type) {
 	case string:
 	case int, float64:

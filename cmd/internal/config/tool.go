@@ -11,11 +11,12 @@ func LoadForCLI(path string, o configfile.ClientOptions) (*Config, error) {
 	if err := f.CheckOneDCS(); err != nil {
 		return nil, err
 	}
-	return ForClient(f.Settings, o.CustomSections), nil
+	return FromClientSettings(f.Settings, o.CustomSections), nil
 }
 
-// ForClient interprets the settings that a client has loaded. It ignores errors in the settings that only a member needs.
-func ForClient(settings map[string]any, custom []configfile.CustomSection) *Config {
+// FromClientSettings interprets the settings that a client has loaded. It ignores errors in the settings that only a
+// member needs.
+func FromClientSettings(settings map[string]any, custom []configfile.CustomSection) *Config {
 	c, _ := buildConfig(settings, custom)
 	return c
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// droppedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
+// unsupportedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
 // reason.
-func droppedVIPManagerSettings() map[string]string {
+func unsupportedVIPManagerSettings() map[string]string {
 	const (
 		lease  = "the address follows this member's own lease, so no DCS or API connection is needed"
 		retry  = "failures are retried until they succeed, and \"pgregent list\" shows them"
@@ -44,7 +44,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	for name, value := range tree {
 		settings[strings.ToLower(name)] = configfile.ScalarText(value)
 	}
-	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
+	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, unsupportedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {
 		return "", nil, false, nil
 	}
@@ -74,7 +74,7 @@ func vipSection(settings map[string]string) (string, error) {
 		return "", errors.New("manager-type is hetzner: the vip section does not support Hetzner's API; " +
 			"keep using vip-manager, which also works with pgregent")
 	}
-	if !followsPrimary(settings) {
+	if !vipManagerTracksLeader(settings) {
 		return "", fmt.Errorf("trigger-key is %q: the vip section can only follow the primary; "+
 			"keep using vip-manager for this address, which also works with pgregent",
 			settings["trigger-key"])
@@ -100,8 +100,9 @@ func vipSection(settings map[string]string) (string, error) {
 	return fmt.Sprintf("vip:\n  interface: %s\n  addresses: [%s]\n", o.Interface, o.Address), nil
 }
 
-// followsPrimary reports whether vip-manager tracks the leader, through Patroni's leader key or a REST API endpoint.
-func followsPrimary(settings map[string]string) bool {
+// vipManagerTracksLeader reports whether vip-manager tracks the leader, through Patroni's leader key or a REST API
+// endpoint.
+func vipManagerTracksLeader(settings map[string]string) bool {
 	key := settings["trigger-key"]
 	if settings["dcs-type"] != "patroni" {
 		return strings.HasSuffix(key, "/leader")

@@ -34,13 +34,13 @@ type File map[string]any
 // Sample returns the configuration of a member of a new cluster. The PATRONI_* variables in environ override its
 // defaults.
 func Sample(ctx context.Context, environ []string) (File, error) {
-	f, err := template(ctx, environ)
+	f, err := baseConfig(ctx, environ)
 	if err != nil {
 		return nil, err
 	}
-	f.section("bootstrap.dcs.postgresql")["use_pg_rewind"] = true
-	f.section("postgresql.parameters")["password_encryption"] = "scram-sha-256"
-	f.section("postgresql")["pg_hba"] = []any{
+	f.ensureSection("bootstrap.dcs.postgresql")["use_pg_rewind"] = true
+	f.ensureSection("postgresql.parameters")["password_encryption"] = "scram-sha-256"
+	f.ensureSection("postgresql")["pg_hba"] = []any{
 		"host all all all scram-sha-256",
 		"host replication " + configfile.Section(f).Text("postgresql.authentication.replication.username") + " all scram-sha-256",
 	}
@@ -49,8 +49,8 @@ func Sample(ctx context.Context, environ []string) (File, error) {
 	return f, nil
 }
 
-// template returns the settings from the environment, completed by the defaults that both kinds of file share.
-func template(ctx context.Context, environ []string) (File, error) {
+// baseConfig returns the settings from the environment, completed by the defaults that both kinds of file share.
+func baseConfig(ctx context.Context, environ []string) (File, error) {
 	tree, err := config.ReadTree("", nil, environ)
 	if err != nil {
 		return nil, err
@@ -103,8 +103,8 @@ func localAddress(ctx context.Context) (host, address string) {
 	return host, best.Unmap().String()
 }
 
-// section returns the mapping at a dotted path, and creates it if necessary. The empty path is the top level.
-func (f File) section(path string) map[string]any {
+// ensureSection returns the mapping at a dotted path, and creates it if necessary. The empty path is the top level.
+func (f File) ensureSection(path string) map[string]any {
 	m := map[string]any(f)
 	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '.' }) {
 		inner, ok := m[name].(map[string]any)
@@ -118,13 +118,13 @@ func (f File) section(path string) map[string]any {
 }
 
 func (f File) setDefault(path, name string, value any) {
-	if m := f.section(path); m[name] == nil {
+	if m := f.ensureSection(path); m[name] == nil {
 		m[name] = value
 	}
 }
 
 func (f File) setDefaultPassword(account string) {
-	if path := "postgresql.authentication." + account; f.section(path)["password_file"] == nil {
+	if path := "postgresql.authentication." + account; f.ensureSection(path)["password_file"] == nil {
 		f.setDefault(path, "password", placeholder)
 	}
 }

@@ -29,7 +29,7 @@ func TestSecurityOptions(t *testing.T) {
 		`sslkey=/a\ b/it\'s+ sslmode=verify-full`,
 		`postgresql://u@h:5432/db?sslmode=verify-full&sslkey=/a%20b/it's+`,
 	} {
-		require.Equal(t, want, securityOptions(dsn, environ), dsn)
+		require.Equal(t, want, tlsAndAuthOptions(dsn, environ), dsn)
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// securityOptions returns the TLS and authentication options of a valid connection string and of libpq's environment
+// tlsAndAuthOptions returns the TLS and authentication options of a valid connection string and of libpq's environment
 // variables. pgx applies these options but does not expose them.
-func securityOptions(dsn string, environ []string) map[string]string {
+func tlsAndAuthOptions(dsn string, environ []string) map[string]string {
 	given := parseDSN(dsn)
 	options := map[string]string{}
 	for _, name := range []string{"sslmode", "sslcert", "sslkey", "sslpassword", "sslrootcert", "sslcrl", "sslcrldir",

@@ -35,7 +35,7 @@ WHERE name = ANY($1)
 // connection string of a superuser, which the PG* variables of this process complete. If the server rejects the
 // connection and no password was given, askPassword is called once.
 func FromServer(ctx context.Context, dsn string, environ []string, askPassword func() (string, error)) (File, error) {
-	f, err := template(ctx, environ)
+	f, err := baseConfig(ctx, environ)
 	if err != nil {
 		return nil, err
 	}
@@ -57,14 +57,14 @@ func FromServer(ctx context.Context, dsn string, environ []string, askPassword f
 	if err := conn.QueryRow(ctx, "SELECT setting FROM pg_catalog.pg_config WHERE name = 'BINDIR'").Scan(&binDir); err != nil {
 		return nil, fmt.Errorf("find the server's binaries: %w", err)
 	}
-	f.section("postgresql")["bin_dir"] = binDir
+	f.ensureSection("postgresql")["bin_dir"] = binDir
 	f.setAccounts(conn.Config(), dsn, environ)
 	f.setScopeAndLocations(parameters, conn.Config().Port)
 	f.setParameters(parameters)
 	for setting, parameter := range map[string]string{"pg_hba": "hba_file", "pg_ident": "ident_file"} {
 		path := parameters[parameter]
 		if path != filepath.Join(parameters["data_directory"], setting+".conf") {
-			f.section("postgresql.parameters")[parameter] = path // the file stays where it is, and is not managed
+			f.ensureSection("postgresql.parameters")[parameter] = path // the file stays where it is, and is not managed
 			continue
 		}
 		lines, err := readAuthFileLines(ctx, conn, path)
@@ -72,7 +72,7 @@ func FromServer(ctx context.Context, dsn string, environ []string, askPassword f
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
 		if len(lines) > 0 {
-			f.section("postgresql")[setting] = lines
+			f.ensureSection("postgresql")[setting] = lines
 		}
 	}
 	return f, nil
@@ -138,12 +138,12 @@ func (f File) setAccounts(c *pgx.ConnConfig, dsn string, environ []string) {
 	if c.Password != "" {
 		superuser["password"] = c.Password
 	}
-	for name, value := range securityOptions(dsn, environ) {
+	for name, value := range tlsAndAuthOptions(dsn, environ) {
 		superuser[name] = value
 	}
-	f.section("postgresql.authentication")["superuser"] = superuser
+	f.ensureSection("postgresql.authentication")["superuser"] = superuser
 	if configfile.LookupEnv(environ, "PATRONI_REPLICATION_USERNAME") == "" {
-		f.section("postgresql.authentication.replication")["username"] = placeholder
+		f.ensureSection("postgresql.authentication.replication")["username"] = placeholder
 	}
 }
 
@@ -152,7 +152,7 @@ func (f File) setScopeAndLocations(parameters map[string]string, connectedPort u
 	if name := parameters["cluster_name"]; name != "" {
 		f["scope"] = name
 	}
-	pg := f.section("postgresql")
+	pg := f.ensureSection("postgresql")
 	pg["data_dir"] = parameters["data_directory"]
 	if dir := filepath.Dir(parameters["config_file"]); dir != parameters["data_directory"] {
 		pg["config_dir"] = dir
@@ -183,9 +183,9 @@ func (f File) setParameters(parameters map[string]string) {
 		case isForced, isManaged, isForbidden, slices.Contains(paths, name), slices.Contains(standbyLists, name):
 		case isProtected && !protected.Accept(value): // the default of the template stays
 		case strings.HasSuffix(name, "_command"):
-			f.section("postgresql.parameters")[name] = value
+			f.ensureSection("postgresql.parameters")[name] = value
 		default:
-			f.section(dynamicParameters)[name] = value
+			f.ensureSection(dynamicParameters)[name] = value
 		}
 	}
 }

@@ -31,8 +31,8 @@ func (o *actionOptions) addDryRunFlag(a *app, c *cobra.Command) {
 	}
 }
 
-// newMembersCommand returns a command of the form "NAME [CLUSTER] [MEMBER...]".
-func (a *app) newMembersCommand(use, short string, f func(context.Context, *session, []string) error) *cobra.Command {
+// newCommandWithMemberArgs returns a command of the form "NAME [CLUSTER] [MEMBER...]".
+func (a *app) newCommandWithMemberArgs(use, short string, f func(context.Context, *session, []string) error) *cobra.Command {
 	c := &cobra.Command{Use: use + " [CLUSTER] [MEMBER...]", Short: short}
 	if a.patronictlMode {
 		c.Use = use + " CLUSTER [MEMBER...]"
@@ -66,21 +66,21 @@ func (a *app) parseOrAskTime(text string, ask bool, question string) (_ time.Tim
 	return time.Time{}, fmt.Errorf("Unable to parse scheduled timestamp (%s). It should be in an unambiguous format (e.g. ISO 8601)", text)
 }
 
-// printSteps prints the steps of a dry run.
-func (a *app) printSteps(plan admin.Plan) {
+// printDryRunSteps prints the steps of a dry run.
+func (a *app) printDryRunSteps(plan admin.Plan) {
 	for _, step := range plan.Steps {
 		a.printDryRun("%s", step)
 	}
 }
 
-// printStepsOrRefusal prints the results of a plan method for a dry run. A refusal is a result of the dry run, so it
-// returns only other errors. operation completes "Would refuse the".
-func (a *app) printStepsOrRefusal(plan admin.Plan, err error, operation string) error {
+// printDryRunStepsOrRefusal prints the results of a plan method for a dry run. A refusal is a result of the dry run, so
+// it returns only other errors. operation completes "Would refuse the".
+func (a *app) printDryRunStepsOrRefusal(plan admin.Plan, err error, operation string) error {
 	if isRefusal(err) {
 		a.printDryRun("refuse the %s: %v", operation, err)
 		return nil
 	}
-	a.printSteps(plan)
+	a.printDryRunSteps(plan)
 	return err
 }
 

@@ -8,13 +8,13 @@ import (
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
 )
 
-// caStep is the command for a step in the replacement of the CA.
-type caStep struct {
+// caRotationStep is the command for a step in the replacement of the CA.
+type caRotationStep struct {
 	step        embeddeddcs.CAStep
 	short, next string
 }
 
-var caSteps = []caStep{
+var caSteps = []caRotationStep{
 	{embeddeddcs.CATrust, "Step 1: make the member on this machine trust the new CA as well",
 		"when all members and clients do, run pgregent ca switch"},
 	{embeddeddcs.CASwitch, "Step 2: give the member on this machine its new key and certificate",
@@ -42,7 +42,7 @@ running. Each step can be repeated, and refuses to run before all members have c
 		commands = append(commands, a.withOutcomeReporting(&cobra.Command{
 			Use: string(step.step) + " FILE", Short: step.short, Args: cobra.ExactArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
-				return a.runCAStep(c.Context(), step, args[0])
+				return a.runCARotationStep(c.Context(), step, args[0])
 			},
 		}))
 	}
@@ -55,7 +55,7 @@ func (a *app) createCA(ctx context.Context, dir string) error {
 	if a.dcsURL != "" {
 		return errNotLocal
 	}
-	m, err := a.openMember()
+	m, err := a.openConfiguredMember()
 	if err != nil {
 		return err
 	}
@@ -64,22 +64,22 @@ func (a *app) createCA(ctx context.Context, dir string) error {
 		a.printLine("Wrote %s", file)
 	}
 	if err == nil {
-		a.printOutcome("Success: copy each file to its machine, keep them secret, and run pgregent ca trust there")
+		a.printAndRecordOutcome("Success: copy each file to its machine, keep them secret, and run pgregent ca trust there")
 	}
 	return err
 }
 
-func (a *app) runCAStep(ctx context.Context, step caStep, file string) error {
-	m, err := a.localMember()
+func (a *app) runCARotationStep(ctx context.Context, step caRotationStep, file string) error {
+	m, err := a.openLocalMember()
 	if err != nil {
 		return err
 	}
 	a.outcome.Cluster = m.Cluster()
-	if err := m.ApplyCAStep(ctx, step.step, file, embeddeddcs.CAStepOptions{Progress: a.printMessage}); err != nil {
+	if err := m.ApplyCAStep(ctx, step.step, file, embeddeddcs.CAStepOptions{Progress: a.printProgressMessage}); err != nil {
 		return err
 	}
 	// A session adds the leader to the JSON output. The step has succeeded even if the DCS cannot be read now.
 	_ = a.forEachCluster(ctx, nil, func(*session) error { return nil })
-	a.printOutcome("Success: %s has completed ca %s; %s", m.Name(), step.step, step.next)
+	a.printAndRecordOutcome("Success: %s has completed ca %s; %s", m.Name(), step.step, step.next)
 	return nil
 }

@@ -27,7 +27,7 @@ type checkCommand struct {
 	timeout time.Duration
 	limits  health.Thresholds
 	ignore  []string
-	deep    deepOptions
+	deep    deepCheckOptions
 
 	maxLagMB, maxRetainedMB uint32
 	certificateDays         uint16
@@ -46,13 +46,13 @@ func (a *app) checkCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			result, err := k.run(c.Context(), args)
 			if err != nil {
-				result = resultOfUnrunnableCheck(err)
+				result = unknownCheckResult(err)
 			}
 			return k.print(result)
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return k.print(resultOfUnrunnableCheck(FlagError(c, err)))
+		return k.print(unknownCheckResult(FlagError(c, err)))
 	})
 	k.deep.addFlags(c)
 	f := c.Flags()
@@ -98,8 +98,8 @@ func (k *checkCommand) run(ctx context.Context, args []string) (health.CheckResu
 	return s.admin.Check(ctx, options)
 }
 
-// resultOfUnrunnableCheck returns the result of a check that could not be run, for example because of an invalid option.
-func resultOfUnrunnableCheck(err error) health.CheckResult {
+// unknownCheckResult returns the result of a check that could not be run, for example because of an invalid option.
+func unknownCheckResult(err error) health.CheckResult {
 	finding := health.Finding{Code: health.CodeCheckFailed, Severity: health.SeverityUnknown,
 		Cause:  strings.Join(strings.Fields(err.Error()), " "),
 		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}

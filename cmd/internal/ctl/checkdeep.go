@@ -9,15 +9,15 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 )
 
-// deepOptions holds the options of `pgregent check --deep`.
-type deepOptions struct {
+// deepCheckOptions holds the options of `pgregent check --deep`.
+type deepCheckOptions struct {
 	enabled bool
 	maxRate uint32
 	timeout time.Duration
 	isSet   func(flag string) bool
 }
 
-func (o *deepOptions) addFlags(c *cobra.Command) {
+func (o *deepCheckOptions) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&o.enabled, "deep", false, "also run a checkpoint and verify the data files of every member")
 	f.Uint32Var(&o.maxRate, "deep-rate", 0, "`MB` per second that each member verifies; 0 is unlimited (default: deep_check_rate)")
@@ -26,7 +26,7 @@ func (o *deepOptions) addFlags(c *cobra.Command) {
 }
 
 // options returns the options of the deep check, or nil without --deep.
-func (o *deepOptions) options() (*admin.DeepCheck, error) {
+func (o *deepCheckOptions) options() (*admin.DeepCheck, error) {
 	switch tuned := o.isSet("deep-rate") || o.isSet("deep-timeout"); {
 	case !o.enabled && tuned:
 		return nil, errors.New("--deep-rate and --deep-timeout require --deep")

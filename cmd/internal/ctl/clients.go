@@ -148,7 +148,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 	var server string
 	c := a.newReadOnlyCommand("pgbouncer", "Generate a PgBouncer configuration that connects to the primary",
 		func(_ context.Context, s *session) error {
-			host, port, err := net.SplitHostPort(s.primaryAddress(server))
+			host, port, err := net.SplitHostPort(s.stablePrimaryAddress(server))
 			if err != nil {
 				return usageError{fmt.Errorf("invalid --server: %w", err)}
 			}
@@ -162,8 +162,8 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 	return a.withJSONFormatFlag(c)
 }
 
-// primaryAddress returns an address that follows the primary across failovers.
-func (s *session) primaryAddress(given string) string {
+// stablePrimaryAddress returns an address that follows the primary across failovers.
+func (s *session) stablePrimaryAddress(given string) string {
 	port := local.Port(s.config.PostgreSQL.Listen)
 	switch c := s.config; {
 	case given != "":

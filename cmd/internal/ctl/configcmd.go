@@ -80,7 +80,7 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 		pairs = append(pairs, "postgresql.parameters."+strings.TrimLeft(p, " "))
 	}
 	for _, p := range pairs {
-		if err := setPath(after, p); err != nil {
+		if err := applyAssignment(after, p); err != nil {
 			return nil, err
 		}
 	}
@@ -116,16 +116,16 @@ func parseYAML(name string, b []byte) (map[string]any, error) {
 	return m, nil
 }
 
-// setPath applies one "path=value" assignment. Dots after postgresql.parameters are part of the parameter name. A null
-// value removes the key, along with any mapping that becomes empty.
-func setPath(m map[string]any, pair string) error {
+// applyAssignment applies one "path=value" assignment. Dots after postgresql.parameters are part of the parameter name.
+// A null value removes the key, along with any mapping that becomes empty.
+func applyAssignment(m map[string]any, pair string) error {
 	path, text, ok := strings.Cut(pair, "=")
 	if !ok || strings.TrimSpace(path) == "" {
 		return fmt.Errorf("Invalid parameter setting %s", pair)
 	}
 	v, _, err := yaml11.Read([]byte(text), true)
 	if err != nil {
-		return fmt.Errorf("%s: %w", pair, err)
+		return fmt.Errorf("invalid value in %s: %w", pair, err)
 	}
 	keys := strings.Split(strings.TrimSpace(path), ".")
 	if len(keys) > 2 && keys[0] == "postgresql" && keys[1] == "parameters" {
@@ -159,7 +159,7 @@ func (a *app) editConfigCommand() *cobra.Command {
 	var o actionOptions
 	var ch configChanges
 	var quiet bool
-	c := a.newClusterCommand("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
+	c := a.newCommandWithClusterArg("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
 		return s.editConfig(ctx, ch, o, quiet)
 	})
 	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "do not show the changes")
@@ -175,8 +175,8 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 	}
 	planFor := func(after map[string]any) (admin.ConfigPlan, error) {
 		change := admin.ConfigChange{Replace: after, IfVersion: have.Version}
-		plan, err := s.admin.PlanConfigChange(ctx, change, admin.ConfigPlanOptions{LocalSettings: s.localSettings()})
-		return plan, rewordConflict(err)
+		plan, err := s.admin.PlanConfigChange(ctx, change, admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings()})
+		return plan, rewordConfigConflict(err)
 	}
 	after, err := ch.applyTo(have.Values, a)
 	text := ""
@@ -194,7 +194,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 	plan, err := planFor(after)
 	if err == nil && len(plan.Diff) == 0 {
 		if !quiet {
-			a.printOutcome("Not changed")
+			a.printAndRecordOutcome("Not changed")
 		}
 		return nil
 	}
@@ -225,22 +225,23 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 		}
 	}
 	if err := s.admin.ChangeConfig(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version}); err != nil {
-		return rewordConflict(err)
+		return rewordConfigConflict(err)
 	}
-	a.printOutcome("Configuration changed")
+	a.printAndRecordOutcome("Configuration changed")
 	return nil
 }
 
-// rewordConflict returns patronictl's message for a concurrent change of the configuration, and other errors unchanged.
-func rewordConflict(err error) error {
+// rewordConfigConflict returns patronictl's message for a concurrent change of the configuration, and other errors
+// unchanged.
+func rewordConfigConflict(err error) error {
 	if errors.Is(err, dcs.ErrConflict) {
 		return errors.New("Config modification aborted due to concurrent changes")
 	}
 	return err
 }
 
-// localSettings returns the settings of the member that the configuration file describes. The others' are unknown.
-func (s *session) localSettings() map[string]postgres.Settings {
+// localMemberSettings returns the settings of the member that the configuration file describes. The others' are unknown.
+func (s *session) localMemberSettings() map[string]postgres.Settings {
 	return map[string]postgres.Settings{s.config.Name: s.config.LocalSettings}
 }
 

@@ -27,7 +27,7 @@ func (a *app) configFile() string {
 	if _, err := a.loadConfig("", ""); err == nil {
 		return ""
 	}
-	return a.OnlyMemberFile()
+	return a.SoleLocalMemberConfigFile()
 }
 
 // readConfigFile calls read with the result of configFile, and adds advice if the file is missing.
@@ -49,8 +49,9 @@ func (a *app) loadConfig(file, name string) (*config.Config, error) {
 		CustomSections: a.CustomSections})
 }
 
-// OnlyMemberFile returns the configuration file of the only member on this machine, or "" if there is none or several.
-func (e Env) OnlyMemberFile() string {
+// SoleLocalMemberConfigFile returns the configuration file of the only member on this machine, or "" if there is none
+// or several.
+func (e Env) SoleLocalMemberConfigFile() string {
 	members, _ := filepath.Glob(e.UserConfigGlob)
 	if len(members) == 0 {
 		members, _ = filepath.Glob(e.MemberConfigGlob) // unreadable directories are skipped

@@ -53,7 +53,7 @@ type app struct {
 	insecure       bool
 	input          *bufio.Reader
 
-	wrapNotes  bool            // see printNote
+	wrapNotes  bool            // see printTableFootnote
 	jsonResult any             // see withJSONFormatFlag
 	outcome    *commandOutcome // see withOutcomeReporting
 }

@@ -26,7 +26,7 @@ func (a *app) dcsBackupCommand() *cobra.Command {
 It contains neither PostgreSQL's data nor the configuration files.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			m, err := a.localMember()
+			m, err := a.openLocalMember()
 			if err != nil {
 				return err
 			}
@@ -37,7 +37,7 @@ It contains neither PostgreSQL's data nor the configuration files.`,
 			if err := backup.Write(args[0]); err != nil {
 				return err
 			}
-			a.printOutcome("Success: saved cluster %s in %s; keep the file secret", m.Cluster(), args[0])
+			a.printAndRecordOutcome("Success: saved cluster %s in %s; keep the file secret", m.Cluster(), args[0])
 			return nil
 		},
 	}
@@ -68,7 +68,7 @@ func (a *app) restoreDCS(ctx context.Context, file string, force bool) error {
 	if a.configFile() == "" {
 		return errors.New("name the configuration file of the member on this machine with -c")
 	}
-	m, err := a.localMember()
+	m, err := a.openLocalMember()
 	if err != nil {
 		return err
 	}
@@ -82,15 +82,15 @@ func (a *app) restoreDCS(ctx context.Context, file string, force bool) error {
 			return err
 		}
 	}
-	restored, err := m.Restore(ctx, backup, embeddeddcs.RestoreOptions{Progress: a.printMessage})
+	restored, err := m.Restore(ctx, backup, embeddeddcs.RestoreOptions{Progress: a.printProgressMessage})
 	switch {
 	case err != nil:
 		return err
 	case restored.DCS:
-		a.printOutcome("Success: start %s, then run on each other member: pgregent member rejoin --server %s", m.Name(),
+		a.printAndRecordOutcome("Success: start %s, then run on each other member: pgregent member rejoin --server %s", m.Name(),
 			m.DCSAddress())
 	default:
-		a.printOutcome("Success: start %s", m.Name())
+		a.printAndRecordOutcome("Success: start %s", m.Name())
 	}
 	return nil
 }

@@ -42,22 +42,22 @@ and finish with pgregent resume. The agent exits as with pgregent detach, and sy
 }
 
 func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) error {
-	m, err := a.localMember()
+	m, err := a.openLocalMember()
 	if err != nil {
 		return err
 	}
 	// Only the program itself knows all settings that the agent needs to start.
 	if _, _, err := config.Load(nextFile, a.Environ, a.CustomSections...); err != nil {
-		return fmt.Errorf("%s: %w", nextFile, err)
+		return fmt.Errorf("load the new configuration %s: %w", nextFile, err)
 	}
-	options := embeddeddcs.MoveOptions{To: nextFile, Progress: a.printMessage}
+	options := embeddeddcs.MoveOptions{To: nextFile, Progress: a.printProgressMessage}
 	if o.isDryRun || !o.force {
 		plan, err := m.PlanMove(ctx, options)
 		if err != nil {
 			return err
 		}
 		if o.isDryRun {
-			a.printSteps(plan.Plan)
+			a.printDryRunSteps(plan.Plan)
 			return nil
 		}
 		if plan.BeginsMove {
@@ -71,13 +71,13 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) err
 	if err := m.Move(ctx, options); err != nil {
 		return err
 	}
-	a.printOutcome("Success: the agent of %s has exited; unless systemd restarts it, start it now. "+
+	a.printAndRecordOutcome("Success: the agent of %s has exited; unless systemd restarts it, start it now. "+
 		"When pgregent list shows all members, run pgregent resume", m.Name())
 	return nil
 }
 
 func (a *app) abortMove(ctx context.Context, o actionOptions) error {
-	m, err := a.localMember()
+	m, err := a.openLocalMember()
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (a *app) abortMove(ctx context.Context, o actionOptions) error {
 		return err
 	}
 	if o.isDryRun {
-		a.printSteps(plan)
+		a.printDryRunSteps(plan)
 		return nil
 	}
 	if !o.force {
@@ -98,6 +98,6 @@ func (a *app) abortMove(ctx context.Context, o actionOptions) error {
 	if err := m.AbortMove(ctx); err != nil {
 		return err
 	}
-	a.printOutcome("Success: the cluster is paused in this DCS; choose a leader with pgregent failover, then run pgregent resume")
+	a.printAndRecordOutcome("Success: the cluster is paused in this DCS; choose a leader with pgregent failover, then run pgregent resume")
 	return nil
 }

@@ -38,11 +38,11 @@ does not start again until it has run pgregent member rejoin.`,
 }
 
 func (a *app) recoverDCS(ctx context.Context, lost []string, o actionOptions) error {
-	m, err := a.localMember()
+	m, err := a.openLocalMember()
 	if err != nil {
 		return err
 	}
-	options := embeddeddcs.RecoverOptions{Lost: lost, Progress: a.printMessage}
+	options := embeddeddcs.RecoverOptions{Lost: lost, Progress: a.printProgressMessage}
 	if o.isDryRun || !o.force {
 		plan, err := m.PlanRecover(ctx, options)
 		if err != nil {
@@ -52,7 +52,7 @@ func (a *app) recoverDCS(ctx context.Context, lost []string, o actionOptions) er
 			a.printLine("%s", warning)
 		}
 		if o.isDryRun {
-			a.printSteps(plan)
+			a.printDryRunSteps(plan)
 			return nil
 		}
 		question := fmt.Sprintf("%s becomes the only voter and the leader. Commits that have not reached it are lost.\n"+
@@ -69,7 +69,7 @@ func (a *app) recoverDCS(ctx context.Context, lost []string, o actionOptions) er
 	if result.CommitsWait {
 		a.printLine("Commits wait until a standby has joined, because synchronous_mode_strict is on.")
 	}
-	a.printOutcome("Success: %s is the leader. Add machines with pgregent join, or readmit a lost one with: "+
+	a.printAndRecordOutcome("Success: %s is the leader. Add machines with pgregent join, or readmit a lost one with: "+
 		"pgregent member rejoin --server %s", m.Name(), m.DCSAddress())
 	return nil
 }

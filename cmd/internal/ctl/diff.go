@@ -47,7 +47,7 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 	}
 	a.showDiff(FormatYAML(have.Values), FormatYAML(after))
 	plan, err := s.admin.PlanConfigChange(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version},
-		admin.ConfigPlanOptions{LocalSettings: s.localSettings(), Query: s.queryAsSuperuser})
+		admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings(), Query: s.queryAsSuperuser})
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type explainOptions struct {
 // explainCommand returns the command that reports which member is the leader, why, and what outages occurred.
 func (a *app) explainCommand() *cobra.Command {
 	var o explainOptions
-	c := a.newMembersCommand("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
+	c := a.newCommandWithMemberArgs("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.showDecisions = c.Flags().Changed("outage")
 		name, members := a.splitClusterArg(args)
@@ -86,18 +86,18 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 	a.printDistinctProblems(o.Members)
 	if len(names) == 0 {
 		a.wrapNotes = true
-		a.printFindings(o)
+		a.printHealthFindings(o)
 	}
 	a.printHeading("Cluster " + o.Scope)
 	a.printLeader(o)
 	if len(names) == 0 {
-		a.printClusterFacts(o)
+		a.printClusterSummary(o)
 	}
 	for _, m := range o.Members {
 		a.printMember(m)
 	}
 	a.printOutages(o, how)
-	a.printEvents(o, how.showAll)
+	a.printOtherIncidents(o, how.showAll)
 	return nil
 }
 
@@ -127,20 +127,20 @@ func (a *app) printLeader(o health.Overview) {
 	if !o.Since.IsZero() {
 		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), humanize.Duration(o.At.Sub(o.Since)))
 	}
-	a.printFact("Leader", leader)
-	a.printFact("Election", o.Why)
+	a.printLabeledLine("Leader", leader)
+	a.printLabeledLine("Election", o.Why)
 }
 
-func (a *app) printClusterFacts(o health.Overview) {
-	a.printFact("Commits", o.Commits)
-	a.printFact("Leader failure", o.FailoverForecast)
-	a.printFact("Machine loss", o.Survival)
+func (a *app) printClusterSummary(o health.Overview) {
+	a.printLabeledLine("Commits", o.Commits)
+	a.printLabeledLine("Leader failure", o.FailoverForecast)
+	a.printLabeledLine("Machine loss", o.Survival)
 	for _, site := range o.Sites {
-		a.printFact("Site loss", site.Name+": "+site.IfLost)
+		a.printLabeledLine("Site loss", site.Name+": "+site.IfLost)
 	}
-	a.printFact("Failsafe mode", o.Failsafe)
-	a.printFact("WAL archive", o.Archive)
-	a.printFact("Scheduled", o.Scheduled)
+	a.printLabeledLine("Failsafe mode", o.Failsafe)
+	a.printLabeledLine("WAL archive", o.Archive)
+	a.printLabeledLine("Scheduled", o.Scheduled)
 }
 
 func (a *app) printMember(m health.MemberOverview) {
@@ -150,17 +150,17 @@ func (a *app) printMember(m health.MemberOverview) {
 	}
 	a.printHeading(m.Name + " (" + state + ")")
 	if m.Lag != nil {
-		a.printFact("Lag", fmt.Sprintf("%d bytes", *m.Lag))
+		a.printLabeledLine("Lag", fmt.Sprintf("%d bytes", *m.Lag))
 	}
 	if m.ReplayBacklog > 0 {
-		a.printFact("Replay backlog", fmt.Sprintf("%d MB, which must be replayed before a promotion", m.ReplayBacklog>>20))
+		a.printLabeledLine("Replay backlog", fmt.Sprintf("%d MB, which must be replayed before a promotion", m.ReplayBacklog>>20))
 	}
-	a.printFact("Progress", memberTask{m.Name, m.Task, m.Progress}.describe(false))
+	a.printLabeledLine("Progress", memberTask{m.Name, m.Task, m.Progress}.describe(false))
 	for _, text := range m.Pending {
-		a.printFact("Pending", text)
+		a.printLabeledLine("Pending", text)
 	}
-	a.printFact("Candidate", m.Next)
-	a.printFact("If it fails", m.IfLost)
+	a.printLabeledLine("Candidate", m.Next)
+	a.printLabeledLine("If it fails", m.IfLost)
 }
 
 // printDistinctProblems prints each problem once, with the members that report it.
@@ -168,16 +168,16 @@ func (a *app) printDistinctProblems(members []health.MemberOverview) {
 	all, reporters := groupProblems(members)
 	for _, p := range all {
 		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
-		a.printFact("Cause", causeAndCode(p))
-		a.printFact("Remedy", p.Remedy)
+		a.printLabeledLine("Cause", causeAndCode(p))
+		a.printLabeledLine("Remedy", p.Remedy)
 	}
 }
 
 // maxPrintedEvents is the number of events printed without --all.
 const maxPrintedEvents = 5
 
-// printEvents prints past incidents other than outages.
-func (a *app) printEvents(o health.Overview, all bool) {
+// printOtherIncidents prints past incidents other than outages.
+func (a *app) printOtherIncidents(o health.Overview, all bool) {
 	if len(o.Incidents) > 0 {
 		a.printHeading("Other events")
 	}

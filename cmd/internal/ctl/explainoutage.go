@@ -19,7 +19,7 @@ func (a *app) printOutages(o health.Overview, how explainOptions) {
 		if how.showAll || i+1 == how.outageNumber {
 			a.printOutage(i+1, outage, o.At)
 			if how.showDecisions {
-				a.printDecisions(outage)
+				a.printOutageDecisions(outage)
 			}
 		}
 	}
@@ -46,19 +46,19 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 	if !o.Ended.IsZero() {
 		when = formatTime(o.Began) + " to " + o.Ended.Local().Format("15:04:05")
 	}
-	a.printFact("Time", when)
-	a.printFact("Duration", outageDuration(o, now))
-	a.printFact("Cause", o.Cause)
-	a.printFact("Data loss", o.Loss.Text)
-	a.printFact("Uncertainty", o.Caveat)
-	a.printFact("Election", o.Why)
-	a.printFact("Phases", o.PhaseSummary)
-	a.printFact("Afterward", o.After)
-	a.printFact("Advice", o.Advice)
+	a.printLabeledLine("Time", when)
+	a.printLabeledLine("Duration", outageDuration(o, now))
+	a.printLabeledLine("Cause", o.Cause)
+	a.printLabeledLine("Data loss", o.Loss.Text)
+	a.printLabeledLine("Uncertainty", o.Caveat)
+	a.printLabeledLine("Election", o.Why)
+	a.printLabeledLine("Phases", o.PhaseSummary)
+	a.printLabeledLine("Afterward", o.After)
+	a.printLabeledLine("Advice", o.Advice)
 }
 
-// printDecisions prints the decisions made around an outage.
-func (a *app) printDecisions(o events.Outage) {
+// printOutageDecisions prints the decisions made around an outage.
+func (a *app) printOutageDecisions(o events.Outage) {
 	for _, n := range o.Decisions {
 		prefix := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
 		a.printWrapped(prefix, factIndent, n.Detail)

@@ -29,9 +29,9 @@ func (a *app) flushCommand() *cobra.Command {
 		name, names := a.splitClusterArg(args[:len(args)-1])
 		return a.forEachCluster(c.Context(), []string{name}, func(s *session) error {
 			if target == "switchover" {
-				return s.flushSwitchover(c.Context(), o)
+				return s.cancelScheduledSwitchover(c.Context(), o)
 			}
-			return s.flushRestarts(c.Context(), names, r, o)
+			return s.cancelScheduledRestarts(c.Context(), names, r, o)
 		})
 	}
 	r.addFlag(c, "filter by role")

@@ -19,7 +19,7 @@ func (a *app) historyCommand() *cobra.Command {
 	c := a.newReadOnlyCommand("history", "Show the history of leader changes and timelines",
 		func(ctx context.Context, s *session) error {
 			if phases {
-				return s.printOperations(ctx, format)
+				return s.printRecentOperations(ctx, format)
 			}
 			t := table{columns: []string{"TL", "LSN", "Reason", "Timestamp", "New Leader"},
 				rightAlignedColumns: []string{"TL", "LSN"}}
@@ -35,8 +35,8 @@ func (a *app) historyCommand() *cobra.Command {
 	return c
 }
 
-// printOperations prints the recent operations of all reachable members, oldest first.
-func (s *session) printOperations(ctx context.Context, format string) error {
+// printRecentOperations prints the recent operations of all reachable members, oldest first.
+func (s *session) printRecentOperations(ctx context.Context, format string) error {
 	type line struct {
 		member string
 		admin.Transition

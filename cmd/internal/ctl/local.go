@@ -15,8 +15,8 @@ import (
 
 var errNotLocal = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
 
-// openMember returns the member that the configuration describes.
-func (a *app) openMember() (m *embeddeddcs.Member, err error) {
+// openConfiguredMember returns the member that the configuration describes.
+func (a *app) openConfiguredMember() (m *embeddeddcs.Member, err error) {
 	err = a.readConfigFile(func(file string) (err error) {
 		m, err = embeddeddcs.Open(file, admin.LoadOptions{
 			Backends: config.Backends(a.CustomSections, a.openDCS),
@@ -38,20 +38,20 @@ func (a *app) openDCS(ctx context.Context, c *config.Config) (dcs.Store, error) 
 	return settings.OpenDCS(ctx)
 }
 
-// localMember is like openMember, but requires the member's own configuration file.
-func (a *app) localMember() (*embeddeddcs.Member, error) {
+// openLocalMember is like openConfiguredMember, but requires the member's own configuration file.
+func (a *app) openLocalMember() (*embeddeddcs.Member, error) {
 	if a.configFile() == "" || a.dcsURL != "" {
 		return nil, errNotLocal
 	}
-	m, err := a.openMember()
+	m, err := a.openConfiguredMember()
 	if err == nil && m.Name() == "" {
 		return nil, errNotLocal
 	}
 	return m, err
 }
 
-// printMessage prints the progress of an operation on the local member.
-func (a *app) printMessage(p admin.Progress) { a.printLine("%s", p.Message) }
+// printProgressMessage prints the progress of an operation on the local member.
+func (a *app) printProgressMessage(p admin.Progress) { a.printLine("%s", p.Message) }
 
 // confirmWarnings shows the warnings of a plan, if it has any, and returns an error with the text otherwise unless the
 // answer to the question is yes.

@@ -25,7 +25,7 @@ func (a *app) memberListCommand() *cobra.Command {
 	c := &cobra.Command{Use: "list", Short: "List the members of the embedded DCS, even if it has no quorum", Args: cobra.NoArgs}
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+outputFormats)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		m, err := a.openMember()
+		m, err := a.openConfiguredMember()
 		if err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ The member's old etcd data is preserved. Its PostgreSQL follows the current lead
 		if server == "" {
 			return usageError{errors.New("--server is required: the address of a running member, such as 10.0.0.1:2379")}
 		}
-		m, err := a.localMember()
+		m, err := a.openLocalMember()
 		if err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ The member's old etcd data is preserved. Its PostgreSQL follows the current lead
 		if preserved != "" {
 			a.printLine("The old etcd data is preserved in %s", preserved)
 		}
-		a.printOutcome("Success: start %s to let it join cluster %s", m.Name(), m.Cluster())
+		a.printAndRecordOutcome("Success: start %s to let it join cluster %s", m.Name(), m.Cluster())
 		return nil
 	}
 	return c
@@ -111,13 +111,13 @@ func (a *app) memberSetAddressCommand() *cobra.Command {
 member announces the new address when it starts. Change one member at a time.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			m, err := a.localMember()
+			m, err := a.openLocalMember()
 			if err != nil {
 				return err
 			}
 			previous, err := m.SetAddress(c.Context(), args[0])
 			if err == nil {
-				a.printOutcome("Success: changed the address of %s from %s to %s; start it now", m.Name(), previous, args[0])
+				a.printAndRecordOutcome("Success: changed the address of %s from %s to %s; start it now", m.Name(), previous, args[0])
 			}
 			return err
 		},
@@ -139,7 +139,7 @@ run pgregent join instead.`,
 	}
 	c.Flags().BoolVar(&force, "force", false, "do not ask for confirmation")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		m, err := a.localMember()
+		m, err := a.openLocalMember()
 		if err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ run pgregent join instead.`,
 		if err := m.Claim(c.Context()); err != nil {
 			return err
 		}
-		a.printOutcome("Success: %s is bound to this machine; start it now", m.Name())
+		a.printAndRecordOutcome("Success: %s is bound to this machine; start it now", m.Name())
 		return nil
 	}
 	return c

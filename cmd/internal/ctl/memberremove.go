@@ -37,14 +37,14 @@ The member's data directory is not touched.`,
 }
 
 func (a *app) removeMember(ctx context.Context, client *admin.Client, name string, o actionOptions) error {
-	options := admin.RemoveMemberOptions{Progress: a.printMessage}
+	options := admin.RemoveMemberOptions{Progress: a.printProgressMessage}
 	remove := client.RemoveMember
 	planRemoval := func(ctx context.Context, name string, o admin.RemoveMemberOptions) (embeddeddcs.RemoveMemberPlan, error) {
 		plan, err := client.PlanRemoveMember(ctx, name, o)
 		return embeddeddcs.RemoveMemberPlan{Plan: plan, Slot: true}, err
 	}
 	// If the configuration is not that of a member of the embedded DCS, the client refuses a cluster that has one.
-	if local, err := a.openMember(); err == nil && local.DCSAddress() != "" && local.Cluster() == client.Name() {
+	if local, err := a.openConfiguredMember(); err == nil && local.DCSAddress() != "" && local.Cluster() == client.Name() {
 		remove = local.RemoveMember
 		planRemoval = local.PlanRemoveMember
 	}
@@ -55,10 +55,10 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 			return err
 		}
 		if o.isDryRun {
-			a.printSteps(plan.Plan)
+			a.printDryRunSteps(plan.Plan)
 			return nil
 		}
-		for _, question := range removalQuestions(plan, name, client.Name()) {
+		for _, question := range removalConfirmationPrompts(plan, name, client.Name()) {
 			if err := a.confirmOrAbort(question, "Aborted member removal"); err != nil {
 				return err
 			}
@@ -69,7 +69,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 	if err != nil {
 		return err
 	}
-	a.printOutcome("Success: member %s removed from cluster %s", name, client.Name())
+	a.printAndRecordOutcome("Success: member %s removed from cluster %s", name, client.Name())
 	if result.PermanentSlot != "" {
 		a.printLine("The slot %s is kept, because slots in the dynamic configuration lists it.", result.PermanentSlot)
 	}
@@ -79,7 +79,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 	return nil
 }
 
-func removalQuestions(plan embeddeddcs.RemoveMemberPlan, name, cluster string) (questions []string) {
+func removalConfirmationPrompts(plan embeddeddcs.RemoveMemberPlan, name, cluster string) (questions []string) {
 	if plan.Vote {
 		return []string{fmt.Sprintf("Are you sure you want to remove member %s from cluster %s? It loses its vote and its "+
 			"replication slot, and stops if it is running.", name, cluster)}

@@ -90,7 +90,7 @@ func (a *app) listCommand() *cobra.Command {
 				}
 				s.printProgress(c.Context())
 				o, err := s.admin.Overview(c.Context(), s.status, admin.OverviewOptions{})
-				s.printCurrentProblems(c.Context(), o)
+				s.printMemberProblems(c.Context(), o)
 				if err != nil && s.status.Cached != nil && !verbose { // only the table is available
 					return nil
 				}
@@ -98,11 +98,11 @@ func (a *app) listCommand() *cobra.Command {
 					return err
 				}
 				s.printMemberWarnings(o)
-				a.printFindings(o)
+				a.printHealthFindings(o)
 				if verbose {
 					a.printGuarantees(o)
 				} else if o.Survival != "" {
-					a.printNote(" ", o.Survival)
+					a.printTableFootnote(" ", o.Survival)
 				}
 				return nil
 			})
@@ -123,7 +123,7 @@ func (a *app) topologyCommand() *cobra.Command {
 		return a.runRepeatedly(c.Context(), w, true, func() error {
 			return a.forEachClusterReadOnly(c.Context(), args, func(s *session) error {
 				if *asJSON {
-					return WriteJSON(a.Out, s.upstreams())
+					return WriteJSON(a.Out, s.memberUpstreams())
 				}
 				return s.printMembers(false, "topology")
 			})
@@ -140,16 +140,16 @@ type memberUpstream struct {
 	Upstream string `json:"upstream,omitempty"` // empty for the leader
 }
 
-func (s *session) upstreams() []memberUpstream {
+func (s *session) memberUpstreams() []memberUpstream {
 	all := []memberUpstream{}
 	for _, m := range s.status.Members {
-		all = append(all, memberUpstream{Member: m.Name, Role: string(m.Role), State: listedState(m), Upstream: m.Upstream})
+		all = append(all, memberUpstream{Member: m.Name, Role: string(m.Role), State: displayState(m), Upstream: m.Upstream})
 	}
 	return all
 }
 
-// listedState returns the state that member lists show. For a standby that receives WAL, it tells how.
-func listedState(m admin.Member) string {
+// displayState returns the state that member lists show. For a standby that receives WAL, it tells how.
+func displayState(m admin.Member) string {
 	if m.Role == admin.RoleLeader {
 		return m.State
 	}
@@ -165,7 +165,7 @@ func (s *session) printMembers(extended bool, format string) error {
 	pretty := format == "pretty" || format == "topology"
 	members, hosts := s.status.Members, mustShowPorts(s.status.Members)
 	if format == "topology" {
-		members = sortByUpstream(members)
+		members = arrangeAsReplicationTree(members)
 	}
 	for _, m := range members {
 		t.rows = append(t.rows, memberRow(s.config.Scope, m, hosts, pretty))
@@ -176,7 +176,7 @@ func (s *session) printMembers(extended bool, format string) error {
 	if !extended {
 		t.dropEmptyColumns(10)
 	}
-	t.addSites(members)
+	t.addSiteColumn(members)
 	if pretty {
 		for i, c := range t.columns {
 			if strings.HasSuffix(c, " Lag") {
@@ -188,11 +188,11 @@ func (s *session) printMembers(extended bool, format string) error {
 		return err
 	}
 	if pretty {
-		printFooter(s.app.Out, s.status)
+		printPauseAndScheduledSwitchover(s.app.Out, s.status)
 		if !s.app.patronictlMode {
-			s.printRestartNotes()
+			s.printRestartStatusNotes()
 			if text := s.status.DescribePromotionLoss(); text != "" {
-				s.app.printNote(" ", text)
+				s.app.printTableFootnote(" ", text)
 			}
 			if format == "topology" { // list prints problems after querying the members
 				for _, m := range s.status.Members {
@@ -224,9 +224,9 @@ func (t *table) dropEmptyColumns(first int) {
 	}
 }
 
-// addSites shows the sites of the members, which correspond to the rows. As in patronictl, a site that all members
+// addSiteColumn shows the sites of the members, which correspond to the rows. As in patronictl, a site that all members
 // share appears in the title instead of a column.
-func (t *table) addSites(members []admin.Member) {
+func (t *table) addSiteColumn(members []admin.Member) {
 	switch {
 	case slices.ContainsFunc(members, func(m admin.Member) bool { return m.Site != members[0].Site }):
 		t.columns = slices.Insert(t.columns, 1, "Site")
@@ -260,7 +260,7 @@ func memberRow(scope string, m admin.Member, ports, pretty bool) []any {
 	}
 	received, replayed := m.Received, m.Replayed
 	if received.LSN == 0 && replayed.LSN == 0 { // Older Patroni versions publish a single LSN.
-		if listedState(m) == admin.ReplicationStreaming {
+		if displayState(m) == admin.ReplicationStreaming {
 			received = m.Position
 		} else {
 			replayed = m.Position
@@ -272,7 +272,7 @@ func memberRow(scope string, m admin.Member, ports, pretty bool) []any {
 	if m.Timeline != 0 {
 		tl = m.Timeline
 	}
-	return []any{scope, m.Name, host, roleTitle(string(m.Role)), listedState(m), tl, receiveLSN, receiveLag, replayLSN, replayLag,
+	return []any{scope, m.Name, host, titleCaseRole(string(m.Role)), displayState(m), tl, receiveLSN, receiveLag, replayLSN, replayLag,
 		map[bool]string{true: "*"}[m.PendingRestart], formatRestartReasons(m, pretty), formatScheduledRestart(m.ScheduledRestart),
 		m.Tags}
 }
@@ -312,7 +312,7 @@ func walPositionCells(m admin.Member, p admin.Position) (lsn string, lag any) {
 	return p.LSN.String(), int64(math.RoundToEven(float64(p.Lag) / (1 << 20)))
 }
 
-func roleTitle(role string) string {
+func titleCaseRole(role string) string {
 	words := strings.Split(role, "_")
 	for i, w := range words {
 		if w != "" {
@@ -322,8 +322,8 @@ func roleTitle(role string) string {
 	return strings.Join(words, " ")
 }
 
-// sortByUpstream orders the members as a tree according to their replicatefrom tags and indents their names.
-func sortByUpstream(members []admin.Member) []admin.Member {
+// arrangeAsReplicationTree orders the members as a tree according to their replicatefrom tags and indents their names.
+func arrangeAsReplicationTree(members []admin.Member) []admin.Member {
 	leader, replicas := "", map[string]bool{}
 	for _, m := range members {
 		if m.Role.IsLeader() {
@@ -378,8 +378,8 @@ func cellColor(column, text string) color {
 	return yellow
 }
 
-// printFooter prints the maintenance mode and any scheduled switchover below the member table.
-func printFooter(out io.Writer, status admin.Status) {
+// printPauseAndScheduledSwitchover prints the maintenance mode and any scheduled switchover below the member table.
+func printPauseAndScheduledSwitchover(out io.Writer, status admin.Status) {
 	if status.Paused {
 		fmt.Fprintln(out, " Maintenance mode: on")
 	}

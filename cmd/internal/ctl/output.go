@@ -117,7 +117,7 @@ func (a *app) withOutcomeReporting(c *cobra.Command) *cobra.Command {
 		_, o.Command, _ = strings.Cut(c.CommandPath(), " ")
 		err := run(c, args)
 		if err == nil {
-			err = o.memberError()
+			err = o.failedMembersError()
 		}
 		if !*asJSON {
 			return err
@@ -131,8 +131,8 @@ func (a *app) withOutcomeReporting(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// memberError returns an error that names the members on which the command failed, or nil.
-func (o *commandOutcome) memberError() error {
+// failedMembersError returns an error that names the members on which the command failed, or nil.
+func (o *commandOutcome) failedMembersError() error {
 	var failed []string
 	for _, m := range o.Members {
 		if !m.OK {
@@ -156,14 +156,14 @@ func (o *commandOutcome) setMemberOutcome(result memberOutcome) {
 	o.Members = append(o.Members, result)
 }
 
-// printOutcome prints and records the result of the whole command.
-func (a *app) printOutcome(format string, args ...any) {
+// printAndRecordOutcome prints and records the result of the whole command.
+func (a *app) printAndRecordOutcome(format string, args ...any) {
 	a.outcome.Message = fmt.Sprintf(format, args...)
 	a.printLine("%s", a.outcome.Message)
 }
 
-// printMemberOutcome prints and records the result of a request to a member.
-func (a *app) printMemberOutcome(member string, ok bool, format string, args ...any) {
+// reportMemberOutcome prints and records the result of a request to a member.
+func (a *app) reportMemberOutcome(member string, ok bool, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	a.outcome.setMemberOutcome(memberOutcome{Name: member, OK: ok, Message: text})
 	if !ok && !a.patronictlMode {

@@ -14,7 +14,7 @@ import (
 func (s *session) printMemberWarnings(o health.Overview) {
 	a := s.app
 	if s.status.Moved {
-		a.printNote(" "+a.colorize(yellow, "Warning:")+" ", admin.ErrMoved.Error())
+		a.printTableFootnote(" "+a.colorize(yellow, "Warning:")+" ", admin.ErrMoved.Error())
 	}
 	for _, m := range o.Members {
 		if m.Reachable {
@@ -28,13 +28,13 @@ func (s *session) printMemberWarnings(o health.Overview) {
 		if _, listed := s.status.Member(m.Name); !listed {
 			consequence = "its DCS key has expired, but it is still in the failsafe list"
 		}
-		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
+		a.printTableFootnote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
 	}
 	if o.Departed != "" {
-		a.printNote(" ", o.Departed+"; check the host and agent, or run pgregent member remove if this is intended")
+		a.printTableFootnote(" ", o.Departed+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
 	if o.Leader == "" || s.leaderIsStarting() {
-		a.printNote(" ", o.Summary)
+		a.printTableFootnote(" ", o.Summary)
 	}
 }
 
@@ -65,15 +65,15 @@ func (a *app) printGuarantees(o health.Overview) {
 	a.printLine("")
 	t.printPretty(a.Out, false)
 	for _, text := range guarantees {
-		a.printNote(" ", "Guarantee on "+strings.Join(members[text], ", ")+": "+text)
+		a.printTableFootnote(" ", "Guarantee on "+strings.Join(members[text], ", ")+": "+text)
 	}
 	a.printHeading("Cluster")
-	a.printClusterFacts(o)
-	a.printFact("Cache warmth", describeCacheWarmth(o))
+	a.printClusterSummary(o)
+	a.printLabeledLine("Cache warmth", describeStandbyPrewarming(o))
 }
 
-// describeCacheWarmth lists how much of the primary's hot set each standby has in its shared buffers.
-func describeCacheWarmth(o health.Overview) string {
+// describeStandbyPrewarming lists how much of the primary's hot set each standby has in its shared buffers.
+func describeStandbyPrewarming(o health.Overview) string {
 	var all []string
 	for _, m := range o.Members {
 		switch {

@@ -19,7 +19,7 @@ func (a *app) pauseCommand(on bool) *cobra.Command {
 	}
 	var o actionOptions
 	var wait bool
-	c := a.newClusterCommand(use, short, func(ctx context.Context,
+	c := a.newCommandWithClusterArg(use, short, func(ctx context.Context,
 		s *session) error {
 		return s.setPaused(ctx, on, wait, o.isDryRun)
 	})
@@ -60,7 +60,7 @@ func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error 
 	var timeout *admin.PauseTimeoutError
 	switch err := run(ctx, o); {
 	case errors.As(err, &refusal):
-		a.printMemberOutcome(refusal.Member, false, "Failed: %s cluster management status code=%d, (%s)", word,
+		a.reportMemberOutcome(refusal.Member, false, "Failed: %s cluster management status code=%d, (%s)", word,
 			refusal.StatusCode, refusal.Message)
 	case errors.As(err, &timeout):
 		a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(timeout.Members, ", "),
@@ -71,7 +71,7 @@ func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error 
 	case err != nil:
 		return err
 	default:
-		a.printOutcome("Success: cluster management is %s", state)
+		a.printAndRecordOutcome("Success: cluster management is %s", state)
 	}
 	return nil
 }

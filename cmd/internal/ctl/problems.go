@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// printCurrentProblems prints the problems that the members report themselves. It falls back on the member keys only
+// printMemberProblems prints the problems that the members report themselves. It falls back on the member keys only
 // for members that did not respond: the keys are out of date while a member cannot write to the DCS.
-func (s *session) printCurrentProblems(ctx context.Context, o health.Overview) {
+func (s *session) printMemberProblems(ctx context.Context, o health.Overview) {
 	members := slices.Clone(o.Members)
 	includes := func(name string) bool {
 		return slices.ContainsFunc(members, func(m health.MemberOverview) bool { return m.Name == name })
@@ -66,9 +66,9 @@ func (s *session) printProblems(member string, problems []problem.Problem) {
 		if p.Code == problem.NotStreaming && s.status.InCutover {
 			continue // The primary is stopped on purpose.
 		}
-		a.printNote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
+		a.printTableFootnote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
 		if p.Remedy != "" {
-			a.printNote("   Remedy: ", p.Remedy)
+			a.printTableFootnote("   Remedy: ", p.Remedy)
 		}
 	}
 }

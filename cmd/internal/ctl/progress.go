@@ -19,8 +19,8 @@ type memberTask struct {
 	progress     *postgres.Progress // nil if the task does not report any
 }
 
-// pollTasks returns the tasks that are running on the members. It queries them, because tasks are not in the DCS.
-func (s *session) pollTasks(ctx context.Context, members ...admin.Member) (tasks []memberTask) {
+// fetchRunningTasks returns the tasks that are running on the members. It queries them, because tasks are not in the DCS.
+func (s *session) fetchRunningTasks(ctx context.Context, members ...admin.Member) (tasks []memberTask) {
 	for _, live := range s.admin.Poll(ctx, members...) {
 		if live.Task != "" || live.Progress != nil {
 			tasks = append(tasks, memberTask{live.Name, live.Task, live.Progress})
@@ -33,24 +33,24 @@ func (s *session) pollTasks(ctx context.Context, members ...admin.Member) (tasks
 // rewound or recovered.
 func (s *session) printProgress(ctx context.Context) {
 	if text := s.status.DescribeUpgrade(); text != "" {
-		s.app.printNote(" Major upgrade: ", text)
+		s.app.printTableFootnote(" Major upgrade: ", text)
 	}
 	for _, m := range s.status.Members {
 		if m.Preparing != "" {
-			s.app.printNote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)
+			s.app.printTableFootnote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)
 		}
 	}
 	busy := slices.DeleteFunc(slices.Clone(s.status.Members), func(m admin.Member) bool {
 		return !slices.Contains([]string{admin.StateCreatingReplica, admin.StateInitializing, admin.StateStopped,
 			admin.StateCrashed, admin.StateStarting}, m.State)
 	})
-	for _, t := range s.pollTasks(ctx, busy...) {
+	for _, t := range s.fetchRunningTasks(ctx, busy...) {
 		if t.progress == nil {
 			continue
 		}
-		s.app.printNote(" Progress on "+t.member+": ", t.describe(s.app.IsTerminal))
+		s.app.printTableFootnote(" Progress on "+t.member+": ", t.describe(s.app.IsTerminal))
 		if t.progress.Failed != "" {
-			s.app.printNote("   Earlier methods failed: ", t.progress.Failed)
+			s.app.printTableFootnote("   Earlier methods failed: ", t.progress.Failed)
 		}
 	}
 }
@@ -72,9 +72,9 @@ func (t memberTask) describe(bar bool) string {
 	}
 	percent, known := t.percent()
 	if !known {
-		return name + t.timeLeft()
+		return name + t.timeLeftSuffix()
 	}
-	amount := fmt.Sprintf("%d of %d MB (%d%%)", t.progress.DoneBytes>>20, t.progress.TotalBytes>>20, percent) + t.timeLeft()
+	amount := fmt.Sprintf("%d of %d MB (%d%%)", t.progress.DoneBytes>>20, t.progress.TotalBytes>>20, percent) + t.timeLeftSuffix()
 	if !bar {
 		return name + ", " + amount
 	}
@@ -82,8 +82,8 @@ func (t memberTask) describe(bar bool) string {
 	return fmt.Sprintf("%s [%-*s] %s", name, width, strings.Repeat("#", percent*width/100), amount)
 }
 
-// timeLeft returns the estimated remaining time as a suffix, or "" if there is no estimate or it has passed.
-func (t memberTask) timeLeft() string {
+// timeLeftSuffix returns the estimated remaining time as a suffix, or "" if there is no estimate or it has passed.
+func (t memberTask) timeLeftSuffix() string {
 	if t.progress == nil {
 		return ""
 	}

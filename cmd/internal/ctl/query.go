@@ -146,13 +146,13 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 	defer cancel()
 	conn, err := s.connectPostgres(dial, m, q.user, password, q.db)
 	if err != nil {
-		return t, sqlError(err)
+		return t, patronictlSQLError(err)
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	if q.role != "" && q.role != "any" && q.role != "leader" {
 		recovery, err := queryStrings(ctx, conn, "SELECT pg_catalog.pg_is_in_recovery()")
 		if err != nil {
-			return t, sqlError(err)
+			return t, patronictlSQLError(err)
 		}
 		if (recovery[0][0] == "t") == (q.role == "primary") {
 			return t, none
@@ -179,14 +179,14 @@ func runSQL(ctx context.Context, conn *pgconn.PgConn, command string) (t table, 
 		}
 		if _, err := r.Close(); err != nil {
 			_ = results.Close()
-			return table{}, sqlError(err)
+			return table{}, patronictlSQLError(err)
 		}
 		if len(now.columns) > 0 {
 			t = now
 		}
 	}
 	if err := results.Close(); err != nil {
-		return table{}, sqlError(err)
+		return table{}, patronictlSQLError(err)
 	}
 	return t, nil
 }
@@ -208,8 +208,8 @@ func queryStrings(ctx context.Context, conn *pgconn.PgConn, command string) ([][
 	return rows, nil
 }
 
-// sqlError formats an error as patronictl does.
-func sqlError(err error) error {
+// patronictlSQLError formats an error as patronictl does.
+func patronictlSQLError(err error) error {
 	var e *pgconn.PgError
 	if errors.As(err, &e) {
 		return fmt.Errorf("ERROR, SQLSTATE: %s", e.Code)

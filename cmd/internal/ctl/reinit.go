@@ -13,7 +13,7 @@ import (
 func (a *app) reinitCommand() *cobra.Command {
 	var o actionOptions
 	var fromLeader, wait bool
-	c := a.newMembersCommand("reinit", "Reinitialize replicas from a new base backup",
+	c := a.newCommandWithMemberArgs("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, "replica", !o.mayPrompt(), "reinitialize")
 			if err != nil {
@@ -46,7 +46,7 @@ func (a *app) reinitCommand() *cobra.Command {
 func (s *session) printReinitDryRun(ctx context.Context, members []admin.Member, o admin.ReinitializeOptions) error {
 	for _, m := range members {
 		plan, err := s.admin.PlanReinitialize(ctx, m.Name, o)
-		if err := s.app.printStepsOrRefusal(plan, err, "reinitialization of "+m.Name); err != nil {
+		if err := s.app.printDryRunStepsOrRefusal(plan, err, "reinitialization of "+m.Name); err != nil {
 			return err
 		}
 	}
@@ -57,7 +57,7 @@ func (s *session) printReinitDryRun(ctx context.Context, members []admin.Member,
 func (s *session) reinitMember(ctx context.Context, member string, o admin.ReinitializeOptions) bool {
 	for mayPrompt := !o.Force; ; {
 		err := s.admin.Reinitialize(ctx, member, o)
-		s.app.printResponse("reinitialize", member, err)
+		s.app.printMemberResponse("reinitialize", member, err)
 		if !mayPrompt || !errors.Is(err, admin.ErrBusy) {
 			return err == nil
 		}
@@ -83,7 +83,7 @@ func (s *session) awaitReinit(ctx context.Context, members []string) error {
 			case r.Err != nil:
 				a.outcome.setMemberOutcome(memberOutcome{Name: r.Member, Message: strings.TrimPrefix(r.Err.Error(), r.Member+": ")})
 			case r.Ended:
-				a.printMemberOutcome(r.Member, true, "Reinitialize is completed on: %s", r.Member)
+				a.reportMemberOutcome(r.Member, true, "Reinitialize is completed on: %s", r.Member)
 			default:
 				remaining = append(remaining, r.Member)
 			}

@@ -9,7 +9,7 @@ import (
 func (a *app) reloadCommand() *cobra.Command {
 	var o actionOptions
 	r := roleFlag("any")
-	c := a.newMembersCommand("reload", "Reload the configuration files of members",
+	c := a.newCommandWithMemberArgs("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, r, !o.mayPrompt(), "reload")
 			if err != nil {
@@ -17,7 +17,7 @@ func (a *app) reloadCommand() *cobra.Command {
 			}
 			if o.isDryRun {
 				plan, err := s.admin.PlanReload(ctx, namesOfMembers(members))
-				return a.printStepsOrRefusal(plan, err, "reload")
+				return a.printDryRunStepsOrRefusal(plan, err, "reload")
 			}
 			if err := a.confirmAction(o.force, members, "reload", "", false); err != nil {
 				return err
@@ -36,11 +36,11 @@ func (s *session) reloadMember(ctx context.Context, member string) {
 	a := s.app
 	switch result, err := s.admin.Reload(ctx, member); {
 	case err != nil:
-		a.printFailure("reload", member, err)
+		a.printMemberFailure("reload", member, err)
 	case result.Unchanged:
-		a.printMemberOutcome(member, true, "No changes to apply on member %s", member)
+		a.reportMemberOutcome(member, true, "No changes to apply on member %s", member)
 	default:
-		a.printMemberOutcome(member, true, "Reload request received for member %s and will be processed within %d seconds",
+		a.reportMemberOutcome(member, true, "Reload request received for member %s and will be processed within %d seconds",
 			member, int(result.Within.Seconds()))
 		for _, warning := range result.Warnings {
 			a.printLine("  %s: %s", member, warning)

@@ -14,7 +14,7 @@ import (
 func (a *app) removeCommand() *cobra.Command {
 	var o actionOptions
 	format := "pretty"
-	c := newPerClusterCommand("remove", "Delete all keys of a cluster from the DCS", a.forEachClusterOrMoved,
+	c := newPerClusterCommand("remove", "Delete all keys of a cluster from the DCS", a.forEachClusterAllowingMovedDCS,
 		func(ctx context.Context, s *session) error {
 			if err := s.printMembers(false, format); err != nil {
 				return err

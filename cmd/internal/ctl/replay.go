@@ -28,14 +28,14 @@ func (a *app) replayCommand() *cobra.Command {
 			return err
 		}
 		differences := replay.Compare(records)
-		a.printReplay(records, differences)
+		a.printReplayDifferences(records, differences)
 		if scenario == "" {
 			return nil
 		}
 		if from == "" && to == "" {
 			records = replay.Incident(records, differences)
 		}
-		return a.writeScenario(scenario, records)
+		return a.writePolicyTestScenario(scenario, records)
 	}
 	f := c.Flags()
 	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for internal/policy/testdata")
@@ -106,8 +106,8 @@ func parseTime(text string) (time.Time, error) {
 	return at, nil
 }
 
-// printReplay prints a summary of the records, and the decisions that differ.
-func (a *app) printReplay(records []replay.Record, differences []replay.Difference) {
+// printReplayDifferences prints a summary of the records, and the decisions that differ.
+func (a *app) printReplayDifferences(records []replay.Record, differences []replay.Difference) {
 	a.jsonResult = replayResult{Decisions: len(records), Differences: differences}
 	members := map[string]bool{}
 	for _, r := range records {
@@ -125,8 +125,8 @@ func (a *app) printReplay(records []replay.Record, differences []replay.Differen
 	}
 }
 
-// writeScenario writes the records as a policy test scenario that expects this version's decisions.
-func (a *app) writeScenario(file string, records []replay.Record) error {
+// writePolicyTestScenario writes the records as a policy test scenario that expects this version's decisions.
+func (a *app) writePolicyTestScenario(file string, records []replay.Record) error {
 	steps, err := replay.Scenario(records)
 	if err != nil {
 		return err

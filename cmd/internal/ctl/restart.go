@@ -21,9 +21,9 @@ import (
 func (a *app) restartCommand() *cobra.Command {
 	var o actionOptions
 	var q restartOptions
-	var rolling rollingOptions
+	var rolling rollingRestartOptions
 	r := roleFlag("any")
-	c := a.newMembersCommand("restart", "Restart PostgreSQL on members",
+	c := a.newCommandWithMemberArgs("restart", "Restart PostgreSQL on members",
 		func(ctx context.Context, s *session, names []string) error {
 			if err := rolling.validate(q, names, r); err != nil {
 				return err
@@ -102,7 +102,7 @@ func (s *session) restart(ctx context.Context, members []admin.Member, q restart
 		return err
 	}
 	if o.isDryRun && refusal == nil {
-		a.printSteps(plan)
+		a.printDryRunSteps(plan)
 		return nil
 	}
 	for _, m := range members {
@@ -134,26 +134,26 @@ func (s *session) restartMember(ctx context.Context, m admin.Member, o admin.Res
 	var response *admin.ResponseError
 	if conflicts := isScheduled && m.ScheduledRestart != nil; conflicts && force {
 		if err := s.admin.CancelRestart(ctx, m.Name); errors.As(err, &response) {
-			a.printFailure("flush scheduled restart", m.Name, err)
+			a.printMemberFailure("flush scheduled restart", m.Name, err)
 		}
 	}
 	switch err := s.admin.Restart(ctx, m.Name, o); {
 	case err == nil && isScheduled:
-		a.printMemberOutcome(m.Name, true, "Success: restart scheduled on member %s", m.Name)
+		a.reportMemberOutcome(m.Name, true, "Success: restart scheduled on member %s", m.Name)
 	case err == nil:
-		a.printMemberOutcome(m.Name, true, "Success: restart on member %s", m.Name)
+		a.reportMemberOutcome(m.Name, true, "Success: restart on member %s", m.Name)
 	case errors.Is(err, admin.ErrNotApplied):
-		a.printMemberOutcome(m.Name, false, "Failed: %v", err)
+		a.reportMemberOutcome(m.Name, false, "Failed: %v", err)
 	case errors.Is(err, admin.ErrConditionsNotMet) && !a.patronictlMode:
-		a.printMemberOutcome(m.Name, true, "Skipped: restart on member %s, because its conditions are not met", m.Name)
+		a.reportMemberOutcome(m.Name, true, "Skipped: restart on member %s, because its conditions are not met", m.Name)
 	case errors.As(err, &response) && response.StatusCode == http.StatusConflict:
-		a.printMemberOutcome(m.Name, false, "Failed: another restart is already scheduled on member %s", m.Name)
+		a.reportMemberOutcome(m.Name, false, "Failed: another restart is already scheduled on member %s", m.Name)
 	default:
-		a.printFailure("restart", m.Name, err)
+		a.printMemberFailure("restart", m.Name, err)
 	}
 }
 
-func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
+func (s *session) cancelScheduledRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
 	a := s.app
 	members, err := s.selectMembers(names, r, !o.mayPrompt(), "flush")
 	if err != nil {
@@ -165,13 +165,13 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r roleFlag,
 	for _, m := range members {
 		switch plan, err := s.admin.PlanCancelRestart(ctx, m.Name); {
 		case errors.Is(err, admin.ErrNothingToCancel):
-			a.printMemberOutcome(m.Name, true, "No scheduled restart for member %s", m.Name)
+			a.reportMemberOutcome(m.Name, true, "No scheduled restart for member %s", m.Name)
 		case err != nil:
-			a.printFailure("flush scheduled restart", m.Name, err)
+			a.printMemberFailure("flush scheduled restart", m.Name, err)
 		case o.isDryRun:
-			a.printSteps(plan)
+			a.printDryRunSteps(plan)
 		default:
-			a.printResponse("flush scheduled restart", m.Name, s.admin.CancelRestart(ctx, m.Name))
+			a.printMemberResponse("flush scheduled restart", m.Name, s.admin.CancelRestart(ctx, m.Name))
 		}
 	}
 	return nil

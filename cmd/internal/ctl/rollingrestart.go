@@ -16,10 +16,10 @@ import (
 // flushRollingRestart is the argument of flush that cancels a rolling restart.
 const flushRollingRestart = "rolling-restart"
 
-// rollingOptions are the options of restart that apply only to a rolling restart.
-type rollingOptions struct{ enabled, allowDegraded, noWait bool }
+// rollingRestartOptions are the options of restart that apply only to a rolling restart.
+type rollingRestartOptions struct{ enabled, allowDegraded, noWait bool }
 
-func (r *rollingOptions) addFlags(a *app, c *cobra.Command) {
+func (r *rollingRestartOptions) addFlags(a *app, c *cobra.Command) {
 	if a.patronictlMode {
 		return
 	}
@@ -32,7 +32,7 @@ func (r *rollingOptions) addFlags(a *app, c *cobra.Command) {
 }
 
 // validate rejects the options that do not apply to the chosen kind of restart.
-func (r rollingOptions) validate(q restartOptions, names []string, role roleFlag) error {
+func (r rollingRestartOptions) validate(q restartOptions, names []string, role roleFlag) error {
 	selectsMembers := len(names) > 0 || role != "any" || q.anyMember || q.belowPGVersion != ""
 	switch {
 	case !r.enabled && (r.allowDegraded || r.noWait):
@@ -45,7 +45,7 @@ func (r rollingOptions) validate(q restartOptions, names []string, role roleFlag
 }
 
 // rollingRestart shows the steps of a rolling restart, requests it, and follows its progress.
-func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollingOptions, o actionOptions) (err error) {
+func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollingRestartOptions, o actionOptions) (err error) {
 	a := s.app
 	options := admin.RollingRestartOptions{IfPending: q.onlyIfPending, AllowDegraded: r.allowDegraded, Progress: a.printRequestProgress}
 	if options.At, err = a.parseOrAskTime(q.scheduledAt, false, ""); err != nil {
@@ -72,10 +72,10 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	case err != nil:
 		return describeRefusedRequest(err)
 	case !options.At.IsZero():
-		a.printOutcome("Success: rolling restart scheduled for %s", cluster.ISOFormat(options.At))
+		a.printAndRecordOutcome("Success: rolling restart scheduled for %s", cluster.ISOFormat(options.At))
 		return nil
 	case r.noWait:
-		a.printOutcome("Success: rolling restart started; `pgregent list` shows its progress")
+		a.printAndRecordOutcome("Success: rolling restart started; `pgregent list` shows its progress")
 		return nil
 	}
 	a.printLine("The rolling restart continues if this command is interrupted; `pgregent flush %s` cancels it.", flushRollingRestart)
@@ -84,9 +84,9 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	switch {
 	case err != nil:
 	case len(ended.Restarted) == 0:
-		a.printOutcome("No member was restarted, because none has a change that a restart would apply")
+		a.printAndRecordOutcome("No member was restarted, because none has a change that a restart would apply")
 	default:
-		a.printOutcome("Success: rolling restart completed (%s)", ended.DescribeRestarted())
+		a.printAndRecordOutcome("Success: rolling restart completed (%s)", ended.DescribeRestarted())
 	}
 	return err
 }
@@ -119,13 +119,13 @@ func (a *app) printRollingPlan(plan admin.Plan, scheduledAt time.Time, isDryRun 
 	}
 }
 
-// printRestartNotes prints, below the member table, the members with newer binaries and a rolling restart that is
+// printRestartStatusNotes prints, below the member table, the members with newer binaries and a rolling restart that is
 // active or has failed.
-func (s *session) printRestartNotes() {
+func (s *session) printRestartStatusNotes() {
 	a := s.app
 	for _, m := range s.status.Members {
 		if m.NewBinaries != "" {
-			a.printNote(" ", m.Name+" needs a restart: "+m.NewBinaries)
+			a.printTableFootnote(" ", m.Name+" needs a restart: "+m.NewBinaries)
 		}
 	}
 	switch r := s.status.RollingRestart; r.State {
@@ -138,12 +138,12 @@ func (s *session) printRestartNotes() {
 		if len(remaining) > 0 {
 			progress += "; remaining: " + strings.Join(remaining, ", ")
 		}
-		a.printNote(" ", fmt.Sprintf("Rolling restart: %s (%s)", r.Activity(), progress))
+		a.printTableFootnote(" ", fmt.Sprintf("Rolling restart: %s (%s)", r.Activity(), progress))
 	case admin.RollingRestartScheduled:
-		a.printNote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
+		a.printTableFootnote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
 	case admin.RollingRestartFailed:
-		a.printNote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Error, r.DescribeRestarted()))
-		a.printNote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+flushRollingRestart+"`")
+		a.printTableFootnote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Error, r.DescribeRestarted()))
+		a.printTableFootnote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+flushRollingRestart+"`")
 	}
 }
 
@@ -152,17 +152,17 @@ func (s *session) cancelRollingRestart(ctx context.Context, o actionOptions) err
 	plan, err := s.admin.PlanCancelRollingRestart(ctx)
 	switch {
 	case errors.Is(err, admin.ErrNothingToCancel):
-		a.printOutcome("No rolling restart is scheduled or in progress")
+		a.printAndRecordOutcome("No rolling restart is scheduled or in progress")
 		return nil
 	case err != nil:
 		return err
 	case o.isDryRun:
-		a.printSteps(plan)
+		a.printDryRunSteps(plan)
 		return nil
 	}
 	if err := s.admin.CancelRollingRestart(ctx, admin.CancelOptions{Progress: a.printRequestProgress}); err != nil {
 		return describeRefusedRequest(err)
 	}
-	a.printOutcome("Success: rolling restart canceled")
+	a.printAndRecordOutcome("Success: rolling restart canceled")
 	return nil
 }

@@ -153,20 +153,20 @@ func (a *app) confirmAction(force bool, members []admin.Member, action string, a
 	return a.confirmOrAbort(question, "Aborted "+what)
 }
 
-// printResponse prints the result of a request to a member as patronictl does.
-func (a *app) printResponse(action, member string, err error) {
+// printMemberResponse prints the result of a request to a member as patronictl does.
+func (a *app) printMemberResponse(action, member string, err error) {
 	if err != nil {
-		a.printFailure(action, member, err)
+		a.printMemberFailure(action, member, err)
 		return
 	}
-	a.printMemberOutcome(member, true, "Success: %s for member %s", action, member)
+	a.reportMemberOutcome(member, true, "Success: %s for member %s", action, member)
 }
 
-func (a *app) printFailure(action, member string, err error) {
+func (a *app) printMemberFailure(action, member string, err error) {
 	var r *admin.ResponseError
 	if errors.As(err, &r) {
-		a.printMemberOutcome(member, false, "Failed: %s for member %s, status code=%d, (%s)", action, member, r.StatusCode, r.Message)
+		a.reportMemberOutcome(member, false, "Failed: %s for member %s, status code=%d, (%s)", action, member, r.StatusCode, r.Message)
 		return
 	}
-	a.printMemberOutcome(member, false, "Failed: %s for member %s, %v", action, member, err)
+	a.reportMemberOutcome(member, false, "Failed: %s for member %s, %v", action, member, err)
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 )
 
-// newClusterCommand returns a command of the form "NAME [CLUSTER]".
-func (a *app) newClusterCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
+// newCommandWithClusterArg returns a command of the form "NAME [CLUSTER]".
+func (a *app) newCommandWithClusterArg(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return newPerClusterCommand(use, short, a.forEachCluster, f)
 }
 
-// newReadOnlyCommand is like newClusterCommand for a read-only command. See openReadOnly.
+// newReadOnlyCommand is like newCommandWithClusterArg for a read-only command. See openReadOnly.
 func (a *app) newReadOnlyCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return newPerClusterCommand(use, short, a.forEachClusterReadOnly, f)
 }
@@ -34,8 +34,9 @@ func (a *app) forEachCluster(ctx context.Context, names []string, f func(*sessio
 	return a.forEachSession(names, func(s *session) error { return s.openForChange(ctx) }, f)
 }
 
-// forEachClusterOrMoved is like forEachCluster, but accepts a DCS that the cluster has left once no member uses it.
-func (a *app) forEachClusterOrMoved(ctx context.Context, names []string, f func(*session) error) error {
+// forEachClusterAllowingMovedDCS is like forEachCluster, but accepts a DCS that the cluster has left once no member
+// uses it.
+func (a *app) forEachClusterAllowingMovedDCS(ctx context.Context, names []string, f func(*session) error) error {
 	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, func(s *session) error {
 		if s.status.Moved && len(s.status.Members) > 0 {
 			return admin.ErrMoved

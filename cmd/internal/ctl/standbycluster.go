@@ -17,10 +17,10 @@ func (a *app) demoteClusterCommand() *cobra.Command {
 	var o actionOptions
 	var standbyFile string
 	remote := admin.DemoteOptions{SkipWarnings: a.patronictlMode}
-	c := a.newClusterCommand("demote-cluster", "Convert the cluster to a standby cluster of another one",
+	c := a.newCommandWithClusterArg("demote-cluster", "Convert the cluster to a standby cluster of another one",
 		func(ctx context.Context, s *session) error {
 			if standbyFile != "" {
-				return s.swapClusters(ctx, o, remote, standbyFile)
+				return s.switchOverToStandbyCluster(ctx, o, remote, standbyFile)
 			}
 			return s.demoteCluster(ctx, o, remote)
 		})
@@ -38,7 +38,7 @@ func (a *app) demoteClusterCommand() *cobra.Command {
 // promoteClusterCommand returns the command that turns a standby cluster into a primary cluster.
 func (a *app) promoteClusterCommand() *cobra.Command {
 	var o actionOptions
-	c := a.newClusterCommand("promote-cluster", "Promote a standby cluster so that it accepts writes",
+	c := a.newCommandWithClusterArg("promote-cluster", "Promote a standby cluster so that it accepts writes",
 		func(ctx context.Context, s *session) error { return s.promoteCluster(ctx, o) })
 	o.addFlags(a, c)
 	return c
@@ -52,7 +52,7 @@ func (s *session) demoteCluster(ctx context.Context, o actionOptions, remote adm
 	if err != nil {
 		return err
 	}
-	d := s.newRoleChangeDialog(clusterDemotion)
+	d := s.newClusterRoleChangeDialog(clusterDemotion)
 	if proceed, err := d.confirm(o, plan); !proceed {
 		return err
 	}
@@ -66,15 +66,15 @@ func (s *session) promoteCluster(ctx context.Context, o actionOptions) error {
 		return err
 	}
 	plan.Warnings = nil // The member table of a standby cluster already shows the loss.
-	d := s.newRoleChangeDialog(clusterPromotion)
+	d := s.newClusterRoleChangeDialog(clusterPromotion)
 	if proceed, err := d.confirm(o, plan); !proceed {
 		return err
 	}
 	return d.finish(ctx, s.admin.PromoteCluster(ctx, admin.PromoteOptions{Progress: func(p admin.Progress) { d.printProgress(ctx, p) }}))
 }
 
-// swapClusters demotes this cluster and promotes the standby cluster that a configuration file describes.
-func (s *session) swapClusters(ctx context.Context, o actionOptions, remote admin.DemoteOptions, file string) error {
+// switchOverToStandbyCluster demotes this cluster and promotes the standby cluster that a configuration file describes.
+func (s *session) switchOverToStandbyCluster(ctx context.Context, o actionOptions, remote admin.DemoteOptions, file string) error {
 	a := *s.app
 	a.configPath = file
 	a.dcsURL = ""
@@ -88,7 +88,7 @@ func (s *session) swapClusters(ctx context.Context, o actionOptions, remote admi
 	if err != nil {
 		return err
 	}
-	d := s.newRoleChangeDialog(clusterDemotion)
+	d := s.newClusterRoleChangeDialog(clusterDemotion)
 	if proceed, err := d.confirm(o, plan); !proceed {
 		return err
 	}
@@ -97,33 +97,33 @@ func (s *session) swapClusters(ctx context.Context, o actionOptions, remote admi
 		if err := d.finish(ctx, nil); err != nil { // The promotion must not depend on a table.
 			fmt.Fprintln(a.Err, "warning:", err)
 		}
-		d = standby.newRoleChangeDialog(clusterPromotion)
+		d = standby.newClusterRoleChangeDialog(clusterPromotion)
 	}
 	err = s.admin.SwapClusters(ctx, standby.admin, swap)
 	return d.finish(ctx, err)
 }
 
-// roleChangeWords holds patronictl's wording for the demotion or promotion of a cluster.
-type roleChangeWords struct{ verb, pastTense, noun string }
+// clusterRoleChangeWording holds patronictl's wording for the demotion or promotion of a cluster.
+type clusterRoleChangeWording struct{ verb, pastTense, noun string }
 
 var (
-	clusterDemotion  = roleChangeWords{"demote", "demoted", "demotion"}
-	clusterPromotion = roleChangeWords{"promote", "promoted", "promotion"}
+	clusterDemotion  = clusterRoleChangeWording{"demote", "demoted", "demotion"}
+	clusterPromotion = clusterRoleChangeWording{"promote", "promoted", "promotion"}
 )
 
-// roleChangeDialog is the prompt and the output of the demotion or promotion of one cluster.
-type roleChangeDialog struct {
-	roleChangeWords
+// clusterRoleChangeDialog is the prompt and the output of the demotion or promotion of one cluster.
+type clusterRoleChangeDialog struct {
+	clusterRoleChangeWording
 	session *session
 	tasks   *progressDisplay
 }
 
-func (s *session) newRoleChangeDialog(words roleChangeWords) roleChangeDialog {
-	return roleChangeDialog{words, s, newProgressDisplay(s.app)}
+func (s *session) newClusterRoleChangeDialog(words clusterRoleChangeWording) clusterRoleChangeDialog {
+	return clusterRoleChangeDialog{words, s, newProgressDisplay(s.app)}
 }
 
 // confirm shows the cluster and the plan, and reports whether to carry it out.
-func (d roleChangeDialog) confirm(o actionOptions, plan admin.Plan) (proceed bool, err error) {
+func (d clusterRoleChangeDialog) confirm(o actionOptions, plan admin.Plan) (proceed bool, err error) {
 	s, a := d.session, d.session.app
 	a.printLine("Current cluster topology")
 	if err := s.printMembers(false, "pretty"); err != nil {
@@ -145,19 +145,19 @@ func (d roleChangeDialog) confirm(o actionOptions, plan admin.Plan) (proceed boo
 }
 
 // printProgress prints the state of the leader, and the task of the former leader, which may have to be rewound or cloned.
-func (d roleChangeDialog) printProgress(ctx context.Context, p admin.Progress) {
+func (d clusterRoleChangeDialog) printProgress(ctx context.Context, p admin.Progress) {
 	s := d.session
 	d.tasks.erase()
 	s.app.printLine("%s %s", time.Now().Format(time.DateTime), p.Message)
 	if former, ok := s.status.Member(p.Member); ok && !s.app.patronictlMode {
 		ctx, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
 		defer cancel()
-		d.tasks.show(s.pollTasks(ctx, former))
+		d.tasks.show(s.fetchRunningTasks(ctx, former))
 	}
 }
 
 // finish prints the cluster after a successful change, and otherwise returns err in patronictl's words.
-func (d roleChangeDialog) finish(ctx context.Context, err error) error {
+func (d clusterRoleChangeDialog) finish(ctx context.Context, err error) error {
 	s := d.session
 	d.tasks.erase()
 	var refusal *admin.ResponseError
@@ -170,7 +170,7 @@ func (d roleChangeDialog) finish(ctx context.Context, err error) error {
 	case err != nil:
 		return err
 	}
-	s.app.printOutcome("%s cluster is successfully %s", time.Now().Format(time.DateTime), d.pastTense)
+	s.app.printAndRecordOutcome("%s cluster is successfully %s", time.Now().Format(time.DateTime), d.pastTense)
 	if err := s.readCluster(ctx); err != nil {
 		return err
 	}

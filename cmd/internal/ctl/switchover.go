@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// leaderChange holds the flags of a switchover or failover.
-type leaderChange struct {
+// leaderChangeFlags holds the flags of a switchover or failover.
+type leaderChangeFlags struct {
 	actionOptions
 	action                         string // "switchover" or "failover"
 	leader, candidate, scheduledAt string
@@ -25,17 +25,17 @@ type leaderChange struct {
 	at time.Time // the result of scheduledAt or its prompt
 }
 
-func (m leaderChange) isSwitchover() bool { return m.action == "switchover" }
+func (m leaderChangeFlags) isSwitchover() bool { return m.action == "switchover" }
 
-func (m leaderChange) switchoverOptions() admin.SwitchoverOptions {
+func (m leaderChangeFlags) switchoverOptions() admin.SwitchoverOptions {
 	return admin.SwitchoverOptions{Candidate: m.candidate, Site: m.site, Leader: m.leader, At: m.at, AllowDegraded: m.allowDegraded}
 }
 
-func (m leaderChange) failoverOptions() admin.FailoverOptions {
+func (m leaderChangeFlags) failoverOptions() admin.FailoverOptions {
 	return admin.FailoverOptions{Candidate: m.candidate, Site: m.site}
 }
 
-func (m leaderChange) check(status admin.Status) error {
+func (m leaderChangeFlags) check(status admin.Status) error {
 	if m.isSwitchover() {
 		return status.CheckSwitchover(m.switchoverOptions())
 	}
@@ -43,7 +43,7 @@ func (m leaderChange) check(status admin.Status) error {
 }
 
 func (a *app) switchoverCommand() *cobra.Command {
-	m := leaderChange{action: "switchover"}
+	m := leaderChangeFlags{action: "switchover"}
 	c := a.leaderChangeCommand(&m, "Move the leader role to a replica without losing commits")
 	c.Flags().StringVar(&m.leader, "leader", "", "`name` of the current leader")
 	c.Flags().StringVar(&m.leader, "primary", "", "`name` of the current leader (same as --leader)")
@@ -54,12 +54,12 @@ func (a *app) switchoverCommand() *cobra.Command {
 }
 
 func (a *app) failoverCommand() *cobra.Command {
-	return a.leaderChangeCommand(&leaderChange{action: "failover"},
+	return a.leaderChangeCommand(&leaderChangeFlags{action: "failover"},
 		"Promote a replica, even if the cluster has no leader; may lose commits")
 }
 
-func (a *app) leaderChangeCommand(m *leaderChange, short string) *cobra.Command {
-	c := a.newClusterCommand(m.action, short, func(ctx context.Context, s *session) error { return s.changeLeader(ctx, *m) })
+func (a *app) leaderChangeCommand(m *leaderChangeFlags, short string) *cobra.Command {
+	c := a.newCommandWithClusterArg(m.action, short, func(ctx context.Context, s *session) error { return s.changeLeader(ctx, *m) })
 	c.Flags().StringVar(&m.candidate, "candidate", "", "`name` of the member to promote")
 	c.Flags().StringVar(&m.site, "site", "", "choose the candidate from this `site`")
 	m.addFlags(a, c)
@@ -73,7 +73,7 @@ func (a *app) leaderChangeCommand(m *leaderChange, short string) *cobra.Command 
 	return c
 }
 
-func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
+func (s *session) changeLeader(ctx context.Context, m leaderChangeFlags) error {
 	if m.candidate != "" && m.site != "" {
 		return errors.New("--candidate and --site are mutually exclusive options")
 	}
@@ -81,7 +81,7 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	if err := s.printMembers(false, "pretty"); err != nil {
 		return err
 	}
-	if err := s.completeLeaderChange(&m); err != nil {
+	if err := s.promptForMissingFlags(&m); err != nil {
 		return err
 	}
 	if m.isDryRun {
@@ -96,13 +96,13 @@ func (s *session) changeLeader(ctx context.Context, m leaderChange) error {
 	return s.requestLeaderChange(ctx, m)
 }
 
-// completeLeaderChange prompts for what the flags have left open. Like patronictl, it rejects an answer before it asks the
-// next question.
-func (s *session) completeLeaderChange(m *leaderChange) (err error) {
+// promptForMissingFlags prompts for what the flags have left open. Like patronictl, it rejects an answer before it asks
+// the next question.
+func (s *session) promptForMissingFlags(m *leaderChangeFlags) (err error) {
 	a, ask := s.app, m.mayPrompt()
 	if m.isSwitchover() {
 		if m.leader == "" {
-			if m.leader, err = s.askLeader(ask); err != nil {
+			if m.leader, err = s.chooseLeaderToDemote(ask); err != nil {
 				return err
 			}
 		}
@@ -135,8 +135,8 @@ func (s *session) completeLeaderChange(m *leaderChange) (err error) {
 	return nil
 }
 
-// askLeader returns the name of the member that a switchover is to demote. The default is the current leader.
-func (s *session) askLeader(ask bool) (string, error) {
+// chooseLeaderToDemote returns the name of the member that a switchover is to demote. The default is the current leader.
+func (s *session) chooseLeaderToDemote(ask bool) (string, error) {
 	switch leader := s.status.Leader; {
 	case !ask || leader == "":
 		return leader, nil
@@ -148,7 +148,7 @@ func (s *session) askLeader(ask bool) (string, error) {
 }
 
 // printLeaderChangeImpact prints what the operator should know before confirming.
-func (s *session) printLeaderChangeImpact(ctx context.Context, m leaderChange) error {
+func (s *session) printLeaderChangeImpact(ctx context.Context, m leaderChangeFlags) error {
 	if s.app.patronictlMode { // patronictl sends no requests for this, and prints nothing if no loss is known.
 		if loss := s.status.FailoverLoss(m.candidate); loss != nil && loss.Bytes() > 0 {
 			s.app.printLine("%v", loss)
@@ -171,7 +171,7 @@ func (a *app) printLeaderChangeWarnings(plan admin.LeaderChangePlan) {
 }
 
 // printLeaderChangeDryRun prints which member would become the leader and why the others would not.
-func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange) (err error) {
+func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChangeFlags) (err error) {
 	a := s.app
 	var plan admin.LeaderChangePlan
 	if m.isSwitchover() {
@@ -196,10 +196,10 @@ func (s *session) printLeaderChangeDryRun(ctx context.Context, m leaderChange) (
 		a.printDryRun("refuse the %s: %v", m.action, err)
 		return nil
 	}
-	return a.printStepsOrRefusal(plan.Plan, err, m.action)
+	return a.printDryRunStepsOrRefusal(plan.Plan, err, m.action)
 }
 
-func (s *session) confirmLeaderChange(m leaderChange) error {
+func (s *session) confirmLeaderChange(m leaderChangeFlags) error {
 	if m.force {
 		return nil
 	}
@@ -219,7 +219,7 @@ func (s *session) confirmLeaderChange(m leaderChange) error {
 }
 
 // requestLeaderChange carries out the switchover or failover, and prints the cluster if it has succeeded.
-func (s *session) requestLeaderChange(ctx context.Context, m leaderChange) (err error) {
+func (s *session) requestLeaderChange(ctx context.Context, m leaderChangeFlags) (err error) {
 	a := s.app
 	var change admin.LeaderChange
 	if m.isSwitchover() {
@@ -242,7 +242,7 @@ func (s *session) requestLeaderChange(ctx context.Context, m leaderChange) (err 
 		if strings.Contains(response.Message, "status unknown") {
 			result = "result unknown"
 		}
-		a.printOutcome("%s %s, details: %d, %s", roleTitle(m.action), result, response.StatusCode, response.Message)
+		a.printAndRecordOutcome("%s %s, details: %d, %s", titleCaseRole(m.action), result, response.StatusCode, response.Message)
 		return a.suppressErrorInPatronictl(fmt.Errorf("%s %s", m.action, result))
 	case err != nil:
 		s.status.Leader = cmp.Or(change.Leader, s.status.Leader) // for the outcome of the command
@@ -254,27 +254,27 @@ func (s *session) requestLeaderChange(ctx context.Context, m leaderChange) (err 
 	return s.printMembers(false, "pretty")
 }
 
-func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
+func (s *session) cancelScheduledSwitchover(ctx context.Context, o actionOptions) error {
 	a := s.app
 	plan, err := s.admin.PlanCancelSwitchover(ctx)
 	switch {
 	case errors.Is(err, admin.ErrNothingToCancel):
-		a.printOutcome("No pending scheduled switchover")
+		a.printAndRecordOutcome("No pending scheduled switchover")
 		return nil
 	case err != nil:
 		return err
 	case o.isDryRun:
-		a.printSteps(plan)
+		a.printDryRunSteps(plan)
 		return nil
 	}
 	message, err := s.admin.CancelSwitchover(ctx, admin.CancelOptions{Progress: a.printRequestProgress})
 	var response *admin.ResponseError
 	switch {
 	case errors.As(err, &response):
-		a.printOutcome("Failed: %s", response.Message)
+		a.printAndRecordOutcome("Failed: %s", response.Message)
 		return a.suppressErrorInPatronictl(errors.New("the switchover was not canceled"))
 	case message != "":
-		a.printOutcome("Success: %s", message)
+		a.printAndRecordOutcome("Success: %s", message)
 	}
 	return err
 }

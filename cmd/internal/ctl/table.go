@@ -98,7 +98,7 @@ func cellText(c any, flow bool) string {
 	case nil:
 		return "None"
 	case bool:
-		return roleTitle(fmt.Sprint(v))
+		return titleCaseRole(fmt.Sprint(v))
 	case string:
 		return v
 	case map[string]any:

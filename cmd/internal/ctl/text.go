@@ -64,15 +64,16 @@ func (a *app) printVerdict(c color, verdict, sentence string) {
 // printHeading starts a section.
 func (a *app) printHeading(text string) { a.printLine("\n%s", a.colorize(bold, text)) }
 
-// printFact prints a labeled fact, unless text is empty.
-func (a *app) printFact(label, text string) {
+// printLabeledLine prints a labeled fact, unless text is empty.
+func (a *app) printLabeledLine(label, text string) {
 	if text != "" {
 		a.printWrapped(fmt.Sprintf("  %-*s ", factIndent-3, label+":"), factIndent, text)
 	}
 }
 
-// printNote prints a line below the member table. It is wrapped only for list --verbose, so that grep finds it whole.
-func (a *app) printNote(prefix, text string) {
+// printTableFootnote prints a line below the member table. It is wrapped only for list --verbose, so that grep finds it
+// whole.
+func (a *app) printTableFootnote(prefix, text string) {
 	if a.wrapNotes {
 		a.printWrapped(prefix, 5, text)
 	} else {

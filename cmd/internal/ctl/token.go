@@ -49,7 +49,7 @@ func (a *app) createToken(ctx context.Context, o embeddeddcs.TokenOptions) error
 	if o.TTL < time.Second {
 		return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", o.TTL)}
 	}
-	m, err := a.openMember()
+	m, err := a.openConfiguredMember()
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ type upgradeFlags struct {
 
 func (a *app) upgradeCommand() *cobra.Command {
 	var o upgradeFlags
-	c := a.newClusterCommand("upgrade", "Upgrade the cluster to a later major version of PostgreSQL",
+	c := a.newCommandWithClusterArg("upgrade", "Upgrade the cluster to a later major version of PostgreSQL",
 		func(ctx context.Context, s *session) error { return s.upgrade(ctx, o) })
 	c.PreRunE = func(*cobra.Command, []string) error {
 		if err := o.validate(); err != nil {
@@ -64,8 +64,8 @@ func (o upgradeFlags) validate() error {
 	return nil
 }
 
-// question returns the prompt for the request, or "" if it needs no confirmation.
-func (o upgradeFlags) question(scope string) string {
+// confirmationPrompt returns the prompt for the request, or "" if it needs no confirmation.
+func (o upgradeFlags) confirmationPrompt(scope string) string {
 	switch {
 	case o.cleanup:
 		return "Remove the files of the old version on all members? A member that was kept on it is cloned."
@@ -91,7 +91,7 @@ func (s *session) upgrade(ctx context.Context, o upgradeFlags) error {
 			a.printPlanWarning(warning)
 		}
 	}
-	if question := o.question(s.config.Scope); question != "" && !o.force {
+	if question := o.confirmationPrompt(s.config.Scope); question != "" && !o.force {
 		if err := a.confirmOrAbort(question, "aborted; nothing was changed"); err != nil {
 			return err
 		}
@@ -109,16 +109,16 @@ func (s *session) sendUpgradeRequest(ctx context.Context, o upgradeFlags) (err e
 	switch {
 	case o.cancel:
 		if err = s.admin.CancelUpgrade(ctx); err == nil {
-			a.printOutcome("The upgrade is canceled. The cluster stays on the old version.")
+			a.printAndRecordOutcome("The upgrade is canceled. The cluster stays on the old version.")
 		}
 	case o.cleanup:
 		if err = s.admin.CleanUpUpgrade(ctx, admin.CleanUpOptions{Progress: printStep}); err == nil {
-			a.printOutcome("The files of the old version are removed on all running members.")
+			a.printAndRecordOutcome("The files of the old version are removed on all running members.")
 		}
 	case o.revert.Member != "":
 		o.revert.Progress = printStep
 		if err = s.admin.RevertUpgrade(ctx, o.revert); err == nil {
-			a.printOutcome("The cluster is back on the old version, with the data of %s.", o.revert.Member)
+			a.printAndRecordOutcome("The cluster is back on the old version, with the data of %s.", o.revert.Member)
 			_ = s.readCluster(ctx) // This only adds the new leader to the JSON outcome.
 		}
 	default:
@@ -138,13 +138,13 @@ func (s *session) runUpgrade(ctx context.Context, o admin.UpgradeOptions) error 
 	case err != nil:
 		return err
 	case o.DryRun:
-		a.printOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", o.To,
+		a.printAndRecordOutcome("The cluster can be upgraded to PostgreSQL %d. Predicted write outage: %s.", o.To,
 			humanize.Duration(result.PredictedOutage))
 	case len(result.NotUpgraded) > 0:
 		return fmt.Errorf("the leader runs PostgreSQL %d, but these members do not yet: %s; see `pgregent list`", o.To,
 			strings.Join(result.NotUpgraded, ", "))
 	default:
-		a.printOutcome("The cluster runs PostgreSQL %d.", o.To)
+		a.printAndRecordOutcome("The cluster runs PostgreSQL %d.", o.To)
 		a.printLine("Next, set postgresql.bin_dir in the configuration files, take a backup, and run `pgregent upgrade --cleanup`.")
 	}
 	return nil

@@ -9,23 +9,23 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// printFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the lines
-// about single members do not give.
-func (a *app) printFindings(o health.Overview) {
+// printHealthFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the
+// lines about single members do not give.
+func (a *app) printHealthFindings(o health.Overview) {
 	v := o.Verdict
 	if v == nil || v.Severity == health.SeverityOK {
 		return
 	}
 	result := health.CheckResult{Cluster: o.Scope, Findings: v.Findings}
-	a.printNote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
+	a.printTableFootnote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
 		result.Summary()+"; run `pgregent check` for the remedies")
 	for _, f := range v.Findings {
 		switch {
 		case isRedundantFinding(o, f):
 		case f.Member == "":
-			a.printNote("   ", f.Cause)
+			a.printTableFootnote("   ", f.Cause)
 		default:
-			a.printNote("   ", f.Member+": "+f.Cause)
+			a.printTableFootnote("   ", f.Member+": "+f.Cause)
 		}
 	}
 }

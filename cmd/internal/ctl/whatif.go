@@ -21,11 +21,11 @@ func (a *app) whatIfCommand() *cobra.Command {
 		func(ctx context.Context, s *session) error {
 			switch {
 			case len(lostSites) == 0:
-				return s.whatIf(ctx, lost, format)
+				return s.printFailureForecasts(ctx, lost, format)
 			case len(lost) > 0:
 				return usageError{errors.New("--lost and --lost-site cannot be combined")}
 			}
-			return s.whatIfSitesLost(ctx, lostSites, format)
+			return s.printSiteLossForecasts(ctx, lostSites, format)
 		})
 	c.Hidden = a.patronictlMode
 	c.Flags().StringArrayVar(&lost, "lost", nil,
@@ -44,7 +44,7 @@ func (s *session) forecaster(ctx context.Context) (*admin.Forecaster, error) {
 	return forecaster, err
 }
 
-func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
+func (s *session) printFailureForecasts(ctx context.Context, cases []string, format string) error {
 	forecaster, err := s.forecaster(ctx)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but is still starting")
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
-		a.printFact("Leader", cmp.Or(f.Leader, "none"))
+		a.printLabeledLine("Leader", cmp.Or(f.Leader, "none"))
 	case f.Leader != s.status.Leader:
 		a.printVerdict(yellow, "FAILOVER", condition+", "+f.DescribeLeader()+" is promoted")
 	case f.Outage > 0:
@@ -92,19 +92,19 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	}
 	switch {
 	case f.Writes && f.Leader != s.status.Leader && len(s.status.Sites()) > 1:
-		a.printFact("Write outage", fmt.Sprintf("%v s%s, plus the round trips between sites and any election in the DCS",
+		a.printLabeledLine("Write outage", fmt.Sprintf("%v s%s, plus the round trips between sites and any election in the DCS",
 			f.Outage.Seconds(), f.DescribeReplay()))
 	case f.Writes && f.Outage > 0:
-		a.printFact("Write outage", fmt.Sprintf("up to %v s%s", f.Outage.Seconds(), f.DescribeReplay()))
+		a.printLabeledLine("Write outage", fmt.Sprintf("up to %v s%s", f.Outage.Seconds(), f.DescribeReplay()))
 	case f.Writes:
-		a.printFact("Write outage", "none")
+		a.printLabeledLine("Write outage", "none")
 	}
-	a.printFact("Data loss", dataLoss)
-	a.printFact("Redundancy", f.DescribeRedundancy())
-	a.printFact("Cause", f.Why)
+	a.printLabeledLine("Data loss", dataLoss)
+	a.printLabeledLine("Redundancy", f.DescribeRedundancy())
+	a.printLabeledLine("Cause", f.Why)
 	label := "Remedy"
 	for _, remedy := range f.Remedies {
-		a.printFact(label, remedy)
+		a.printLabeledLine(label, remedy)
 		label = "Alternative"
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 )
 
-// whatIfSitesLost prints a forecast for each case, which is a comma-separated list of sites.
-func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format string) error {
+// printSiteLossForecasts prints a forecast for each case, which is a comma-separated list of sites.
+func (s *session) printSiteLossForecasts(ctx context.Context, cases []string, format string) error {
 	forecaster, err := s.forecaster(ctx)
 	if err != nil {
 		return err
@@ -30,9 +30,9 @@ func (s *session) whatIfSitesLost(ctx context.Context, cases []string, format st
 			s.app.printLine("")
 		}
 		s.printForecast(f.Forecast, describeSiteDataLoss(f))
-		s.app.printFact("Lost site", strings.Join(f.Sites, ", "))
-		s.app.printFact("DCS majority", describeDCSMajority(f))
-		s.app.printFact("Prevention", f.Advice())
+		s.app.printLabeledLine("Lost site", strings.Join(f.Sites, ", "))
+		s.app.printLabeledLine("DCS majority", describeDCSMajority(f))
+		s.app.printLabeledLine("Prevention", f.Advice())
 	}
 	return nil
 }

@@ -33,8 +33,9 @@ type cluster struct {
 	writer  *writer
 }
 
-// command returns a pgregent command. Its environment has nothing that could point to a real cluster or to systemd.
-func (c *cluster) command(args ...string) *exec.Cmd {
+// pgregentCommand returns a pgregent command. Its environment has nothing that could point to a real cluster or to
+// systemd.
+func (c *cluster) pgregentCommand(args ...string) *exec.Cmd {
 	cmd := exec.Command(c.program, args...)
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + c.dir}
@@ -42,9 +43,9 @@ func (c *cluster) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// output runs a pgregent command with a member's configuration file and returns its output.
-func (c *cluster) output(m *member, args ...string) (string, error) {
-	out, err := c.command(append(args, "-c", m.configFile())...).Output()
+// runPgregent runs a pgregent command with a member's configuration file and returns its output.
+func (c *cluster) runPgregent(m *member, args ...string) (string, error) {
+	out, err := c.pgregentCommand(append(args, "-c", m.configFile())...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("pgregent %s: %w: %s%s", args[0], err, out, exit.Stderr)
 	}
@@ -54,7 +55,7 @@ func (c *cluster) output(m *member, args ...string) (string, error) {
 // create creates the cluster as a user would, and starts the writer.
 func (c *cluster) create(ctx context.Context) error {
 	began := time.Now()
-	if err := c.chooseUser(); err != nil {
+	if err := c.chooseOSUserAndExecutable(); err != nil {
 		return err
 	}
 	ports, err := freePorts(12)
@@ -65,7 +66,7 @@ func (c *cluster) create(ctx context.Context) error {
 	if err := c.addMember(ctx, "pg1", ports[:4], "", "init", "--cluster", "demo"); err != nil {
 		return err
 	}
-	token, err := c.output(c.members[0], "token", "create")
+	token, err := c.runPgregent(c.members[0], "token", "create")
 	if err != nil {
 		return err
 	}
@@ -94,7 +95,7 @@ func (c *cluster) addMember(ctx context.Context, name string, ports []int, input
 	if c.binDir != "" {
 		args = append(args, "--bin-dir", c.binDir)
 	}
-	cmd := c.command(args...)
+	cmd := c.pgregentCommand(args...)
 	cmd.Stdin = strings.NewReader(input)
 	if err := m.start(cmd); err != nil {
 		return err
@@ -129,7 +130,7 @@ func (c *cluster) newClient(conf *config.Config, m *member) (*admin.Client, erro
 }
 
 // restart starts a member that is not running.
-func (c *cluster) restart(m *member) error { return m.start(c.command("run", m.configFile())) }
+func (c *cluster) restart(m *member) error { return m.start(c.pgregentCommand("run", m.configFile())) }
 
 // close stops all processes and removes the directory.
 func (c *cluster) close() error {
@@ -142,7 +143,7 @@ func (c *cluster) close() error {
 	// A postmaster that is killed leaves its shared memory behind, so it first gets a moment for an immediate shutdown.
 	var postmasters []int
 	for _, m := range c.members {
-		postmasters = append(postmasters, m.postmaster()...)
+		postmasters = append(postmasters, m.postmasterPIDs()...)
 		signalAll(memberProcesses(m.dir), syscall.SIGCONT)
 		if m.isRunning() {
 			_ = syscall.Kill(m.pid, syscall.SIGKILL)
@@ -193,12 +194,13 @@ func (c *cluster) awaitHealthy(ctx context.Context) error {
 				return false, nil
 			}
 		}
-		return c.isRedundant(ctx), nil
+		return c.toleratesLossOfAnyMember(ctx), nil
 	})
 }
 
-// isRedundant reports whether every member votes in the DCS, and all but the leader are synchronous standbys.
-func (c *cluster) isRedundant(ctx context.Context) bool {
+// toleratesLossOfAnyMember reports whether every member votes in the DCS, and all but the leader are synchronous
+// standbys.
+func (c *cluster) toleratesLossOfAnyMember(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	status, err := c.client.Status(ctx)
@@ -211,7 +213,7 @@ func (c *cluster) isRedundant(ctx context.Context) bool {
 
 // switchOver hands the leadership to the best candidate.
 func (c *cluster) switchOver(leader *member) error {
-	_, err := c.output(leader, "switchover", "--leader", leader.name, "--force")
+	_, err := c.runPgregent(leader, "switchover", "--leader", leader.name, "--force")
 	return err
 }
 

@@ -47,7 +47,7 @@ if an acknowledged write is lost.`,
 }
 
 func run(ctx context.Context, c *cluster, interactive bool, errOut io.Writer) (err error) {
-	stopReaping, err := reapOrphans()
+	stopReaping, err := startOrphanReaper()
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func run(ctx context.Context, c *cluster, interactive bool, errOut io.Writer) (e
 	case interactive:
 		err = c.runInteractive(ctx)
 	default:
-		err = c.runTour(ctx)
+		err = c.runFailureScenarios(ctx)
 	}
 	if err != nil && ctx.Err() == nil {
 		c.printLogTails(errOut)

@@ -60,7 +60,7 @@ func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	}
 	switch k {
 	case 'k':
-		return errorTextOr(l.killMachine(ctx), "killed the machine of "+l.name+" (r restarts it)")
+		return errorTextOr(l.killAllProcesses(ctx), "killed the machine of "+l.name+" (r restarts it)")
 	case 'p':
 		return errorTextOr(l.killPostgres(ctx), "killed PostgreSQL on "+l.name)
 	case 'f':
@@ -120,7 +120,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n",
 		len(c.writer.acksSince(time.Now().Add(-time.Second))),
-		roundDuration(c.writer.longestOutage(since)), message)
+		roundDuration(c.writer.longestWriteOutage(since)), message)
 	first := c.members[0]
 	password, _ := first.password("monitor")
 	fmt.Fprintf(&b, "  status page: %s/ui (signed by the demo's CA; user monitor, password %s)\r\n", first.url(), password)

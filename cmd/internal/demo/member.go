@@ -42,7 +42,7 @@ func (m *member) start(cmd *exec.Cmd) error {
 		return err
 	}
 	m.pid = cmd.Process.Pid
-	return cmd.Process.Release() // reapOrphans waits for it
+	return cmd.Process.Release() // startOrphanReaper waits for it
 }
 
 func (m *member) isRunning() bool { return slices.Contains(children(os.Getpid()), m.pid) }
@@ -55,8 +55,8 @@ func (m *member) stop(ctx context.Context) error {
 	return await(ctx, m.name+" to stop", func() (bool, error) { return !m.isRunning(), nil })
 }
 
-// killMachine kills all the member's processes. It freezes them first, so that none reacts to the end of another.
-func (m *member) killMachine(ctx context.Context) error {
+// killAllProcesses kills all the member's processes. It freezes them first, so that none reacts to the end of another.
+func (m *member) killAllProcesses(ctx context.Context) error {
 	signalAll(memberProcesses(m.dir), syscall.SIGSTOP)
 	return await(ctx, "the processes of "+m.name+" to exit", func() (bool, error) {
 		pids := memberProcesses(m.dir)
@@ -65,8 +65,8 @@ func (m *member) killMachine(ctx context.Context) error {
 	})
 }
 
-// postmaster returns the PID of the member's postmaster, or nothing if it is not running.
-func (m *member) postmaster() []int {
+// postmasterPIDs returns the PID of the member's postmaster, or nothing if it is not running.
+func (m *member) postmasterPIDs() []int {
 	text, _ := os.ReadFile(filepath.Join(m.dir, "data", "postmaster.pid"))
 	line, _, _ := strings.Cut(string(text), "\n")
 	return slices.DeleteFunc(memberProcesses(m.dir), func(pid int) bool { return strconv.Itoa(pid) != line })
@@ -74,7 +74,7 @@ func (m *member) postmaster() []int {
 
 // killPostgres kills the postmaster and waits until its backends, which can still commit, have exited too.
 func (m *member) killPostgres(ctx context.Context) error {
-	postmaster := m.postmaster()
+	postmaster := m.postmasterPIDs()
 	if len(postmaster) == 0 {
 		return fmt.Errorf("PostgreSQL is not running on %s", m.name)
 	}

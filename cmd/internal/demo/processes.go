@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reapOrphans makes this process adopt and reap the processes that outlive an agent. They thus remain its descendants,
-// and leave no zombies that would look like running servers. It reaps only children in other sessions; package exec
-// waits for the rest.
-func reapOrphans() (stop func(), err error) {
+// startOrphanReaper makes this process adopt and reap the processes that outlive an agent. They thus remain its
+// descendants, and leave no zombies that would look like running servers. It reaps only children in other sessions;
+// package exec waits for the rest.
+func startOrphanReaper() (stop func(), err error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become a subreaper: %w", err)
 	}

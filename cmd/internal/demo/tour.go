@@ -7,25 +7,26 @@ import (
 	"time"
 )
 
-// tourStep is something that happens to the leader.
-type tourStep struct {
+// failureScenario is something that happens to the leader.
+type failureScenario struct {
 	name string
 	do   func(leader *member) error
 }
 
-// runTour runs the scripted failures in order. It returns an error if a step fails or an acknowledged write is lost.
-func (c *cluster) runTour(ctx context.Context) error {
-	for _, step := range []tourStep{
+// runFailureScenarios runs the scripted failures in order. It returns an error if a step fails or an acknowledged write
+// is lost.
+func (c *cluster) runFailureScenarios(ctx context.Context) error {
+	for _, step := range []failureScenario{
 		{"switchover", c.switchOver},
 		{"PostgreSQL killed", func(leader *member) error { return leader.killPostgres(ctx) }},
 		{"leader stopped", func(leader *member) error { return leader.stop(ctx) }},
-		{"machine lost", func(leader *member) error { return leader.killMachine(ctx) }},
+		{"machine lost", func(leader *member) error { return leader.killAllProcesses(ctx) }},
 	} {
-		if err := c.runStep(ctx, step); err != nil {
-			return fmt.Errorf("%s: %w", step.name, err)
+		if err := c.runFailureScenario(ctx, step); err != nil {
+			return fmt.Errorf("scenario %q: %w", step.name, err)
 		}
 	}
-	acknowledged, lost, err := c.writer.countLost(ctx)
+	acknowledged, lost, err := c.writer.countLostWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -36,9 +37,9 @@ func (c *cluster) runTour(ctx context.Context) error {
 	return nil
 }
 
-// runStep runs a step, reports the outage, and makes the cluster whole again.
-func (c *cluster) runStep(ctx context.Context, step tourStep) error {
-	before, err := c.awaitWrites(ctx)
+// runFailureScenario runs a step, reports the outage, and makes the cluster whole again.
+func (c *cluster) runFailureScenario(ctx context.Context, step failureScenario) error {
+	before, err := c.awaitSteadyWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (c *cluster) runStep(ctx context.Context, step tourStep) error {
 	if err := step.do(before); err != nil {
 		return err
 	}
-	after, err := c.awaitWrites(ctx)
+	after, err := c.awaitSteadyWrites(ctx)
 	if err != nil {
 		return err
 	}
@@ -54,7 +55,7 @@ func (c *cluster) runStep(ctx context.Context, step tourStep) error {
 	if after == before {
 		outcome = "restarted in place on " + before.name
 	}
-	c.printStep(step.name, "%s, write outage %v", outcome, roundDuration(c.writer.longestOutage(began)))
+	c.printStep(step.name, "%s, write outage %v", outcome, roundDuration(c.writer.longestWriteOutage(began)))
 
 	if !before.isRunning() {
 		if err := c.restart(before); err != nil {
@@ -64,8 +65,8 @@ func (c *cluster) runStep(ctx context.Context, step tourStep) error {
 	return c.awaitHealthy(ctx)
 }
 
-// awaitWrites waits until writes succeed steadily, and returns the leader.
-func (c *cluster) awaitWrites(ctx context.Context) (leader *member, err error) {
+// awaitSteadyWrites waits until writes succeed steadily, and returns the leader.
+func (c *cluster) awaitSteadyWrites(ctx context.Context) (leader *member, err error) {
 	since := time.Now()
 	err = await(ctx, "writes to succeed", func() (bool, error) {
 		if len(c.writer.acksSince(since)) >= 20 {

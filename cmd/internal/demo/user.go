@@ -12,9 +12,9 @@ import (
 	"syscall"
 )
 
-// chooseUser decides who runs the members, and from which executable. PostgreSQL refuses to run as root, so root uses
-// the user postgres. If that user cannot execute this program, as in a build below /root, it gets a copy.
-func (c *cluster) chooseUser() (err error) {
+// chooseOSUserAndExecutable decides who runs the members, and from which executable. PostgreSQL refuses to run as root,
+// so root uses the user postgres. If that user cannot execute this program, as in a build below /root, it gets a copy.
+func (c *cluster) chooseOSUserAndExecutable() (err error) {
 	if c.program, err = os.Executable(); err != nil || os.Geteuid() != 0 {
 		return err
 	}
@@ -25,7 +25,7 @@ func (c *cluster) chooseUser() (err error) {
 	uid, _ := strconv.Atoi(u.Uid)
 	gid, _ := strconv.Atoi(u.Gid)
 	c.user = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-	if err := c.command("--version").Run(); errors.Is(err, fs.ErrPermission) {
+	if err := c.pgregentCommand("--version").Run(); errors.Is(err, fs.ErrPermission) {
 		if err := c.copyPrograms(); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func startWriter(ctx context.Context, members []*member) (*writer, error) {
 	}
 	config, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%s user=postgres dbname=postgres sslmode=verify-full "+
 		"sslrootcert='%s' target_session_attrs=read-write connect_timeout=1",
-		strings.Join(hosts, ","), strings.Join(ports, ","), members[0].pki().CACert()))
+		strings.Join(hosts, ","), strings.Join(ports, ","), members[0].pkiDir().CACert()))
 	if err != nil {
 		return nil, err
 	}
@@ -55,10 +55,10 @@ func startWriter(ctx context.Context, members []*member) (*writer, error) {
 	return w, nil
 }
 
-func (m *member) pki() pki.Dir { return pki.Dir(m.dir + "/pki") }
+func (m *member) pkiDir() pki.Dir { return pki.Dir(m.dir + "/pki") }
 
 func (m *member) password(user string) (string, error) {
-	text, err := os.ReadFile(m.pki().Password(user))
+	text, err := os.ReadFile(m.pkiDir().Password(user))
 	return strings.TrimSpace(string(text)), err
 }
 
@@ -117,8 +117,8 @@ func (w *writer) acksSince(since time.Time) []ack {
 	return w.acks[first:]
 }
 
-// longestOutage returns the longest period without an acknowledgement after since, including an ongoing one.
-func (w *writer) longestOutage(since time.Time) (longest time.Duration) {
+// longestWriteOutage returns the longest period without an acknowledgement after since, including an ongoing one.
+func (w *writer) longestWriteOutage(since time.Time) (longest time.Duration) {
 	for _, a := range w.acksSince(since) {
 		longest = max(longest, a.at.Sub(since))
 		since = a.at
@@ -126,8 +126,8 @@ func (w *writer) longestOutage(since time.Time) (longest time.Duration) {
 	return max(longest, time.Since(since))
 }
 
-// countLost returns the number of acknowledged writes, and how many of them the primary does not have.
-func (w *writer) countLost(ctx context.Context) (acknowledged, lost int, err error) {
+// countLostWrites returns the number of acknowledged writes, and how many of them the primary does not have.
+func (w *writer) countLostWrites(ctx context.Context) (acknowledged, lost int, err error) {
 	acks := w.acksSince(time.Time{})
 	rows, err := w.query(ctx, "select id from demo")
 	if err != nil {

@@ -42,5 +42,5 @@ func writePages(dir string) error {
 
 // renderPages returns the contents of the pages, keyed by file name.
 func renderPages() map[string]string {
-	return map[string]string{"settings.md": settingsPage(), "metrics.md": metricsPage(), "reasons.md": reasonsPage()}
+	return map[string]string{"settings.md": settingsPage(), "metrics.md": metricsPage(), "reasons.md": reasonCodesPage()}
 }

@@ -75,7 +75,7 @@ func openAPIDocument(root string) (string, error) {
 		Paths: paths,
 		Components: object{
 			"schemas":   schemas.components,
-			"responses": sharedResponses(),
+			"responses": commonErrorResponses(),
 			"securitySchemes": object{
 				"password": object{"type": "http", "scheme": "basic",
 					"description": "A user in restapi.authentication or restapi.access.credentials."},
@@ -89,14 +89,14 @@ func openAPIDocument(root string) (string, error) {
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
 	err := encoder.Encode(document)
-	return innermostValue.ReplaceAllStringFunc(text.String(), joinLines), err
+	return innermostValue.ReplaceAllStringFunc(text.String(), jsonOnOneLine), err
 }
 
 // innermostValue matches an indented object or array whose elements take one line each.
 var innermostValue = regexp.MustCompile(`[{\[]\n(?:.*[^{\[\n]\n)+? *[}\]]`)
 
-// joinLines puts a JSON value on one line, which halves the length of the file.
-func joinLines(value string) string {
+// jsonOnOneLine puts a JSON value on one line, which halves the length of the file.
+func jsonOnOneLine(value string) string {
 	lines := strings.Split(value, "\n")
 	for i, line := range lines {
 		lines[i] = strings.TrimSpace(line)
@@ -168,7 +168,7 @@ func describeResponses(schemas *schemaBuilder, e rest.Endpoint, method string) o
 	responses := object{}
 	share := func(codes ...int) {
 		for _, code := range codes {
-			responses[strconv.Itoa(code)] = object{"$ref": "#/components/responses/" + sharedResponseName(code)}
+			responses[strconv.Itoa(code)] = object{"$ref": "#/components/responses/" + commonErrorResponseName(code)}
 		}
 	}
 	if !e.IsHealthCheck {
@@ -217,10 +217,12 @@ func textResponse(code int, meaning string) object {
 	return object{"description": meaning, "content": object{mediaType: object{"schema": object{"type": "string"}}}}
 }
 
-func sharedResponseName(code int) string { return strings.ReplaceAll(http.StatusText(code), " ", "") }
+func commonErrorResponseName(code int) string {
+	return strings.ReplaceAll(http.StatusText(code), " ", "")
+}
 
-// sharedResponses describes the rejections by access control and by the validation of a request body.
-func sharedResponses() object {
+// commonErrorResponses describes the rejections by access control and by the validation of a request body.
+func commonErrorResponses() object {
 	responses := object{}
 	for code, meaning := range map[int]string{
 		http.StatusBadRequest:            "The body is malformed or has an invalid field, which the text names.",
@@ -230,7 +232,7 @@ func sharedResponses() object {
 		http.StatusRequestEntityTooLarge: "The body exceeds 64 KiB, or 21 MiB for /prewarm and /wal.",
 		http.StatusTooManyRequests:       "Too many logins from this address have failed. Retry-After gives the seconds to wait.",
 	} {
-		responses[sharedResponseName(code)] = textResponse(code, meaning+" Nothing was changed.")
+		responses[commonErrorResponseName(code)] = textResponse(code, meaning+" Nothing was changed.")
 	}
 	return responses
 }

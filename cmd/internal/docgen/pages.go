@@ -111,8 +111,8 @@ func writePatroniDifferences(p *page) {
 	}
 }
 
-// reasonsPage returns the page on decision reason codes.
-func reasonsPage() string {
+// reasonCodesPage returns the page on decision reason codes.
+func reasonCodesPage() string {
 	p := newPage("Reason codes")
 	p.writeText("Every HA decision has one of these codes. It appears as `pgregent.reason` in `GET /patroni`, in `GET /decisions`, and in\n" +
 		"the log when it changes. Scripts can match on it.\n\n")

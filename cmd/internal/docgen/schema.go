@@ -93,7 +93,7 @@ func (b *schemaBuilder) schemaOf(t reflect.Type) object {
 	}
 	isComposite := t.Kind() == reflect.Struct || t.Kind() == reflect.Map
 	if isComposite && t.Name() != "" {
-		return b.reference(t)
+		return b.componentRef(t)
 	}
 	return b.schemaOfKind(t)
 }
@@ -124,8 +124,8 @@ func (b *schemaBuilder) schemaOfKind(t reflect.Type) object {
 	return object{}
 }
 
-// reference adds the schema of a named type to the components, and returns a reference to it.
-func (b *schemaBuilder) reference(t reflect.Type) object {
+// componentRef adds the schema of a named type to the components, and returns a reference to it.
+func (b *schemaBuilder) componentRef(t reflect.Type) object {
 	name := cmp.Or(schemaNames[qualifiedName(t)], capitalize(t.Name()))
 	switch owner := b.owners[name]; owner {
 	case t:
@@ -136,7 +136,7 @@ func (b *schemaBuilder) reference(t reflect.Type) object {
 		if !strings.HasPrefix(comment, t.Name()+" ") {
 			b.failf("%s needs a doc comment that begins with its name, to describe its schema", t)
 		}
-		schema["description"] = sentence(name + useJSONFieldNames(strings.TrimPrefix(comment, t.Name()), jsonFields(t)))
+		schema["description"] = withFinalPeriod(name + useJSONFieldNames(strings.TrimPrefix(comment, t.Name()), jsonFields(t)))
 		b.components[name] = schema
 	default:
 		b.failf("%s and %s are both named %s; add one to schemaNames", t, owner, name)
@@ -187,7 +187,7 @@ func (b *schemaBuilder) fieldSchema(f jsonField, siblings []jsonField) object {
 		comment = "`" + f.jsonName + "` " + text
 	}
 	unit, _ := schema["description"].(string)
-	if description := strings.TrimSpace(sentence(useJSONFieldNames(comment, siblings)) + " " + unit); description != "" {
+	if description := strings.TrimSpace(withFinalPeriod(useJSONFieldNames(comment, siblings)) + " " + unit); description != "" {
 		schema["description"] = description
 	}
 	return schema
@@ -249,9 +249,9 @@ func useJSONFieldNames(comment string, fields []jsonField) string {
 
 func capitalize(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
-// sentence ends a comment with a period. It keeps the case of the first word, which may be a value or the name of a
-// setting.
-func sentence(comment string) string {
+// withFinalPeriod ends a comment with a period. It keeps the case of the first word, which may be a value or the name
+// of a setting.
+func withFinalPeriod(comment string) string {
 	if comment == "" {
 		return ""
 	}

@@ -46,7 +46,7 @@ func findAccount(name string) (account, error) {
 	for _, text := range append([]string{u.Uid, u.Gid}, groups...) {
 		id, err := strconv.Atoi(text)
 		if err != nil {
-			return account{}, fmt.Errorf("account %s: %w", u.Username, err)
+			return account{}, fmt.Errorf("parse the user and group IDs of account %s: %w", u.Username, err)
 		}
 		ids = append(ids, id)
 	}
@@ -56,10 +56,10 @@ func findAccount(name string) (account, error) {
 	return account{switches: true, name: u.Username, home: u.HomeDir, uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
 }
 
-// runWithPrivileges calls f with the account's privileges. Root writes into the account's directories only this way,
+// runAs calls f with the account's privileges. Root writes into the account's directories only this way,
 // because the account could otherwise redirect the writes with symbolic links. The switch applies to the whole process,
 // so do must not be nested or called concurrently, and f must not start programs.
-func (a account) runWithPrivileges(f func() error) (err error) {
+func (a account) runAs(f func() error) (err error) {
 	if !a.switches {
 		return f()
 	}
@@ -71,7 +71,7 @@ func (a account) runWithPrivileges(f func() error) (err error) {
 	return f()
 }
 
-// switchToPermanently switches to the account permanently.
+// switchToPermanently makes this process run as the account, with no way back.
 func (a account) switchToPermanently() error {
 	if !a.switches {
 		return nil
@@ -98,8 +98,9 @@ func (a account) applyToCommand(cmd *exec.Cmd) *exec.Cmd {
 
 func ownerOf(info os.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// checkDir returns an error if dir has contents that another user controls, which could make the account run programs.
-func (a account) checkDir(dir string) error {
+// checkDirOwnership returns an error if dir has contents that another user controls, which could make the account run
+// programs.
+func (a account) checkDirOwnership(dir string) error {
 	if empty, err := isEmptyDir(dir); err != nil || empty {
 		return err
 	}
@@ -131,15 +132,15 @@ func (a account) environ() []string {
 	return env
 }
 
-// createDir creates a private directory for the account, or gives it an empty one. It leaves any other as it is.
-func (a account) createDir(dir string) error {
+// createPrivateDir creates a private directory for the account, or gives it an empty one. It leaves any other as it is.
+func (a account) createPrivateDir(dir string) error {
 	if !a.switches {
 		return os.MkdirAll(dir, 0o700)
 	}
 	if empty, err := isEmptyDir(dir); err != nil || !empty {
 		return err
 	}
-	if a.runWithPrivileges(func() error { return errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)) }) == nil {
+	if a.runAs(func() error { return errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)) }) == nil {
 		return nil
 	}
 	// Another user who owns a parent could replace it with a symbolic link, and so take over any directory.

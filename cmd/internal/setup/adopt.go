@@ -64,7 +64,7 @@ func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServe
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	s := &standaloneServer{dataDir: m.dataDir, parameters: map[string]any{}, files: map[string][]byte{}}
-	err := m.account.runWithPrivileges(func() error { // peer authentication checks the effective user
+	err := m.account.runAs(func() error { // peer authentication checks the effective user
 		control, err := local.ReadControl(s.dataDir)
 		if err != nil {
 			return err
@@ -160,7 +160,7 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	if err := s.checkSettings(ctx); err != nil {
 		return err
 	}
-	return s.readFiles(ctx, settings)
+	return s.readAuthAndConfigFiles(ctx, settings)
 }
 
 // unadoptableSettings are queries for settings that would be lost or would break the cluster, each with its remedy.
@@ -225,9 +225,9 @@ func (s *standaloneServer) readSettings(ctx context.Context) (map[string]string,
 	return settings, err
 }
 
-// readFiles reads the access rules, and the configuration if it is outside the data directory, as on Debian. Replicas
-// get their configuration with the base backup, so it must be inside.
-func (s *standaloneServer) readFiles(ctx context.Context, settings map[string]string) error {
+// readAuthAndConfigFiles reads the access rules, and the configuration if it is outside the data directory, as on
+// Debian. Replicas get their configuration with the base backup, so it must be inside.
+func (s *standaloneServer) readAuthAndConfigFiles(ctx context.Context, settings map[string]string) error {
 	hba, err := os.ReadFile(settings["hba_file"])
 	if err != nil {
 		return err

@@ -57,7 +57,7 @@ func Announce(ctx context.Context, env Env, c *config.Config, a Announcement) er
 			}
 			store = opened
 		}
-		return announceIfReady(ctx, env, store, c, a)
+		return printResultIfReady(ctx, env, store, c, a)
 	}
 	started := time.Now()
 	var reason error
@@ -77,8 +77,8 @@ func Announce(ctx context.Context, env Env, c *config.Config, a Announcement) er
 	}
 }
 
-func announceIfReady(ctx context.Context, env Env, store dcs.Store, c *config.Config, a Announcement) error {
-	role, err := readyRole(ctx, store, c)
+func printResultIfReady(ctx context.Context, env Env, store dcs.Store, c *config.Config, a Announcement) error {
+	role, err := roleIfReady(ctx, store, c)
 	if err != nil {
 		return err
 	}
@@ -110,8 +110,8 @@ To add a member, run this on its machine within an hour. The token gives full ac
 	return nil
 }
 
-// readyRole returns the member's role, or an error that says why it is not ready.
-func readyRole(ctx context.Context, store dcs.Store, c *config.Config) (string, error) {
+// roleIfReady returns the member's role, or an error that says why it is not ready.
+func roleIfReady(ctx context.Context, store dcs.Store, c *config.Config) (string, error) {
 	snap, err := store.Read(ctx)
 	if err != nil {
 		return "", err
@@ -131,7 +131,7 @@ func readyRole(ctx context.Context, store dcs.Store, c *config.Config) (string, 
 	case self.State == cluster.StateCreatingReplica:
 		return "", errCloning
 	default:
-		return "", fmt.Errorf("its state is %q", self.State)
+		return "", fmt.Errorf("the member's state is %q", self.State)
 	}
 	if c.Embedded == nil {
 		return role, nil

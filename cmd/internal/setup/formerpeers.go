@@ -21,8 +21,8 @@ const formerPeerTimeout = 1500 * time.Millisecond
 // seconds, they still wait on their old connections, and only etcd's health probe dials, every few seconds.
 const staleConnectionTimeout = 7 * time.Second
 
-// formerPeerListenDuration returns how long init must listen on a machine with the given /proc and advertised address.
-func formerPeerListenDuration(proc fs.FS, advertise string) time.Duration {
+// peerDetectionDuration returns how long init must listen on a machine with the given /proc and advertised address.
+func peerDetectionDuration(proc fs.FS, advertise string) time.Duration {
 	age, known := uptime(proc)
 	if !known || net.ParseIP(advertise).IsLoopback() {
 		return formerPeerTimeout
@@ -30,17 +30,17 @@ func formerPeerListenDuration(proc fs.FS, advertise string) time.Duration {
 	return max(formerPeerTimeout, staleConnectionTimeout-age)
 }
 
-// checkNoFormerPeers returns an error if the embedded DCS of an existing cluster expects a member at this address. That is
-// the only trace of the cluster after a machine was reinstalled. A second cluster here would lock out the clients of the
-// first, because libpq does not try the next host after a certificate or password error.
-func checkNoFormerPeers(ctx context.Context, self join.Candidate) error {
+// checkAddressNotInOtherCluster returns an error if the embedded DCS of an existing cluster expects a member at this
+// address. That is the only trace of the cluster after a machine was reinstalled. A second cluster here would lock out
+// the clients of the first, because libpq does not try the next host after a certificate or password error.
+func checkAddressNotInOtherCluster(ctx context.Context, self join.Candidate) error {
 	address := self.ListenAddress(join.EtcdPeer)
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = l.Close() }()
-	listening, cancel := context.WithTimeout(ctx, formerPeerListenDuration(os.DirFS("/proc"), self.Advertise))
+	listening, cancel := context.WithTimeout(ctx, peerDetectionDuration(os.DirFS("/proc"), self.Advertise))
 	defer cancel()
 	context.AfterFunc(listening, func() { _ = l.Close() })
 	for {

@@ -49,7 +49,7 @@ func Init(ctx context.Context, env Env, o InitOptions) error {
 	if err != nil {
 		return err
 	}
-	c, err := m.configureOnce(func() error { return m.configureFirstMember(ctx, o) })
+	c, err := m.ensureConfigured(func() error { return m.configureFirstMember(ctx, o) })
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 		return errors.New("--advertise is missing; set it to the IP address or host name at which the other machines " +
 			"reach this one")
 	}
-	self, err := m.candidate(ctx, o.Advertise, false)
+	self, err := m.joinCandidate(ctx, o.Advertise, false)
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 			services = slices.DeleteFunc(services, func(s join.Service) bool { return s == join.PostgreSQL })
 		}
 	}
-	if err := applySettings(file.Bootstrap, o.Set); err != nil {
+	if err := applySetFlags(file.Bootstrap, o.Set); err != nil {
 		return err
 	}
 	if err := join.CheckPorts(self, services); err != nil {
@@ -124,7 +124,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
-	return m.install(file, func(dir pki.Dir) error {
+	return m.installMemberFiles(file, func(dir pki.Dir) error {
 		secrets, err := createSecrets(dir, self.Identity(rand.Text()), cl)
 		if err != nil || server == nil {
 			return err
@@ -199,10 +199,10 @@ func readDCSFile(name string) (map[string]any, error) {
 // checkDCSUnused returns an error unless the DCS can hold the new cluster.
 func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster, self join.Candidate) error {
 	if cl.HasEmbeddedDCS() {
-		if err := m.checkEmbeddedDCS(); err != nil {
+		if err := m.checkEmbeddedDCSCanStart(); err != nil {
 			return err
 		}
-		return checkNoFormerPeers(ctx, self)
+		return checkAddressNotInOtherCluster(ctx, self)
 	}
 	snap, err := m.readExternalDCS(ctx, cl)
 	if err != nil {
@@ -227,8 +227,8 @@ func defaultDynamicConfig() map[string]any {
 	return c
 }
 
-// applySettings applies the values of --set to a dynamic configuration and validates the result.
-func applySettings(dynamic map[string]any, settings []string) error {
+// applySetFlags applies the values of --set to a dynamic configuration and validates the result.
+func applySetFlags(dynamic map[string]any, settings []string) error {
 	for _, setting := range settings {
 		path, text, ok := strings.Cut(setting, "=")
 		value, _, err := yaml11.Read([]byte(text), false)

@@ -27,7 +27,7 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
-	c, err := m.configureOnce(func() error { return m.configureNewMember(ctx, o) })
+	c, err := m.ensureConfigured(func() error { return m.configureNewMember(ctx, o) })
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
-	self, err := m.candidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness)
+	self, err := m.joinCandidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 		}
 	}
 	if cl.HasEmbeddedDCS() {
-		err = m.checkEmbeddedDCS()
+		err = m.checkEmbeddedDCSCanStart()
 	} else {
 		_, err = m.readExternalDCS(ctx, cl)
 	}
@@ -95,7 +95,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 	for _, host := range file.etcdHosts() {
 		seeds = append(seeds, embedded.URL(host))
 	}
-	return m.install(file,
+	return m.installMemberFiles(file,
 		func(dir pki.Dir) error { return saveCredentials(dir, key, credentials, o.Witness) },
 		func(e embedded.Config) error { return embedded.Join(e, seeds) })
 }

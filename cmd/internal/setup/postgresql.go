@@ -37,7 +37,7 @@ type installation struct {
 // the newest. --bin-dir restricts the search to one directory.
 func (m *machine) findPostgreSQL(ctx context.Context, major int) (installation, error) {
 	var others []string
-	for _, found := range m.installations(ctx) {
+	for _, found := range m.postgresInstallations(ctx) {
 		supported := oldestMajor <= found.major && found.major <= newestMajor
 		if supported && (major == 0 || found.major == major) {
 			return found, nil
@@ -58,8 +58,8 @@ func (m *machine) findPostgreSQL(ctx context.Context, major int) (installation, 
 		wanted, found)
 }
 
-// installations returns the installations in order of preference.
-func (m *machine) installations(ctx context.Context) (all []installation) {
+// postgresInstallations returns the installations in order of preference.
+func (m *machine) postgresInstallations(ctx context.Context) (all []installation) {
 	add := func(dir string) {
 		dir, err := filepath.Abs(dir)
 		if err != nil || slices.ContainsFunc(all, func(i installation) bool { return i.binDir == dir }) {

@@ -10,15 +10,15 @@ import (
 	"github.com/pgregent/pgregent/internal/join"
 )
 
-// fileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker keep
-// every exported method. That adds 5 MB to the daemon.
-type fileWriter struct {
+// yamlFileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker
+// keep every exported method. That adds 5 MB to the daemon.
+type yamlFileWriter struct {
 	text strings.Builder
 	err  error
 }
 
 // write appends format, in which each %s stands for a value that is formatted as a YAML scalar.
-func (w *fileWriter) write(format string, values ...any) {
+func (w *yamlFileWriter) write(format string, values ...any) {
 	scalars := make([]any, len(values))
 	for i, v := range values {
 		text, err := toYAML(0, v)
@@ -29,7 +29,7 @@ func (w *fileWriter) write(format string, values ...any) {
 }
 
 // block appends a mapping or a list, indented by the given number of spaces.
-func (w *fileWriter) block(indent int, v any) {
+func (w *yamlFileWriter) block(indent int, v any) {
 	text, err := toYAML(indent, v)
 	w.err = errors.Join(w.err, err)
 	w.text.WriteString(text + "\n")
@@ -37,7 +37,7 @@ func (w *fileWriter) block(indent int, v any) {
 
 // render returns the contents of the configuration file.
 func (f configFile) render() ([]byte, error) {
-	var w fileWriter
+	var w yamlFileWriter
 	f.writeIdentity(&w)
 	f.writeDCS(&w)
 	w.write(`
@@ -66,7 +66,7 @@ bootstrap:
 	return []byte(w.text.String()), nil
 }
 
-func (f configFile) writeIdentity(w *fileWriter) {
+func (f configFile) writeIdentity(w *yamlFileWriter) {
 	kind, command := "member", "join"
 	if f.Witness {
 		kind = "witness"
@@ -92,7 +92,7 @@ pki:
 `, f.PKI, int64(f.Cluster.CertificateLifetime.Seconds()))
 }
 
-func (f configFile) writeDCS(w *fileWriter) {
+func (f configFile) writeDCS(w *yamlFileWriter) {
 	if !f.Cluster.HasEmbeddedDCS() {
 		w.write("\n# The DCS, which all members share.\n")
 		w.block(0, f.Cluster.ExternalDCS)
@@ -120,7 +120,7 @@ embedded_etcd:
 	}
 }
 
-func (f configFile) writeAgent(w *fileWriter) {
+func (f configFile) writeAgent(w *yamlFileWriter) {
 	w.write(`
 # The REST API. Health checks are open. Reading needs a certificate or a password, and a change needs a certificate.
 restapi:
@@ -148,7 +148,7 @@ pgregent:
 `, f.StateDir)
 }
 
-func (f configFile) writePostgreSQL(w *fileWriter) {
+func (f configFile) writePostgreSQL(w *yamlFileWriter) {
 	w.write(`
 postgresql:
   listen: %s

@@ -88,13 +88,13 @@ func newMachine(env Env, o Options) (*machine, error) {
 	if m.layout, err = newLayout(o, m.account.switches); err != nil {
 		return nil, err
 	}
-	return m, m.account.checkDir(m.dir)
+	return m, m.account.checkDirOwnership(m.dir)
 }
 
 func (m *machine) printf(format string, args ...any) { fmt.Fprintf(m.Out, format+"\n", args...) }
 
-// candidate returns the member's name and addresses.
-func (m *machine) candidate(ctx context.Context, advertise string, witness bool) (join.Candidate, error) {
+// joinCandidate returns the member's name and addresses.
+func (m *machine) joinCandidate(ctx context.Context, advertise string, witness bool) (join.Candidate, error) {
 	o := m.options
 	c := join.Candidate{
 		Name:      o.Name,
@@ -135,9 +135,9 @@ func (m *machine) isConfigured() (bool, error) {
 	return err == nil, err
 }
 
-// configureOnce calls configure unless the member has a configuration file. It then reads that file, which must be one
+// ensureConfigured calls configure unless the member has a configuration file. It then reads that file, which must be one
 // that init or join wrote.
-func (m *machine) configureOnce(configure func() error) (c *config.Config, err error) {
+func (m *machine) ensureConfigured(configure func() error) (c *config.Config, err error) {
 	configured, err := m.isConfigured()
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func (m *machine) configureOnce(configure func() error) (c *config.Config, err e
 	} else if err := configure(); err != nil {
 		return nil, err
 	}
-	err = m.account.runWithPrivileges(func() error {
+	err = m.account.runAs(func() error {
 		c, _, err = config.Load(m.configFile, nil, m.CustomSections...)
 		return err
 	})
@@ -161,8 +161,8 @@ func (m *machine) configureOnce(configure func() error) (c *config.Config, err e
 	return c, nil
 }
 
-// checkEmbeddedDCS returns an error unless a new member of the embedded DCS can start on this machine.
-func (m *machine) checkEmbeddedDCS() error {
+// checkEmbeddedDCSCanStart returns an error unless a new member of the embedded DCS can start on this machine.
+func (m *machine) checkEmbeddedDCSCanStart() error {
 	if embedded.HasData(embedded.Config{DataDir: m.etcdDir()}) {
 		return fmt.Errorf("%s holds the DCS data of an earlier member, but %s is missing; restore that file, or move "+
 			"the directory away", m.etcdDir(), m.configFile)
@@ -183,7 +183,7 @@ func (m *machine) readExternalDCS(ctx context.Context, cluster join.Cluster) (sn
 	}
 	ctx, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
-	err = m.account.runWithPrivileges(func() error { // the section may name files
+	err = m.account.runAs(func() error { // the section may name files
 		c, err := config.LoadForCLI("", configfile.ClientOptions{Environ: []string{"PATRONI_CONFIGURATION=" + text},
 			CustomSections: m.CustomSections})
 		if err != nil {
@@ -203,18 +203,18 @@ func (m *machine) readExternalDCS(ctx context.Context, cluster join.Cluster) (sn
 	return snap, nil
 }
 
-// install creates the member's directory, calls populate and then prepareDCS as the member's account, and finally writes
-// the configuration file. prepareDCS is called only with the embedded DCS.
-func (m *machine) install(file configFile, populate func(pki.Dir) error, prepareDCS func(embedded.Config) error) error {
+// installMemberFiles creates the member's directory, calls populate and then prepareDCS as the member's account, and
+// finally writes the configuration file. prepareDCS is called only with the embedded DCS.
+func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) error, prepareDCS func(embedded.Config) error) error {
 	text, err := file.render()
 	if err != nil {
 		return err
 	}
-	if err := m.account.createDir(m.dir); err != nil {
+	if err := m.account.createPrivateDir(m.dir); err != nil {
 		return err
 	}
 	if m.options.DataDir != "" && !file.Witness { // the account may be unable to create it
-		if err := m.account.createDir(m.dataDir); err != nil {
+		if err := m.account.createPrivateDir(m.dataDir); err != nil {
 			return err
 		}
 	}
@@ -223,7 +223,7 @@ func (m *machine) install(file configFile, populate func(pki.Dir) error, prepare
 		return err
 	}
 	defer unlock()
-	err = m.account.runWithPrivileges(func() error {
+	err = m.account.runAs(func() error {
 		// An interrupted run may have left secrets that this member must not have.
 		if err := m.pkiDir().Clear(); err != nil {
 			return err
@@ -269,7 +269,7 @@ func (m *machine) lock() (unlock func(), err error) {
 
 func (m *machine) writeConfig(text []byte) error {
 	if !m.system {
-		return m.account.runWithPrivileges(func() error { return atomicfile.Write(m.configFile, text, 0o600) })
+		return m.account.runAs(func() error { return atomicfile.Write(m.configFile, text, 0o600) })
 	}
 	// As in the packages, root owns the file and the member's group can read it.
 	dir := filepath.Dir(m.configFile)

@@ -22,7 +22,7 @@ func newTestFile(t *testing.T, o InitOptions) configFile {
 	var err error
 	m.layout, err = newLayout(o.Options, false)
 	require.NoError(t, err)
-	self, err := m.candidate(t.Context(), o.Advertise, false)
+	self, err := m.joinCandidate(t.Context(), o.Advertise, false)
 	require.NoError(t, err)
 	cl, err := newCluster(o)
 	require.NoError(t, err)
@@ -31,7 +31,7 @@ func newTestFile(t *testing.T, o InitOptions) configFile {
 	file, err := m.newConfigFile(self, cl, installation{"/usr/pgsql-17/bin", 17})
 	require.NoError(t, err)
 	file.Bootstrap = defaultDynamicConfig()
-	require.NoError(t, applySettings(file.Bootstrap, o.Set))
+	require.NoError(t, applySetFlags(file.Bootstrap, o.Set))
 	return file
 }
 
@@ -119,7 +119,7 @@ func TestInvalidOptions(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	for _, setting := range []string{"ttl", "ttl=soon", "postgresql.parameters.archive_command=cp"} {
-		require.ErrorContains(t, applySettings(defaultDynamicConfig(), []string{setting}), "--set", setting)
+		require.ErrorContains(t, applySetFlags(defaultDynamicConfig(), []string{setting}), "--set", setting)
 	}
 	for _, memory := range []string{"4096", "much"} {
 		_, err := availableMemory(memory)

@@ -75,7 +75,7 @@ func (c *call[E, R]) loop() (R, error) {
 			}
 			started := c.canStartAttempt() && c.startAttempt(1)
 			if !started && len(c.runningAttempts) == 0 { // every endpoint has failed in this round
-				if c.allMisconfigured() {
+				if c.allEndpointsMisconfigured() {
 					return none, c.combinedError(nil)
 				}
 				c.backoff = min(max(2*c.backoff, initialBackoff), maxBackoff)
@@ -170,11 +170,11 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 			return result, true, why
 		}
 		c.rejection = why
-		return result, c.rejectedAndIdle(), c.finalError() // a running attempt may still report success
+		return result, c.isRejectedWithNoAttemptRunning(), c.finalError() // a running attempt may still report success
 	case Unknown:
 		c.unknownCause, c.lastErrors[e], c.failedThisRound[e] = why, why, true
 		c.Deprioritize(e, r.err)
-		return result, c.retryPolicy == AtMostOnce || c.rejectedAndIdle(), c.finalError()
+		return result, c.retryPolicy == AtMostOnce || c.isRejectedWithNoAttemptRunning(), c.finalError()
 	default:
 		c.failedThisRound[e] = true
 		// Keep an earlier configuration error: a TLS alert may be lost when the server closes the connection.
@@ -182,7 +182,7 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 			c.lastErrors[e], c.misconfigured[e] = why, r.verdict == Misconfigured
 		}
 		c.Deprioritize(e, r.err)
-		return result, c.rejectedAndIdle(), c.finalError()
+		return result, c.isRejectedWithNoAttemptRunning(), c.finalError()
 	}
 }
 
@@ -204,8 +204,10 @@ func (c *call[E, R]) rejectionIsFinal() bool {
 	})
 }
 
-// rejectedAndIdle reports whether an attempt was rejected and no other attempt is still running.
-func (c *call[E, R]) rejectedAndIdle() bool { return c.rejection != nil && len(c.runningAttempts) == 0 }
+// isRejectedWithNoAttemptRunning reports whether an attempt was rejected and no other attempt is still running.
+func (c *call[E, R]) isRejectedWithNoAttemptRunning() bool {
+	return c.rejection != nil && len(c.runningAttempts) == 0
+}
 
 func (c *call[E, R]) removeAttempt(a *attempt[E]) {
 	c.runningAttempts = slices.DeleteFunc(c.runningAttempts, func(r *attempt[E]) bool { return r == a })
@@ -280,8 +282,8 @@ func (c *call[E, R]) onContextDone() (R, error) {
 	return none, c.combinedError(cause)
 }
 
-// allMisconfigured reports whether every endpoint will fail until the configuration changes.
-func (c *call[E, R]) allMisconfigured() bool {
+// allEndpointsMisconfigured reports whether every endpoint will fail until the configuration changes.
+func (c *call[E, R]) allEndpointsMisconfigured() bool {
 	return c.unknownCause == nil && !slices.ContainsFunc(c.Endpoints(), func(e E) bool { return !c.misconfigured[e] })
 }
 

@@ -76,7 +76,7 @@ func NormalizeURL(text, scheme string, port int) (address string, user *url.User
 	host, number, err := SplitHostPort(rest, port)
 	switch {
 	case err != nil:
-		return "", nil, fmt.Errorf("the address %s: %w", text, err)
+		return "", nil, fmt.Errorf("invalid address %s: %w", text, err)
 	case host == "":
 		return "", nil, fmt.Errorf("the address %s has no host; %s", text, want)
 	}

@@ -300,7 +300,7 @@ func (l *Holder) SessionOutlivesLease() bool {
 func (l *Holder) sessionAge() time.Duration {
 	since := l.host.Now() - l.sessionRenewedAt
 	if l.session != nil && l.sessionRenewedAt >= 0 {
-		if ago, by := l.session.Renewed(); by {
+		if ago, by := l.session.SinceRenewal(); by {
 			since = min(since, ago)
 		}
 	}

@@ -330,7 +330,7 @@ func (s *storeSession) Renew(ctx context.Context) error {
 	return s.store.call(ctx, func() dcsReply { return dcsReply{err: s.store.dcs.renewSessionByID(s.session.id)} }).err
 }
 
-func (s *storeSession) Renewed() (ago time.Duration, ok bool) { return 0, false }
+func (s *storeSession) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 // Close implements dcs.Session.
 func (s *storeSession) Close(context.Context) error {

@@ -42,7 +42,7 @@ func startEtcd(ctx context.Context, c embedded.Config, s *embed.Config) (*embed.
 	a := &accessControl{config: c, callerKey: strings.ToLower(rand.Text()) + "-bin", started: make(chan struct{})}
 	s.GRPCAdditionalServerOptions = append(s.GRPCAdditionalServerOptions,
 		grpc.ChainUnaryInterceptor(a.interceptUnary), grpc.ChainStreamInterceptor(a.interceptStream))
-	if err := replaceGateway(ctx, s, a.callerKey); err != nil {
+	if err := replaceJSONGateway(ctx, s, a.callerKey); err != nil {
 		return nil, err
 	}
 	e, err := embed.StartEtcd(s)
@@ -105,7 +105,7 @@ func (a *accessControl) authorize(ctx context.Context, request any) error {
 	if isOperator := err != nil; isOperator || isMembershipQuery(request) {
 		return nil
 	}
-	if err := a.checkAdmitted(ctx, caller); err != nil {
+	if err := a.checkMemberOrJoining(ctx, caller); err != nil {
 		return err
 	}
 	if caller.Witness && !a.isAllowedForWitness(caller, request) {
@@ -138,11 +138,11 @@ func isMembershipQuery(request any) bool {
 	return false
 }
 
-// checkAdmitted returns a gRPC error unless the caller is a member or is joining. It accepts a caller by the local copy,
-// so that a lease renewal takes no extra round trip. It refuses one only after a linearizable read, because the local
-// copy may lack a recent admission.
-func (a *accessControl) checkAdmitted(ctx context.Context, caller pki.Identity) error {
-	if admitted, _ := a.isAdmitted(ctx, caller, true); admitted {
+// checkMemberOrJoining returns a gRPC error unless the caller is a member or is joining. It accepts a caller by the
+// local copy, so that a lease renewal takes no extra round trip. It refuses one only after a linearizable read, because
+// the local copy may lack a recent admission.
+func (a *accessControl) checkMemberOrJoining(ctx context.Context, caller pki.Identity) error {
+	if admitted, _ := a.isMemberOrJoining(ctx, caller, true); admitted {
 		return nil
 	}
 	// The first member of a new or restored cluster serves its agent before it has published its admission.
@@ -150,7 +150,7 @@ func (a *accessControl) checkAdmitted(ctx context.Context, caller pki.Identity) 
 	if isSelf := own.Name == caller.Name && own.ID == caller.ID; hasIdentity && isSelf {
 		return nil
 	}
-	switch admitted, err := a.isAdmitted(ctx, caller, false); {
+	switch admitted, err := a.isMemberOrJoining(ctx, caller, false); {
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "cannot verify that %s is a member: %v", caller.Name, err)
 	case !admitted:
@@ -160,7 +160,7 @@ func (a *accessControl) checkAdmitted(ctx context.Context, caller pki.Identity) 
 	return nil
 }
 
-func (a *accessControl) isAdmitted(ctx context.Context, caller pki.Identity, allowStale bool) (bool, error) {
+func (a *accessControl) isMemberOrJoining(ctx context.Context, caller pki.Identity, allowStale bool) (bool, error) {
 	r, err := a.etcd.Range(ctx, &pb.RangeRequest{Key: []byte(embedded.AdmissionPrefix + caller.Name), Serializable: allowStale})
 	if err != nil || len(r.Kvs) == 0 {
 		return false, err
@@ -201,8 +201,9 @@ func (a *accessControl) isAllowedForWitness(witness pki.Identity, request any) b
 	return false
 }
 
-// publishAdmission ties this member's certificate to its etcd member ID, so that it is refused once that ID is removed.
-func (m *member) publishAdmission(ctx context.Context) error {
+// bindCertificateToMemberID ties this member's certificate to its etcd member ID, so that it is refused once that ID is
+// removed.
+func (m *member) bindCertificateToMemberID(ctx context.Context) error {
 	id, needsAdmission := m.config.Identity()
 	if !needsAdmission {
 		return nil

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// replaceGateway replaces etcd's JSON gateway with one that forwards the caller's certificate under the metadata key
+// replaceJSONGateway replaces etcd's JSON gateway with one that forwards the caller's certificate under the metadata key
 // callerKey. etcd's gateway presents only the server's certificate. A witness could then write through a data member's
 // gateway, and patronictl could not write through a witness's.
-func replaceGateway(ctx context.Context, s *embed.Config, callerKey string) error {
+func replaceJSONGateway(ctx context.Context, s *embed.Config, callerKey string) error {
 	tlsConfig, err := s.ClientTLSInfo.ClientConfig()
 	if err != nil {
 		return err

@@ -41,9 +41,9 @@ func dialOtherVoter(ctx context.Context, c embedded.Config) (*embedded.Client, e
 	return embedded.DialURLs(ctx, c, others)
 }
 
-// requestRejoin records a request to join, if the cluster lists this member although it has no data. The member must
-// not start under its old ID: it has forgotten its votes and the entries that it acknowledged.
-func requestRejoin(ctx context.Context, c embedded.Config) error {
+// requestRejoinIfListed records a request to join, if the cluster lists this member although it has no data. The member
+// must not start under its old ID: it has forgotten its votes and the entries that it acknowledged.
+func requestRejoinIfListed(ctx context.Context, c embedded.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	client, err := dialOtherVoter(ctx, c)
@@ -61,9 +61,9 @@ func requestRejoin(ctx context.Context, c embedded.Config) error {
 	return embedded.WriteRequest(c, embedded.Request{Action: embedded.ActionJoin})
 }
 
-// join adds this member as a learner, in place of an earlier member at its address. It returns etcd's initial-cluster
-// setting, and a function to call when the member has started. After an error, the process must exit.
-func join(ctx context.Context, c embedded.Config, log *zap.Logger) (initialCluster string, release func(), err error) {
+// joinAsLearner adds this member as a learner, in place of an earlier member at its address. It returns etcd's
+// initial-cluster setting, and a function to call when the member has started. After an error, the process must exit.
+func joinAsLearner(ctx context.Context, c embedded.Config, log *zap.Logger) (initialCluster string, release func(), err error) {
 	// Data can only be from an interrupted join, whose member was never promoted, or from a member that was rolled back.
 	if err := os.RemoveAll(c.MemberDir()); err != nil {
 		return "", nil, err
@@ -186,9 +186,9 @@ func (m *member) isLearner() bool {
 	return self != nil && self.IsLearner
 }
 
-// promoteSelf makes this learner a voter. A member asks for its own promotion because etcd also promotes a dead
+// promoteSelfToVoter makes this learner a voter. A member asks for its own promotion because etcd also promotes a dead
 // learner, if its log is nearly complete.
-func (m *member) promoteSelf(ctx context.Context) error {
+func (m *member) promoteSelfToVoter(ctx context.Context) error {
 	if !m.isLearner() {
 		return nil
 	}
@@ -216,7 +216,7 @@ func (m *member) shouldBecomeVoter(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if len(members.Voters()) > 1 || len(members) > 2 && m.reachableMembers(ctx) > 2 {
+	if len(members.Voters()) > 1 || len(members) > 2 && m.countReachableMembers(ctx) > 2 {
 		return true, nil
 	}
 	value, err := m.readKeyLocally(ctx, cluster.MembersPrefix+m.config.Name)
@@ -230,7 +230,7 @@ func (m *member) shouldBecomeVoter(ctx context.Context) (bool, error) {
 	return status.State == cluster.StateRunning, nil
 }
 
-func (m *member) reachableMembers(ctx context.Context) int {
+func (m *member) countReachableMembers(ctx context.Context) int {
 	members, _ := embedded.ListMembers(ctx, m.config) // none on an error
 	return len(slices.DeleteFunc(members, func(o embedded.Member) bool { return !o.Reachable }))
 }

@@ -19,10 +19,10 @@ const (
 	maxTransfereeLag = 100
 )
 
-// moveLeaderOffPrimary hands over the raft leadership if this machine also runs the primary. The loss of the machine
-// then needs no etcd election before the failover.
-func (m *member) moveLeaderOffPrimary(ctx context.Context) error {
-	colocated, err := m.leadsRaftAndCluster(ctx)
+// transferRaftLeadershipOffPrimary hands over the raft leadership if this machine also runs the primary. The loss of
+// the machine then needs no etcd election before the failover.
+func (m *member) transferRaftLeadershipOffPrimary(ctx context.Context) error {
+	colocated, err := m.isRaftAndClusterLeader(ctx)
 	if err != nil || !colocated {
 		m.colocatedSince = time.Time{}
 		return err
@@ -56,7 +56,7 @@ func (m *member) moveLeaderOffPrimary(ctx context.Context) error {
 	return nil
 }
 
-func (m *member) leadsRaftAndCluster(ctx context.Context) (bool, error) {
+func (m *member) isRaftAndClusterLeader(ctx context.Context) (bool, error) {
 	if !m.isRaftLeader() {
 		return false, nil
 	}

@@ -28,16 +28,16 @@ func (m *member) maintain(ctx context.Context) {
 		name string
 		run  func(context.Context) error
 	}{
-		{"publish the admission", m.publishAdmission},
-		{"publish this member", m.publishOwnConfig},
-		{"save the member list", m.saveMembers},
-		{"promote this member", m.promoteSelf},
+		{"publish the admission", m.bindCertificateToMemberID},
+		{"publish this member", m.publishMemberConfig},
+		{"save the member list", m.saveMemberListToDisk},
+		{"promote this member", m.promoteSelfToVoter},
 		{"publish the voters", m.publishVoters},
-		{"move the raft leader", m.moveLeaderOffPrimary},
+		{"move the raft leader", m.transferRaftLeadershipOffPrimary},
 		{"compact", m.compact},
 		{"defragment", m.defragment},
 		{"disarm the space alarm", m.disarmSpaceAlarm},
-		{"save a snapshot", m.saveSnapshot},
+		{"save a snapshot", m.saveSnapshotIfDue},
 		{"release memory", m.releaseMemory},
 	}
 	failing := map[string]bool{}
@@ -108,7 +108,7 @@ func (m *member) members(ctx context.Context) (embedded.Members, error) {
 	return members, nil
 }
 
-func (m *member) saveMembers(ctx context.Context) error {
+func (m *member) saveMemberListToDisk(ctx context.Context) error {
 	members, err := m.members(ctx)
 	if err != nil {
 		return err
@@ -119,9 +119,9 @@ func (m *member) saveMembers(ctx context.Context) error {
 	return embedded.SaveMembers(m.config, members)
 }
 
-// publishOwnConfig updates what the cluster knows about this member's configuration. etcd itself publishes only the name and
-// the client URL.
-func (m *member) publishOwnConfig(ctx context.Context) error {
+// publishMemberConfig updates what the cluster knows about this member's configuration. etcd itself publishes only the
+// name and the client URL.
+func (m *member) publishMemberConfig(ctx context.Context) error {
 	members, err := m.members(ctx)
 	if err != nil {
 		return err

@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/internal/versioned"
 )
 
-// markRecordsRestored marks each lease record in the data directory of a stopped etcd as restored, so that it is acquired only
-// when every member has confirmed it (rule R17).
+// markLeaseRecordsRestored marks each lease record in the data directory of a stopped etcd as restored, so that it is
+// acquired only when every member has confirmed it (rule R17).
 //
 // A member notices a restore by itself only if its copy is newer than the backup. One that was down since the backup would
 // otherwise become the leader without the commits of the leaders that it has missed.
-func markRecordsRestored(ctx context.Context, dataDir string, log *zap.Logger) (err error) {
+func markLeaseRecordsRestored(ctx context.Context, dataDir string, log *zap.Logger) (err error) {
 	db := backend.NewDefaultBackend(log, datadir.ToBackendFileName(dataDir))
 	store := mvcc.NewStore(log, db, &etcdlease.FakeLessor{}, mvcc.StoreConfig{})
 	defer func() { err = errors.Join(err, store.Close(), db.Close()) }()

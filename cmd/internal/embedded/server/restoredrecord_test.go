@@ -29,5 +29,5 @@ func TestRestoreRefusesUnsupportedLeaseRecord(t *testing.T) {
 	require.NoError(t, store.Close())
 	require.NoError(t, db.Close())
 
-	require.ErrorIs(t, markRecordsRestored(t.Context(), dir, log), versioned.ErrUnsupported)
+	require.ErrorIs(t, markLeaseRecordsRestored(t.Context(), dir, log), versioned.ErrUnsupported)
 }

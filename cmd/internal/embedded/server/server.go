@@ -30,7 +30,7 @@ func Main() {
 		os.Exit(2)
 	}
 	fence.Prioritize() // a busy PostgreSQL must not delay raft's heartbeats
-	limitMemory()
+	tuneGCForSmallHeap()
 	log := newLogger()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -40,8 +40,8 @@ func Main() {
 	log.Info("etcd member stopped")
 }
 
-// limitMemory trades CPU time, of which a DCS for one cluster needs little, for a small heap.
-func limitMemory() {
+// tuneGCForSmallHeap trades CPU time, of which a DCS for one cluster needs little, for a small heap.
+func tuneGCForSmallHeap() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25)
 	}
@@ -65,7 +65,7 @@ type member struct {
 	// State of the maintenance tasks.
 	servingSince      time.Time
 	colocatedSince    time.Time // when this member became both raft leader and primary; zero if it is not
-	lastCommit        commitSample
+	lastCommit        commitIndexSample
 	nextLeaderMove    time.Time
 	lastRelease       time.Time
 	nextDefragment    time.Time
@@ -86,7 +86,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 		return embedded.ErrRemoved
 	}
 	settings := etcdConfig(c, log)
-	finishStart, err := prepareStart(ctx, c, settings, log)
+	finishStart, err := applyPendingStartRequest(ctx, c, settings, log)
 	if err != nil {
 		return err
 	}

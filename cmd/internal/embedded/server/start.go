@@ -20,9 +20,11 @@ import (
 // restoreRevisionBump is added to the revision of a restored snapshot, so that no version of a key is used twice.
 const restoreRevisionBump = 1 << 30
 
-// prepareStart adapts the data directory and the settings to the pending request. finish must be called when the member
-// is ready. Until then the request stays pending, and an interrupted start is repeated from the beginning.
-func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.Logger) (finish func() error, err error) {
+// applyPendingStartRequest adapts the data directory and the settings to the pending request. finish must be called
+// when the member is ready. Until then the request stays pending, and an interrupted start is repeated from the
+// beginning.
+func applyPendingStartRequest(ctx context.Context, c embedded.Config, s *embed.Config,
+	log *zap.Logger) (finish func() error, err error) {
 	request, err := embedded.PendingRequest(c)
 	if err != nil {
 		return nil, err
@@ -31,7 +33,7 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 		if embedded.HasData(c) {
 			return func() error { return nil }, embedded.ClearRequest(c) // there may be one that has lapsed
 		}
-		if err := requestRejoin(ctx, c); err != nil {
+		if err := requestRejoinIfListed(ctx, c); err != nil {
 			return nil, fmt.Errorf("%s is empty: %w", c.DataDir, err)
 		}
 		log.Warn("the data directory was lost; replacing this member")
@@ -43,18 +45,18 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 	case embedded.ActionBootstrap:
 		s.ClusterState = embed.ClusterStateFlagNew
 		s.InitialClusterToken = newClusterToken()
-		err = preserveOldData(c)
+		err = quarantineOldData(c)
 	case embedded.ActionJoin:
-		s.InitialCluster, release, err = join(ctx, c, log)
+		s.InitialCluster, release, err = joinAsLearner(ctx, c, log)
 	case embedded.ActionForceNewCluster:
 		s.ForceNewCluster = true
 	case embedded.ActionRestore:
-		err = restore(ctx, c, s, log)
+		err = restoreFromSnapshot(ctx, c, s, log)
 	default:
 		err = errors.New("the pending start request has an unknown action")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", request.Action, err)
+		return nil, fmt.Errorf("carry out the pending %s request: %w", request.Action, err)
 	}
 	return func() error {
 		defer release()
@@ -70,16 +72,16 @@ func prepareStart(ctx context.Context, c embedded.Config, s *embed.Config, log *
 // and the peer URLs, so with a repeated token it would accept members of an earlier cluster and their data.
 func newClusterToken() string { return rand.Text() }
 
-// preserveOldData moves the member's data, if any, to another directory in the data directory.
-func preserveOldData(c embedded.Config) error {
+// quarantineOldData moves the member's data, if any, to another directory in the data directory.
+func quarantineOldData(c embedded.Config) error {
 	if !embedded.HasData(c) {
 		return os.RemoveAll(c.MemberDir())
 	}
 	return os.Rename(c.MemberDir(), filepath.Join(c.DataDir, "replaced-"+time.Now().UTC().Format("20060102T150405.000")))
 }
 
-// restore replaces the member's data with a new cluster that has the keys of the requested snapshot.
-func restore(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.Logger) error {
+// restoreFromSnapshot replaces the member's data with a new cluster that has the keys of the requested snapshot.
+func restoreFromSnapshot(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.Logger) error {
 	staging := filepath.Join(c.DataDir, "restoring")
 	if err := os.RemoveAll(staging); err != nil {
 		return err
@@ -97,10 +99,10 @@ func restore(ctx context.Context, c embedded.Config, s *embed.Config, log *zap.L
 	if err != nil {
 		return err
 	}
-	if err := markRecordsRestored(ctx, staging, log); err != nil {
+	if err := markLeaseRecordsRestored(ctx, staging, log); err != nil {
 		return err
 	}
-	if err := preserveOldData(c); err != nil {
+	if err := quarantineOldData(c); err != nil {
 		return err
 	}
 	if err := os.Rename(filepath.Join(staging, "member"), c.MemberDir()); err != nil {

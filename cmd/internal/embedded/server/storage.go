@@ -88,8 +88,8 @@ func (m *member) disarmSpaceAlarm(ctx context.Context) error {
 	return nil
 }
 
-// saveSnapshot saves a snapshot if the newest is old, and deletes the oldest ones.
-func (m *member) saveSnapshot(ctx context.Context) error {
+// saveSnapshotIfDue saves a snapshot if the newest is old, and deletes the oldest ones.
+func (m *member) saveSnapshotIfDue(ctx context.Context) error {
 	if time.Since(m.servingSince) < snapshotCheckInterval || time.Now().Before(m.nextSnapshotCheck) || m.isLearner() {
 		return nil
 	}

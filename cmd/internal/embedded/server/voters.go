@@ -18,8 +18,8 @@ import (
 // voterLagLimit is how long a voter may take to store a committed entry before it is reported as unreachable.
 const voterLagLimit = 2 * time.Second
 
-// commitSample is the commit index that the raft leader had at some time.
-type commitSample struct {
+// commitIndexSample is the commit index that the raft leader had at some time.
+type commitIndexSample struct {
 	index uint64
 	at    time.Time
 }
@@ -28,7 +28,7 @@ type commitSample struct {
 // the voters by the progress of their logs, which costs no request: the renewals of the lease keep the log growing.
 func (m *member) publishVoters(ctx context.Context) error {
 	if !m.isRaftLeader() {
-		m.lastCommit = commitSample{}
+		m.lastCommit = commitIndexSample{}
 		return nil
 	}
 	members, err := m.members(ctx)
@@ -39,7 +39,7 @@ func (m *member) publishVoters(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	match, err := matchIndexes()
+	match, err := raftMatchIndexes()
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (m *member) publishVoters(ctx context.Context) error {
 		}
 	}
 	if due {
-		m.lastCommit = commitSample{index: m.etcd.CommittedIndex(), at: time.Now()}
+		m.lastCommit = commitIndexSample{index: m.etcd.CommittedIndex(), at: time.Now()}
 	}
 	value, err := json.Marshal(voters)
 	if err != nil || bytes.Equal(value, published) {
@@ -67,9 +67,9 @@ func (m *member) publishVoters(ctx context.Context) error {
 	return err
 }
 
-// matchIndexes returns how far each member's log matches the raft leader's, by member ID in hexadecimal. etcd exposes
+// raftMatchIndexes returns how far each member's log matches the raft leader's, by member ID in hexadecimal. etcd exposes
 // that only as a debugging variable.
-func matchIndexes() (map[string]struct{ Match uint64 }, error) {
+func raftMatchIndexes() (map[string]struct{ Match uint64 }, error) {
 	variable := expvar.Get("raft.status")
 	if variable == nil {
 		return nil, errors.New("etcd does not publish raft.status")
