@@ -48,7 +48,7 @@ func (n *Node) Failover(ctx context.Context, candidate string) (leader string, e
 	return n.changeLeader(ctx, ops.Failover, cluster.Failover{Candidate: candidate})
 }
 
-func (n *Node) changeLeader(ctx context.Context, kind ops.ChangeKind, request cluster.Failover) (leader string, err error) {
+func (n *Node) changeLeader(ctx context.Context, kind ops.LeaderChangeKind, request cluster.Failover) (leader string, err error) {
 	if err = ops.ValidateLeaderChange(kind, request, n.agent.Report().Paused, time.Now()); err == nil {
 		leader, err = ops.ChangeLeader(ctx, n.agent, kind, request)
 	}

@@ -74,7 +74,7 @@ type Config struct {
 	AllowInvalidBootstrap bool
 
 	// Fence configures the guard. Its DataDir is taken from the controller, and the addresses of Callbacks are added.
-	// See [Release] for AwaitAgent and Release.
+	// See [ReleaseLease] for AwaitAgent and Release.
 	Fence fence.Options
 	// FenceRequired prevents the node from becoming the leader unless the guard can guarantee that a primary stops by
 	// its lease deadline.
@@ -95,7 +95,7 @@ type Config struct {
 	Scripts Scripts
 	// OnReload rereads the local configuration for [Node.Reload]. Calls are serialized and do not block the HA loop.
 	// After an error, all previous settings remain in effect. If it is nil, there is nothing to reload.
-	OnReload func(context.Context) (Reloaded, error)
+	OnReload func(context.Context) (ReloadResult, error)
 	// Ready, if not nil, is called once in its own goroutine after the first HA cycle.
 	Ready func()
 
@@ -140,8 +140,8 @@ type Scripts interface {
 	Check() map[string]error
 }
 
-// Reloaded is the result of [Config.OnReload].
-type Reloaded struct {
+// ReloadResult is the result of [Config.OnReload].
+type ReloadResult struct {
 	// Tags and Local replace the fields of the same names in Config.
 	Tags  Tags
 	Local postgres.Settings
@@ -159,7 +159,7 @@ type Reloaded struct {
 }
 
 func (c Config) agentConfig() agent.Config {
-	peers := newPeerCaller(c.Peers)
+	peers := newPeerClient(c.Peers)
 	a := agent.Config{
 		Name:                  c.Name,
 		Scope:                 c.Scope,

@@ -16,7 +16,7 @@
 //     during an election.
 //  4. Call [Node.Run]. When its context is done, the node hands leadership over and stops PostgreSQL.
 //
-// If the program is killed, the other members wait for its lease to expire. See [Release] for how to let them take over
+// If the program is killed, the other members wait for its lease to expire. See [ReleaseLease] for how to let them take over
 // at once.
 //
 // # Operating a cluster

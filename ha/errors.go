@@ -23,5 +23,5 @@ var (
 	ErrOutcomeUnknown = admin.ErrOutcomeUnknown
 )
 
-// ErrNameTaken is wrapped by the error of [Node.Run] and [Node.CheckName] if a running member has the same name.
+// ErrNameTaken is wrapped by the error of [Node.Run] and [Node.CheckNameAvailable] if a running member has the same name.
 var ErrNameTaken = peers.ErrNameTaken

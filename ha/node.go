@@ -28,7 +28,9 @@ func New(c Config) (*Node, error) {
 	config := c.agentConfig()
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
-	config.Judge = func(ctx context.Context, o api.Observation) health.Verdict { return check.Judge(ctx, diagnostics, o) }
+	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {
+		return check.Judge(ctx, diagnostics, o)
+	}
 	a, err := agent.New(config)
 	if err != nil {
 		return nil, err
@@ -50,10 +52,10 @@ func (n *Node) Run(ctx context.Context) error {
 	return n.agent.Run(ctx)
 }
 
-// CheckName returns an error that wraps [ErrNameTaken] if a running member has this node's name. It waits until the DCS
-// responds or ctx is done, unless PostgreSQL is already running here and so needs its agent at once. Run makes the same
-// check without waiting; call CheckName before it if startup may be delayed.
-func (n *Node) CheckName(ctx context.Context) error { return n.agent.CheckName(ctx) }
+// CheckNameAvailable returns an error that wraps [ErrNameTaken] if a running member has this node's name. It waits
+// until the DCS responds or ctx is done, unless PostgreSQL is already running here and so needs its agent at once. Run
+// makes the same check without waiting; call CheckNameAvailable before it if startup may be delayed.
+func (n *Node) CheckNameAvailable(ctx context.Context) error { return n.agent.CheckName(ctx) }
 
 // Detach makes Run return as soon as no task is running, and leaves PostgreSQL, the guard and the lease untouched. Use
 // it to upgrade the program: a new node that starts before the lease deadline continues without a failover.

@@ -12,10 +12,10 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// peerCaller calls the REST API of other members with the credentials and certificates of the latest configuration. It
+// peerClient calls the REST API of other members with the credentials and certificates of the latest configuration. It
 // also keeps the previous credentials: during a password rotation, members that have not been reloaded still require
 // them.
-type peerCaller struct {
+type peerClient struct {
 	credentials atomic.Pointer[peerCredentials]
 }
 
@@ -25,14 +25,14 @@ type peerCredentials struct {
 	previous *rest.Client // the client with the previous credentials, or nil
 }
 
-func newPeerCaller(o rest.ClientOptions) *peerCaller {
-	p := &peerCaller{}
+func newPeerClient(o rest.ClientOptions) *peerClient {
+	p := &peerClient{}
 	p.credentials.Store(&peerCredentials{options: o, client: rest.NewClient(o)})
 	return p
 }
 
 // configure puts new options into effect. Calls must not overlap.
-func (p *peerCaller) configure(o rest.ClientOptions) {
+func (p *peerClient) configure(o rest.ClientOptions) {
 	last := p.credentials.Load()
 	next := &peerCredentials{options: o, client: rest.NewClient(o), previous: last.previous}
 	if last.options.Username != o.Username || last.options.Password != o.Password {
@@ -42,43 +42,43 @@ func (p *peerCaller) configure(o rest.ClientOptions) {
 }
 
 // Status implements peers.Client.
-func (p *peerCaller) Status(ctx context.Context, apiURL string) (rest.Status, error) {
+func (p *peerClient) Status(ctx context.Context, apiURL string) (rest.Status, error) {
 	return p.credentials.Load().client.Status(ctx, apiURL)
 }
 
 // ObservedDiagnostics fetches the diagnostics that a member's HA loop has already observed.
-func (p *peerCaller) ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error) {
+func (p *peerClient) ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error) {
 	return p.credentials.Load().client.ObservedDiagnostics(ctx, apiURL)
 }
 
 // WatchHeartbeats receives a member's heartbeats until ctx is done or the stream ends.
-func (p *peerCaller) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+func (p *peerClient) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
 }
 
 // Comparison fetches the profile of a member's server and how it differs from the leader's.
-func (p *peerCaller) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
+func (p *peerClient) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
 	return p.credentials.Load().client.Comparison(ctx, apiURL)
 }
 
 // ReplicationProbes has a member test its replication connections, and returns the results.
-func (p *peerCaller) ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error) {
+func (p *peerClient) ReplicationProbes(ctx context.Context, apiURL string) (api.Probes, error) {
 	return p.credentials.Load().client.ReplicationProbes(ctx, apiURL)
 }
 
 // OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from a member.
-func (p *peerCaller) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
+func (p *peerClient) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
 	return p.credentials.Load().client.OpenUpgradeStream(ctx, apiURL, id)
 }
 
 // Events returns a member's recent events.
-func (p *peerCaller) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+func (p *peerClient) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
 	return p.credentials.Load().client.Events(ctx, apiURL, since, newest)
 }
 
 // Post implements peers.Client. A request rejected with 401 had no effect, so it is retried with the previous credentials.
-func (p *peerCaller) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+func (p *peerClient) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	current := p.credentials.Load()
 	text, code, err = current.client.Post(ctx, url, body)
 	if err == nil && code == http.StatusUnauthorized && current.previous != nil {

@@ -37,8 +37,8 @@ func TestReloadRotatesPeerCredentials(t *testing.T) {
 	}
 	var next *rest.ClientOptions
 	var reloadErr error
-	config := Config{Peers: *withPassword("first"), OnReload: func(context.Context) (Reloaded, error) {
-		return Reloaded{Peers: next}, reloadErr
+	config := Config{Peers: *withPassword("first"), OnReload: func(context.Context) (ReloadResult, error) {
+		return ReloadResult{Peers: next}, reloadErr
 	}}.agentConfig()
 	for _, step := range []struct {
 		name string

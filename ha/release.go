@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Release releases the lease of a node that was killed, so that another member can take over without waiting for the
+// ReleaseLease releases the lease of a node that was killed, so that another member can take over without waiting for the
 // lease to expire.
 //
 // If no new node connects within fence.Options.AwaitAgent, the guard shuts the primary down and runs the program
@@ -18,7 +18,7 @@ import (
 //	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
-//		return ha.Release(ctx, store, control, ended)
+//		return ha.ReleaseLease(ctx, store, control, ended)
 //	}
 //	self, err := fence.Self()
 //	...
@@ -26,9 +26,9 @@ import (
 //
 // The guard does this only if another member can take over and the cluster is not paused.
 //
-// control is the current content of pg_control; after a clean shutdown, no member with less WAL is promoted. Release
+// control is the current content of pg_control; after a clean shutdown, no member with less WAL is promoted. ReleaseLease
 // returns nil if the lease no longer belongs to the ended epoch. It may be retried after an error; otherwise the lease
 // expires as usual.
-func Release(ctx context.Context, store dcs.Store, control postgres.Control, ended fence.ClosedEpoch) error {
+func ReleaseLease(ctx context.Context, store dcs.Store, control postgres.Control, ended fence.ClosedEpoch) error {
 	return agent.ReleaseLeaseForGuard(ctx, store, control, ended)
 }

@@ -35,7 +35,7 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	if c.IsWitness() {
 		return errors.New("detach: a witness has no PostgreSQL; restart it, or send its agent SIGUSR2 to leave etcd running")
 	}
-	pid, err := detach.Agent(ctx, c.StateDir())
+	pid, err := detach.StopAgent(ctx, c.StateDir())
 	if err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ import (
 // cluster, the agent shuts down and the error matches embedded.ErrRemoved.
 func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 	c := *d.config.Embedded
-	if d.options.dcsOnly && embedded.Supervised(c) {
+	if d.options.dcsOnly && embedded.IsSupervised(c) {
 		return fmt.Errorf("--dcs-only: the agent of %s is running; stop it first", c.Name)
 	}
 	defer func() {
@@ -50,12 +50,12 @@ func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 
 	// After a failure, an adopted etcd may belong to another agent that is still running.
 	detached := err == nil && ctx.Err() == nil
-	failedWithAdopted := err != nil && ctx.Err() == nil && d.etcd.Adopted()
+	failedWithAdopted := err != nil && ctx.Err() == nil && d.etcd.IsServerAdopted()
 	if detached || failedWithAdopted {
-		d.log.Info("leaving the embedded etcd running", "pid", embedded.PID(c))
+		d.log.Info("leaving the embedded etcd running", "pid", embedded.ServerPID(c))
 		return err
 	}
-	return errors.Join(err, embedded.Stop(context.WithoutCancel(ctx), c))
+	return errors.Join(err, embedded.StopServer(context.WithoutCancel(ctx), c))
 }
 
 // removedStopTimeout limits the shutdown of a removed member's PostgreSQL.
@@ -72,7 +72,7 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 			return fmt.Errorf("stop PostgreSQL (PID %d): %w", pid, err)
 		}
 	}
-	return embedded.Stop(ctx, *d.config.Embedded)
+	return embedded.StopServer(ctx, *d.config.Embedded)
 }
 
 // voteTimeout limits how long --dcs-only waits for its etcd before it reports readiness. There may be no quorum yet.
@@ -107,7 +107,7 @@ func (d *daemon) embeddedMemberLister() func(context.Context) ([]string, error) 
 	if c.Embedded == nil || c.PKI.Dir == "" {
 		return nil
 	}
-	return func(ctx context.Context) ([]string, error) { return embedded.Roster(ctx, *c.Embedded) }
+	return func(ctx context.Context) ([]string, error) { return embedded.DataMemberNames(ctx, *c.Embedded) }
 }
 
 // dcsPeerProbe returns the value of ha.Config.ProbeDCSPeers.
@@ -116,7 +116,7 @@ func (d *daemon) dcsPeerProbe() func(context.Context) map[string]error {
 	if c == nil {
 		return nil
 	}
-	return func(ctx context.Context) map[string]error { return embedded.DialPeers(ctx, *c) }
+	return func(ctx context.Context) map[string]error { return embedded.ProbePeerPorts(ctx, *c) }
 }
 
 // syncEmbeddedEtcdEndpoints keeps the endpoints of the store up to date, once it is open, until ctx is canceled.
@@ -127,6 +127,6 @@ func syncEmbeddedEtcdEndpoints(ctx context.Context, c embedded.Config, store *co
 	case <-store.done:
 	}
 	if client := store.currentClient(); client != nil {
-		embedded.FollowMembers(ctx, c, client.Backend().(*etcd.Store), log)
+		embedded.KeepEndpointsUpdated(ctx, c, client.Backend().(*etcd.Store), log)
 	}
 }

@@ -104,7 +104,7 @@ func decodeSettings[Settings any](raw map[string]any) (Settings, error) {
 }
 
 func newEnv(c *config.Config, log *slog.Logger) Env {
-	return Env{Name: c.Name, Scope: c.Scope, Prefix: c.Prefix(), Log: log}
+	return Env{Name: c.Name, Scope: c.Scope, Prefix: c.DCSPrefix(), Log: log}
 }
 
 // checkExtensions returns an error unless each extension has a section name of its own.

@@ -39,7 +39,7 @@ func (d *daemon) newCertificateRenewer() *pki.Renewer {
 			return nil, err
 		}
 		defer func() { _ = store.Close() }()
-		return join.Renew(ctx, dir, store)
+		return join.RenewWitnessCertificate(ctx, dir, store)
 	}
 	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
 }
@@ -66,7 +66,7 @@ func (d *daemon) refuseIfCopiedFromOtherMachine() error {
 func (d *daemon) renewCertificateBeforeStart(ctx context.Context) {
 	if r := d.newCertificateRenewer(); r != nil && !d.config.IsWitness() {
 		if err := r.RenewIfDue(ctx); err != nil {
-			d.log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.Cert(), "error", err)
+			d.log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.CertPath(), "error", err)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (d *daemon) runCertificateRenewal(ctx context.Context, node *ha.Node) {
 // joinHandler returns the endpoints through which new members join, or nil if this member does not have the CA's key.
 func (d *daemon) joinHandler() http.Handler {
 	dir := pki.Dir(d.config.PKI.Dir)
-	if _, err := os.Stat(dir.CAKey()); dir == "" || err != nil {
+	if _, err := os.Stat(dir.CAKeyPath()); dir == "" || err != nil {
 		return nil
 	}
 	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.clusterInfoForJoin,
@@ -113,13 +113,13 @@ func (d *daemon) admitToEmbeddedDCS(ctx context.Context, id pki.Identity) error 
 }
 
 // clusterInfoForJoin returns what a new member copies from this one.
-func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.Cluster, error) {
+func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, error) {
 	c := d.latestConfig()
 	major, err := setup.DataDirMajor(c.PostgreSQL.DataDir)
 	if err != nil {
-		return join.Cluster{}, fmt.Errorf("%s has no usable data directory yet: %w", c.Name, err)
+		return join.ClusterInfo{}, fmt.Errorf("%s has no usable data directory yet: %w", c.Name, err)
 	}
-	cluster := join.Cluster{
+	cluster := join.ClusterInfo{
 		Scope:               c.Scope,
 		Namespace:           c.Namespace,
 		Major:               major,

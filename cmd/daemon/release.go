@@ -61,7 +61,7 @@ func (o Options) runLeaseRelease(ctx context.Context, path string, environ []str
 	defer func() { _ = store.Close() }()
 	for {
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
-		err = ha.Release(call, store, control, ended)
+		err = ha.ReleaseLease(call, store, control, ended)
 		cancel()
 		if err == nil {
 			fmt.Fprintf(errOut, "%s the agent was killed and not restarted: PostgreSQL has stopped, and the lease of epoch "+

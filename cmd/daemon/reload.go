@@ -42,13 +42,13 @@ func reloadableSettingsOf(started, c *config.Config) (reloadableSettings, error)
 
 // reload reads the configuration file again. It validates everything before it applies anything, so an invalid file
 // changes nothing. Settings that need a restart of the agent keep their values and are listed in the result.
-func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
+func (d *daemon) reload(ctx context.Context) (ha.ReloadResult, error) {
 	if ctx.Value(reloadCertificatesOnlyKey{}) != nil {
 		return d.applyConfig(ctx, d.latestConfig(), nil)
 	}
 	c, warnings, err := config.Load(d.configPath, d.environ, d.options.extensionSections()...)
 	if err != nil {
-		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.configPath, err)
+		return ha.ReloadResult{}, fmt.Errorf("%s: %w", d.configPath, err)
 	}
 	return d.applyConfig(ctx, c, warnings)
 }
@@ -57,32 +57,32 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 func (d *daemon) latestConfig() *config.Config { return cmp.Or(d.reloaded.Load(), d.config) }
 
 // applyConfig puts the reloadable settings of c into effect, and rereads the certificates that they name.
-func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []string) (ha.Reloaded, error) {
+func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []string) (ha.ReloadResult, error) {
 	for _, w := range slices.Concat(warnings, c.SecurityWarnings()) {
 		d.log.Warn("questionable setting in local configuration", "warning", w)
 	}
 	r, err := reloadableSettingsOf(d.config, c)
 	if err != nil {
-		return ha.Reloaded{}, err
+		return ha.ReloadResult{}, err
 	}
 	logs, err := d.logOutput.PrepareReload(r.log)
 	if err != nil {
-		return ha.Reloaded{}, err
+		return ha.ReloadResult{}, err
 	}
 	peers, err := restClientOptions(r.ctl)
 	if err != nil {
-		return ha.Reloaded{}, err
+		return ha.ReloadResult{}, err
 	}
 	applyAPI := func(context.Context) {}
 	if api := d.api.Load(); api != nil {
 		if applyAPI, err = api.prepareReload(r.api); err != nil {
-			return ha.Reloaded{}, err
+			return ha.ReloadResult{}, err
 		}
 	}
 	var refused []string
 	if d.postgres != nil {
 		if refused, err = d.postgres.SetAccounts(ctx, r.users); err != nil {
-			return ha.Reloaded{}, fmt.Errorf("postgresql.authentication: %w", err)
+			return ha.ReloadResult{}, fmt.Errorf("postgresql.authentication: %w", err)
 		}
 	}
 	d.reloaded.Store(c)
@@ -94,7 +94,7 @@ func (d *daemon) applyConfig(ctx context.Context, c *config.Config, warnings []s
 	if err := d.reloadStore(ctx, r.dcsSettings); err != nil {
 		waiting = strings.TrimPrefix(waiting+"; "+err.Error(), "; ")
 	}
-	return ha.Reloaded{Tags: r.tags, Local: r.postgresSettings, Peers: &peers, Waiting: waiting,
+	return ha.ReloadResult{Tags: r.tags, Local: r.postgresSettings, Peers: &peers, Waiting: waiting,
 		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		Messages: slices.Concat(refused, changes.Warnings(), warnings)}, nil
 }

@@ -8,14 +8,14 @@ import (
 )
 
 // awaitDCSAndCheckName waits until the DCS responds and checks that no other member uses this member's name (see
-// ha.Node.CheckName). If the DCS is unavailable, it starts the REST API first, so that health checks and operators can
+// ha.Node.CheckNameAvailable). If the DCS is unavailable, it starts the REST API first, so that health checks and operators can
 // see why the member is waiting. It returns an error if the configuration is rejected, and nil if ctx is canceled
 // or the daemon is detached.
 func (d *daemon) awaitDCSAndCheckName(ctx context.Context, node *ha.Node) error {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	checked := make(chan error, 1)
-	go func() { checked <- node.CheckName(call) }()
+	go func() { checked <- node.CheckNameAvailable(call) }()
 	abort := func(err error) error {
 		cancel()
 		<-checked

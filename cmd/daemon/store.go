@@ -72,7 +72,7 @@ func reloadableStoreSettings(started, next *config.Config) (settings any, err er
 	}
 	switch name {
 	case "etcd3":
-		settings, err = etcdsection.External(next.Section(name))
+		settings, err = etcdsection.ParseExternal(next.Section(name))
 	case "consul":
 		s := maps.Clone(started.Section(name))
 		for _, key := range []string{"token", "cacert", "cert", "key", "verify"} {

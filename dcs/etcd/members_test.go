@@ -21,8 +21,8 @@ func TestMovedMemberIsDiscovered(t *testing.T) {
 		return err == nil && slices.Equal(slices.Sorted(slices.Values(s.Endpoints())), slices.Sorted(slices.Values(c.URLs())))
 	}
 	require.Eventually(t, knowsAll, 30*time.Second, 100*time.Millisecond)
-	c.Move(1)
-	c.Move(2)
+	c.RestartOnNewAddress(1)
+	c.RestartOnNewAddress(2)
 	require.Eventually(t, knowsAll, 30*time.Second, 100*time.Millisecond)
 	c.Kill(0)
 	require.Eventually(t, knowsAll, 30*time.Second, 100*time.Millisecond)

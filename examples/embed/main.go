@@ -40,7 +40,7 @@ func main() {
 	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 		control, err := local.ReadControl(data)
 		must(err)
-		must(ha.Release(ctx, store, control, ended))
+		must(ha.ReleaseLease(ctx, store, control, ended))
 		log.Printf("released the lease of epoch %d", ended.Epoch)
 		return
 	}

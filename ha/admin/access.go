@@ -24,12 +24,12 @@ const (
 	nextMemberDelay = 300 * time.Millisecond
 )
 
-// access implements ops.Cluster for a client.
-type access struct{ *Client }
+// opsCluster implements ops.Cluster for a client.
+type opsCluster struct{ *Client }
 
 // ReadSnapshot implements ops.Cluster. Without direct access to the DCS, a member reads it.
-func (a access) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
-	if !a.hasDCS() {
+func (a opsCluster) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+	if !a.hasDirectDCSAccess() {
 		return a.readThroughMembers(ctx)
 	}
 	store, err := a.openDCS(ctx)
@@ -44,7 +44,7 @@ func (a access) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
 }
 
 // Commit implements ops.Cluster.
-func (a access) Commit(ctx context.Context, txn dcs.Txn) error {
+func (a opsCluster) Commit(ctx context.Context, txn dcs.Txn) error {
 	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
 	store, err := a.openDCS(ctx)
@@ -55,17 +55,17 @@ func (a access) Commit(ctx context.Context, txn dcs.Txn) error {
 }
 
 // Ask implements ops.Cluster.
-func (a access) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+func (a opsCluster) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
 	return a.rest.Poll(ctx, members)
 }
 
-// hasDCS reports whether the client has direct access to the DCS. Without it, the client cannot write to the DCS, and
-// reads it with the secrets redacted unless its credentials have the admin role.
-func (c *Client) hasDCS() bool { return c.config.OpenDCS != nil }
+// hasDirectDCSAccess reports whether the client has direct access to the DCS. Without it, the client cannot write to
+// the DCS, and reads it with the secrets redacted unless its credentials have the admin role.
+func (c *Client) hasDirectDCSAccess() bool { return c.config.OpenDCS != nil }
 
 // openDCS returns the client's store, which it opens if necessary.
 func (c *Client) openDCS(ctx context.Context) (dcs.Store, error) {
-	if !c.hasDCS() {
+	if !c.hasDirectDCSAccess() {
 		return nil, ErrNoDCS
 	}
 	select {
@@ -97,11 +97,11 @@ func (c *Client) openDCS(ctx context.Context) (dcs.Store, error) {
 	return store, nil
 }
 
-// read returns the current content of the DCS. The error wraps ErrUnavailable, ErrUnauthorized or ErrInvalid.
-func (c *Client) read(ctx context.Context) (ops.State, error) {
+// readState returns the current content of the DCS. The error wraps ErrUnavailable, ErrUnauthorized or ErrInvalid.
+func (c *Client) readState(ctx context.Context) (ops.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
-	snapshot, err := access{c}.ReadSnapshot(ctx)
+	snapshot, err := opsCluster{c}.ReadSnapshot(ctx)
 	switch {
 	case errors.Is(err, ErrUnauthorized), errors.Is(err, ErrInvalid):
 		return ops.State{}, err
@@ -111,15 +111,15 @@ func (c *Client) read(ctx context.Context) (ops.State, error) {
 	return ops.NewState(snapshot), nil
 }
 
-// isMisconfigured reports whether a read has failed because of the client's credentials or the name of its cluster.
-func (c *Client) isMisconfigured(err error) bool {
-	isOtherCluster := !c.hasDCS() && errors.Is(err, ErrInvalid)
+// isClientConfigError reports whether a read has failed because of the client's credentials or the name of its cluster.
+func (c *Client) isClientConfigError(err error) bool {
+	isOtherCluster := !c.hasDirectDCSAccess() && errors.Is(err, ErrInvalid)
 	return isOtherCluster || errors.Is(err, ErrUnauthorized)
 }
 
-// readForChange is like read, but refuses a DCS that the cluster has left.
-func (c *Client) readForChange(ctx context.Context) (ops.State, error) {
-	s, err := c.read(ctx)
+// readStateForChange is like read, but refuses a DCS that the cluster has left.
+func (c *Client) readStateForChange(ctx context.Context) (ops.State, error) {
+	s, err := c.readState(ctx)
 	if err == nil && s.Moved() {
 		err = ErrMoved
 	}
@@ -261,8 +261,8 @@ func (r response) errOfClass(class error) error {
 	return &ResponseError{Member: r.member, StatusCode: r.code, Message: r.text, class: class}
 }
 
-// call sends a request to a member, with body as JSON unless it is nil. It fails only if there is no response.
-func (c *Client) call(ctx context.Context, m cluster.Member, method, path string, body any, timeout time.Duration) (response, error) {
+// callMember sends a request to a member, with body as JSON unless it is nil. It fails only if there is no response.
+func (c *Client) callMember(ctx context.Context, m cluster.Member, method, path string, body any, timeout time.Duration) (response, error) {
 	if m.APIURL == "" {
 		return response{}, newError(ErrUnavailable, "member %s has no api_url in the DCS", m.Name)
 	}

@@ -22,7 +22,7 @@ func (c *Client) callAnyMember(ctx context.Context, members []cluster.Member, me
 		if ctx.Err() != nil {
 			break
 		}
-		r, err := c.call(ctx, m, method, path, body, memberTimeout)
+		r, err := c.callMember(ctx, m, method, path, body, memberTimeout)
 		switch {
 		case err != nil:
 		case r.err() == nil:

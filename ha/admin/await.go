@@ -10,12 +10,12 @@ import (
 // pollDCSUntil reads the DCS at the given interval until check returns true or an error. It is for a change that has already
 // been made, so a failed read or the end of ctx yields ErrOutcomeUnknown.
 func (c *Client) pollDCSUntil(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		s, err := c.read(ctx)
+		s, err := c.readState(ctx)
 		switch {
 		case c.contextErr(ctx) != nil:
 			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))

@@ -111,7 +111,7 @@ func (c *Client) collectCheckFactsOnce(ctx context.Context, o CheckOptions) (che
 	}
 	source := check.Source{Cluster: c.Name(), Client: c.rest, MemberURLs: urls, Expected: o.ExpectedMembers,
 		ReadDCS: c.readThroughMembers}
-	if c.hasDCS() {
+	if c.hasDirectDCSAccess() {
 		source.ReadDCS = c.readDCSDirectly
 	}
 	timeout := cmp.Or(o.Timeout, DefaultCheckTimeout)
@@ -122,21 +122,21 @@ func (c *Client) collectCheckFactsOnce(ctx context.Context, o CheckOptions) (che
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled), c.isClosed(): // Healthy members would be reported as unreachable.
 		return check.Facts{}, newError(ErrUnavailable, "%w", c.contextErr(ctx))
-	case c.isMisconfigured(facts.DCSErr):
+	case c.isClientConfigError(facts.DCSErr):
 		return check.Facts{}, facts.DCSErr
 	}
-	if err := rejectionByAll(facts.Members); err != nil && !c.hasDCS() {
+	if err := credentialsErrorIfAllReject(facts.Members); err != nil && !c.hasDirectDCSAccess() {
 		return check.Facts{}, newCredentialsError(err)
 	}
 	facts.Cluster = cmp.Or(c.Name(), facts.Cluster)
-	facts.ThroughMembers = !c.hasDCS()
+	facts.ThroughMembers = !c.hasDirectDCSAccess()
 	facts.EmbeddedDCS = c.config.EmbeddedDCS
 	return facts, nil
 }
 
-// rejectionByAll returns a member's rejection of the credentials if no reachable member has accepted them. Members serve
-// the DCS to anyone unless reads are protected, but diagnostics only to a known user.
-func rejectionByAll(members []check.Member) (rejection error) {
+// credentialsErrorIfAllReject returns a member's rejection of the credentials if no reachable member has accepted them.
+// Members serve the DCS to anyone unless reads are protected, but diagnostics only to a known user.
+func credentialsErrorIfAllReject(members []check.Member) (rejection error) {
 	for _, m := range members {
 		switch {
 		case isAccessDenied(m.DiagnosticsErr):

@@ -25,8 +25,8 @@ func (c *Client) Close() error {
 
 func (c *Client) isClosed() bool { return c.lifetime.Err() != nil }
 
-// untilClosed returns a context that is also canceled by Close. Every wait that outlasts a failed request needs one.
-func (c *Client) untilClosed(ctx context.Context) (_ context.Context, release func()) {
+// withCancelOnClose returns a context that is also canceled by Close. Every wait that outlasts a failed request needs one.
+func (c *Client) withCancelOnClose(ctx context.Context) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(c.lifetime, cancel)
 	return ctx, func() {

@@ -80,17 +80,17 @@ func (c *Client) PlanConfigChange(ctx context.Context, change ConfigChange, o Co
 	}
 	before := s.Config.Raw
 	plan := ConfigPlan{Diff: dynconfig.Diff(before, after)}
-	if !ops.IsStored(s.Config, after) {
+	if !ops.EqualsStoredConfig(s.Config, after) {
 		plan.Steps = []string{"write this configuration to the DCS"}
 	}
-	plan.Warnings = slices.Concat(newConfigWarnings(before, after), overrideWarnings(o.LocalSettings, before, after))
+	plan.Warnings = slices.Concat(introducedConfigWarnings(before, after), localOverrideWarnings(o.LocalSettings, before, after))
 	for _, m := range s.Members {
-		plan.Members = append(plan.Members, o.planMember(ctx, newMember(&s.Cluster, m), before, after))
+		plan.Members = append(plan.Members, o.planMemberChange(ctx, newMember(&s.Cluster, m), before, after))
 	}
 	return plan, nil
 }
 
-func newConfigWarnings(before, after map[string]any) []string {
+func introducedConfigWarnings(before, after map[string]any) []string {
 	old := configWarnings(before)
 	return slices.DeleteFunc(configWarnings(after), func(w string) bool { return slices.Contains(old, w) })
 }
@@ -100,8 +100,8 @@ func configWarnings(config map[string]any) []string {
 	return slices.Concat(parsed.Warnings, pgsettings.ReplacedValueWarnings(parsed))
 }
 
-// overrideWarnings returns a warning for each changed parameter that a member's file overrides.
-func overrideWarnings(locals map[string]postgres.Settings, before, after map[string]any) (warnings []string) {
+// localOverrideWarnings returns a warning for each changed parameter that a member's file overrides.
+func localOverrideWarnings(locals map[string]postgres.Settings, before, after map[string]any) (warnings []string) {
 	for _, member := range slices.Sorted(maps.Keys(locals)) {
 		local := locals[member]
 		for _, c := range pgsettings.PlanChange(local, before, after, cluster.RolePrimary, nil).Changes {
@@ -113,7 +113,7 @@ func overrideWarnings(locals map[string]postgres.Settings, before, after map[str
 	return warnings
 }
 
-func (o ConfigPlanOptions) planMember(ctx context.Context, m Member, before, after map[string]any) MemberConfigPlan {
+func (o ConfigPlanOptions) planMemberChange(ctx context.Context, m Member, before, after map[string]any) MemberConfigPlan {
 	role := cluster.RoleReplica
 	if m.Role.IsLeader() {
 		role = cluster.RolePrimary

@@ -35,7 +35,7 @@ func (c *Client) DeleteCluster(ctx context.Context, o DeleteOptions) error {
 	for _, key := range plan.Keys {
 		txn.Then = append(txn.Then, dcs.Delete(key))
 	}
-	if err := (access{c}).Commit(ctx, txn); err != nil {
+	if err := (opsCluster{c}).Commit(ctx, txn); err != nil {
 		return &api.Refusal{Text: err.Error(), Err: ops.ClassifyWriteError(err)}
 	}
 	return nil
@@ -43,10 +43,10 @@ func (c *Client) DeleteCluster(ctx context.Context, o DeleteOptions) error {
 
 // PlanDeleteCluster returns what [Client.DeleteCluster] would do.
 func (c *Client) PlanDeleteCluster(ctx context.Context, o DeleteOptions) (DeletePlan, error) {
-	if !c.hasDCS() {
+	if !c.hasDirectDCSAccess() {
 		return DeletePlan{}, ErrNoDCS
 	}
-	s, err := c.read(ctx)
+	s, err := c.readState(ctx)
 	switch {
 	case err != nil:
 		return DeletePlan{}, err

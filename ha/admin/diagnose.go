@@ -32,11 +32,11 @@ type MemberDiagnostics struct {
 	Agent, PostgreSQL string
 	// Status is the response to GET /patroni. The others are those of the endpoints with the same names. They are zero
 	// for a member that is unreachable or runs Patroni.
-	Status, Diagnostics, Decisions, Events Document
+	Status, Diagnostics, Decisions, Events RawResponse
 }
 
-// Document is a response of a member's REST API, or the reason why there is none.
-type Document struct {
+// RawResponse is a response of a member's REST API, or the reason why there is none.
+type RawResponse struct {
 	JSON json.RawMessage
 	Err  error
 }
@@ -62,45 +62,45 @@ func (c *Client) Diagnose(ctx context.Context, o CheckOptions) (Diagnostics, err
 
 func (c *Client) diagnoseMember(ctx context.Context, m check.Member) MemberDiagnostics {
 	if m.Err != nil {
-		return MemberDiagnostics{Name: m.Name, Status: Document{Err: m.Err}}
+		return MemberDiagnostics{Name: m.Name, Status: RawResponse{Err: m.Err}}
 	}
 	d := MemberDiagnostics{Name: m.Name, Agent: m.AgentVersion(), PostgreSQL: m.PostgresVersion(),
-		Status: c.fetchDocument(ctx, m.APIURL, "/patroni")}
+		Status: c.fetchRawResponse(ctx, m.APIURL, "/patroni")}
 	if m.Status.Pgregent == nil {
 		return d
 	}
-	d.Diagnostics = newDocument(m.Diagnostics, m.DiagnosticsErr)
-	d.Decisions = c.fetchDocument(ctx, m.APIURL, "/decisions")
+	d.Diagnostics = newRawResponse(m.Diagnostics, m.DiagnosticsErr)
+	d.Decisions = c.fetchRawResponse(ctx, m.APIURL, "/decisions")
 	lines, err := c.rest.Events(ctx, m.APIURL, time.Time{}, 0)
 	eventLog := []json.RawMessage{}
 	for line := range bytes.Lines(lines) {
 		eventLog = append(eventLog, line)
 	}
-	d.Events = newDocument(eventLog, err)
+	d.Events = newRawResponse(eventLog, err)
 	return d
 }
 
-func newDocument(value any, err error) Document {
+func newRawResponse(value any, err error) RawResponse {
 	if err != nil {
-		return Document{Err: err}
+		return RawResponse{Err: err}
 	}
 	encoded, err := json.Marshal(value)
-	return Document{JSON: encoded, Err: err}
+	return RawResponse{JSON: encoded, Err: err}
 }
 
-// fetchDocument accepts any status code, because GET /patroni reports a stopped server with 503 and a valid body.
-func (c *Client) fetchDocument(ctx context.Context, apiURL, path string) Document {
+// fetchRawResponse accepts any status code, because GET /patroni reports a stopped server with 503 and a valid body.
+func (c *Client) fetchRawResponse(ctx context.Context, apiURL, path string) RawResponse {
 	url, err := api.EndpointURL(apiURL, path)
 	if err != nil {
-		return Document{Err: err}
+		return RawResponse{Err: err}
 	}
 	text, code, err := c.rest.Do(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return Document{Err: err}
+		return RawResponse{Err: err}
 	}
 	var body json.RawMessage
 	if err := json.Unmarshal([]byte(text), &body); err != nil {
-		return Document{Err: fmt.Errorf("the response (HTTP status %d) is not JSON: %w", code, err)}
+		return RawResponse{Err: fmt.Errorf("the response (HTTP status %d) is not JSON: %w", code, err)}
 	}
-	return Document{JSON: body}
+	return RawResponse{JSON: body}
 }

@@ -30,7 +30,7 @@ func (c *Client) DynamicConfig(ctx context.Context) (DynamicConfig, error) {
 
 // DynamicConfig returns the dynamic configuration at the time of s.
 func (s Status) DynamicConfig() DynamicConfig {
-	stored := s.state().Config
+	stored := s.opsState().Config
 	config := DynamicConfig{Values: stored.Raw, Version: dcs.Version(stored.Version), Unreadable: stored.Err != nil}
 	if config.Values == nil {
 		config.Values = map[string]any{}
@@ -70,9 +70,9 @@ func (c *Client) ChangeConfig(ctx context.Context, change ConfigChange) error {
 	members := withoutPatroni(leaderFirst(s.Cluster))
 	switch {
 	case change.IfVersion != 0:
-		_, err = ops.WriteConfig(ctx, access{c}, s.Config, request)
-	case c.hasDCS():
-		_, err = ops.ChangeConfig(ctx, access{c}, request)
+		_, err = ops.WriteConfig(ctx, opsCluster{c}, s.Config, request)
+	case c.hasDirectDCSAccess():
+		_, err = ops.ChangeConfig(ctx, opsCluster{c}, request)
 	case change.Replace != nil:
 		_, err = c.callAnyMember(ctx, members, http.MethodPut, "/config", change.Replace, nil)
 	default:
@@ -89,10 +89,10 @@ func (c *Client) checkConfigChange(ctx context.Context, change ConfigChange) (s 
 		return s, nil, newError(ErrInvalid, "set exactly one of ConfigChange.Patch and ConfigChange.Replace, with at least one setting")
 	case isReplacement && len(change.Replace) == 0 && change.IfVersion == 0: // PUT /config refuses it too.
 		return s, nil, newError(ErrInvalid, "ConfigChange.Replace is empty; to delete all settings, also set ConfigChange.IfVersion")
-	case change.IfVersion != 0 && !c.hasDCS():
+	case change.IfVersion != 0 && !c.hasDirectDCSAccess():
 		return s, nil, ErrNoDCS // The REST API has no conditional write.
 	}
-	if s, err = c.readForChange(ctx); err != nil {
+	if s, err = c.readStateForChange(ctx); err != nil {
 		return s, nil, err
 	}
 	switch {

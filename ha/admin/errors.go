@@ -115,14 +115,14 @@ func newCredentialsError(cause error) error {
 	return newError(ErrUnauthorized, "%w; check Config.Username, Config.Password and the client certificate", cause)
 }
 
-// withholdsStatus reports whether a polled member runs, but does not show its status to the client's credentials.
-func withholdsStatus(r api.PollResult) bool {
+// isStatusAccessDenied reports whether a polled member runs, but does not show its status to the client's credentials.
+func isStatusAccessDenied(r api.PollResult) bool {
 	return errors.Is(r.Err, rest.ErrNoStatus) && !rest.IsTLSFailure(r.Err)
 }
 
 // classOfPollError returns the class of r.Err, which must not be nil.
 func classOfPollError(r api.PollResult) error {
-	if withholdsStatus(r) {
+	if isStatusAccessDenied(r) {
 		return ErrUnauthorized
 	}
 	return ErrUnavailable

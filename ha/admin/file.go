@@ -100,7 +100,7 @@ func loadConfig(path string, o LoadOptions) (Config, error) {
 	if i := slices.Index(sections, section); i >= 0 {
 		open := o.Backends[i].Open
 		c.OpenDCS = func(ctx context.Context) (dcs.Store, error) {
-			return open(ctx, BackendConfig{Prefix: f.Prefix(), Settings: f.Settings})
+			return open(ctx, BackendConfig{Prefix: f.DCSPrefix(), Settings: f.Settings})
 		}
 	}
 

@@ -46,7 +46,7 @@ type Forecaster struct {
 // The error wraps [ErrRejected] if the cluster has no members. A member that runs but withholds its status would wrongly
 // count as lost, so that is an error too: [ErrUnavailable] after a TLS failure, and otherwise [ErrUnauthorized].
 func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, error) {
-	members := status.state().Members
+	members := status.opsState().Members
 	if len(members) == 0 {
 		return nil, newError(ErrRejected, "cluster %s has no members; check its name", status.Cluster)
 	}
@@ -88,7 +88,7 @@ func (f *Forecaster) Machines() []string { return forecast.Machines(f.snapshot) 
 // WhatIf predicts what would happen if the named machines failed together. [health.LostDCS] adds a DCS outage. The error
 // for an unknown name wraps [ErrInvalid].
 func (f *Forecaster) WhatIf(lost ...string) (health.Forecast, error) {
-	result, err := forecast.WhatIf(f.snapshot, f.members, f.withLostDCS(lost)...)
+	result, err := forecast.WhatIf(f.snapshot, f.members, f.withImpliedDCSOutage(lost)...)
 	if err != nil {
 		return health.Forecast{}, newError(ErrInvalid, "%w", err)
 	}
@@ -97,14 +97,14 @@ func (f *Forecaster) WhatIf(lost ...string) (health.Forecast, error) {
 
 // WhatIfSitesLost is like [Forecaster.WhatIf] for all members of the named sites.
 func (f *Forecaster) WhatIfSitesLost(sites ...string) (health.SiteForecast, error) {
-	result, err := forecast.WhatIfSitesLost(f.snapshot, f.members, f.withLostDCS(sites)...)
+	result, err := forecast.WhatIfSitesLost(f.snapshot, f.members, f.withImpliedDCSOutage(sites)...)
 	if err != nil {
 		return health.SiteForecast{}, newError(ErrInvalid, "%w", err)
 	}
 	return result, nil
 }
 
-func (f *Forecaster) withLostDCS(lost []string) []string {
+func (f *Forecaster) withImpliedDCSOutage(lost []string) []string {
 	if f.dcsLost {
 		return append(slices.Clone(lost), health.LostDCS)
 	}

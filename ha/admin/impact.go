@@ -16,13 +16,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// interruption is what a planned operation does to the server of one member.
-type interruption int
+// interruptionKind is what a planned operation does to the server of one member.
+type interruptionKind int
 
 const (
-	restarted interruption = iota + 1 // it returns in the same role
-	demoted                           // it returns as a standby of another leader
-	upgraded                          // it returns as another database system
+	restarted interruptionKind = iota + 1 // it returns in the same role
+	demoted                               // it returns as a standby of another leader
+	upgraded                              // it returns as another database system
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 
 // impactWarnings names what an operation will end besides ordinary sessions. plan is keyed by member. A warning never stops
 // the operation, which may be the remedy for a server that cannot be inspected.
-func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[string]interruption) []string {
+func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[string]interruptionKind) []string {
 	warnings := make([][]string, len(s.Members))
 	var wg sync.WaitGroup
 	for i, m := range s.Members {
@@ -44,7 +44,7 @@ func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[strin
 				"recovery_min_apply_delay holds back", m.Name, m.ApplyDelay)}
 		}
 		if plan[m.Name] != 0 {
-			wg.Go(func() { warnings[i] = append(warnings[i], c.fetchImpact(ctx, s, m, plan[m.Name])...) })
+			wg.Go(func() { warnings[i] = append(warnings[i], c.fetchImpactWarnings(ctx, s, m, plan[m.Name])...) })
 		}
 	}
 	wg.Wait()
@@ -62,8 +62,8 @@ func (c *Client) inspectServer(ctx context.Context, m cluster.Member) (postgres.
 	return *d.Inspection, nil
 }
 
-// fetchImpact returns a sentence for each dependent of a member that the interruption affects.
-func (c *Client) fetchImpact(ctx context.Context, s ops.State, m cluster.Member, how interruption) []string {
+// fetchImpactWarnings returns a sentence for each dependent of a member that the interruption affects.
+func (c *Client) fetchImpactWarnings(ctx context.Context, s ops.State, m cluster.Member, how interruptionKind) []string {
 	inspection, err := c.inspectServer(ctx, m)
 	d := inspection.Dependents
 	if d == nil {
@@ -72,18 +72,18 @@ func (c *Client) fetchImpact(ctx context.Context, s ops.State, m cluster.Member,
 	}
 	return slices.Concat(
 		describeLostSlots(s.Cluster, m.Name, d.Slots, how),
-		describeReceivers(s.Cluster, m.Name, d.Receivers, how),
+		describeReplicationClients(s.Cluster, m.Name, d.Receivers, how),
 		describeTransactions(m.Name, d.Transactions))
 }
 
-func describeLostSlots(c cluster.Cluster, member string, slots []postgres.DependentSlot, how interruption) (texts []string) {
+func describeLostSlots(c cluster.Cluster, member string, slots []postgres.DependentSlot, how interruptionKind) (texts []string) {
 	onLeader := member == c.Leader.Name
 	for _, slot := range slots {
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		switch {
 		case c.DeclaresSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
-		case how == restarted && (onLeader || keepsUnusedSlot(c, slot)):
+		case how == restarted && (onLeader || standbyKeepsUnusedSlot(c, slot)):
 		default:
 			texts = append(texts, fmt.Sprintf("replication slot %q on %s is not listed in slots and will not be preserved, so its "+
 				"consumer cannot resume; to declare it, run `%s`", slot.Name, member, declaration.DeclareCommand(slot.Name)))
@@ -92,8 +92,8 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 	return texts
 }
 
-// keepsUnusedSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
-func keepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
+// standbyKeepsUnusedSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
+func standbyKeepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
 	slot := postgres.Slot{Name: d.Name, Type: "physical", Database: d.Database, Plugin: d.Plugin}
 	if d.Plugin != "" {
 		slot.Type = "logical"
@@ -102,8 +102,8 @@ func keepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
 	return !d.Active || slices.ContainsFunc(c.Config.IgnoreSlots, ignores)
 }
 
-func describeReceivers(c cluster.Cluster, member string, receivers []postgres.Session, how interruption) (texts []string) {
-	consequence := map[interruption]string{
+func describeReplicationClients(c cluster.Cluster, member string, receivers []postgres.Session, how interruptionKind) (texts []string) {
+	consequence := map[interruptionKind]string{
 		restarted: "will be disconnected until the restart has ended",
 		demoted:   "will be disconnected, and finds the new leader only if its connection string leads there",
 		upgraded:  "cannot follow the upgrade and must be created again",
@@ -137,8 +137,8 @@ func describeSession(s postgres.Session) string {
 }
 
 // planInterruptionOfAll returns the plan of an operation that does the same to each of the members.
-func planInterruptionOfAll(members []cluster.Member, how interruption) map[string]interruption {
-	plan := map[string]interruption{}
+func planInterruptionOfAll(members []cluster.Member, how interruptionKind) map[string]interruptionKind {
+	plan := map[string]interruptionKind{}
 	for _, m := range members {
 		plan[m.Name] = how
 	}

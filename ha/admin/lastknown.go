@@ -19,8 +19,8 @@ const (
 	lastKnownTimeout = 3 * time.Second // the total wait for the DCS, which may be electing a leader
 )
 
-// CachedCopy describes the copy of the DCS that a member keeps from its last successful read.
-type CachedCopy struct {
+// CachedDCSInfo describes the copy of the DCS that a member keeps from its last successful read.
+type CachedDCSInfo struct {
 	Member string    // the member that provided the copy
 	ReadAt time.Time // when it read the DCS
 	// Stale reports whether that member has since been unable to read the DCS. Otherwise the outage may affect only the
@@ -35,8 +35,8 @@ type CachedCopy struct {
 	url string // of the member's REST API
 }
 
-// OutageError reports that neither the DCS nor a member's copy of it could be read. It wraps [ErrUnavailable].
-type OutageError struct {
+// DCSOutageError reports that neither the DCS nor a member's copy of it could be read. It wraps [ErrUnavailable].
+type DCSOutageError struct {
 	DCS     error
 	Members error // nil if the client knows no member
 	// Remedy tells how to restore an embedded DCS if it has lost its majority. It is empty unless [Config.EmbeddedDCS]
@@ -45,7 +45,7 @@ type OutageError struct {
 }
 
 // Error returns both causes, one per line.
-func (e *OutageError) Error() string {
+func (e *DCSOutageError) Error() string {
 	text := "the DCS is unreachable: " + e.DCS.Error()
 	if e.Members != nil {
 		text += "\nthe members are also unreachable: " + e.Members.Error()
@@ -54,7 +54,7 @@ func (e *OutageError) Error() string {
 }
 
 // Unwrap returns [ErrUnavailable] and the causes.
-func (e *OutageError) Unwrap() []error {
+func (e *DCSOutageError) Unwrap() []error {
 	return []error{ErrUnavailable, errors.Join(e.DCS, e.Members)}
 }
 
@@ -62,14 +62,14 @@ func (e *OutageError) Unwrap() []error {
 // second, it returns the cached copy of one of [Config.Members] and sets [Status.Cached]. It waits at most 3 seconds.
 // Use it to display a cluster, not to decide on a change.
 //
-// The error is an [*OutageError], unless the read of the DCS has failed at once and there is no member to ask.
+// The error is an [*DCSOutageError], unless the read of the DCS has failed at once and there is no member to ask.
 func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	limited, cancel := context.WithTimeout(ctx, lastKnownTimeout)
 	defer cancel()
 	if len(c.config.Members) == 0 {
 		status, err := c.Status(limited)
 		if err != nil && limited.Err() != nil {
-			err = c.outageError(err, nil)
+			err = c.newDCSOutageError(err, nil)
 		}
 		return status, err
 	}
@@ -83,7 +83,7 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	}()
 	select {
 	case <-done:
-		if dcsErr == nil || c.isMisconfigured(dcsErr) {
+		if dcsErr == nil || c.isClientConfigError(dcsErr) {
 			return status, dcsErr
 		}
 	case <-time.After(cacheDelay):
@@ -94,13 +94,13 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	}
 	<-done
 	if dcsErr != nil {
-		return Status{}, c.outageError(dcsErr, membersErr)
+		return Status{}, c.newDCSOutageError(dcsErr, membersErr)
 	}
 	return status, nil
 }
 
-func (c *Client) outageError(dcsErr, membersErr error) error {
-	err := &OutageError{DCS: dcsErr, Members: membersErr}
+func (c *Client) newDCSOutageError(dcsErr, membersErr error) error {
+	err := &DCSOutageError{DCS: dcsErr, Members: membersErr}
 	if c.config.EmbeddedDCS {
 		err.Remedy = check.LostMajorityRemedy(dcs.Snapshot{}, "")
 	}
@@ -116,7 +116,7 @@ func (c *Client) cachedStatus(ctx context.Context) (Status, error) {
 		return Status{}, err
 	}
 	return firstSuccess(ctx, urls, func(ctx context.Context, url string) (Status, error) {
-		cached, err := c.rest.DCSSnapshot(ctx, url)
+		cached, err := c.rest.CachedDCSSnapshot(ctx, url)
 		if err != nil {
 			return Status{}, err
 		}
@@ -135,7 +135,7 @@ func (c *Client) statusFromCachedSnapshot(cached rest.DCSSnapshot, url string) (
 		return Status{}, fmt.Errorf("%s is a member of cluster %q, expected %q", url, cached.Scope, name)
 	}
 	status := newStatus(name, ops.NewState(cached.Snapshot()))
-	status.Cached = &CachedCopy{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, url: url}
+	status.Cached = &CachedDCSInfo{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, url: url}
 	if cached.Stale && c.config.EmbeddedDCS {
 		status.Cached.Remedy = check.LostMajorityRemedy(status.Snapshot, cached.By)
 	}

@@ -25,7 +25,7 @@ const (
 )
 
 // body returns the request as patronictl sends it.
-func (r leaderRequest) body() map[string]any {
+func (r leaderChangeRequest) body() map[string]any {
 	body := map[string]any{"candidate": nil}
 	for name, value := range map[string]string{"candidate": r.Candidate, "site": r.Site, "leader": r.Leader} {
 		if value != "" {
@@ -42,11 +42,11 @@ func (r leaderRequest) body() map[string]any {
 }
 
 // changeLeader carries out a request. before is the state against which it was checked.
-func (c *Client) changeLeader(ctx context.Context, before ops.State, request leaderRequest) (LeaderChange, error) {
-	ctx, release := c.untilClosed(ctx)
+func (c *Client) changeLeader(ctx context.Context, before ops.State, request leaderChangeRequest) (LeaderChange, error) {
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	sentAt := time.Now()
-	r, accepted, err := c.sendLeaderRequest(ctx, before, request)
+	r, accepted, err := c.sendLeaderChangeRequest(ctx, before, request)
 	wait := before.Config.TTL + leaderChangeTimeout
 	switch {
 	case err == nil:
@@ -55,7 +55,7 @@ func (c *Client) changeLeader(ctx context.Context, before ops.State, request lea
 	case accepted: // The request is in the DCS and may still succeed.
 		request.progress.report(Progress{Member: r.member, Message: err.Error(), Warning: true, Err: err})
 		return c.awaitLeaderChange(ctx, before, request, wait)
-	case c.hasDCS():
+	case c.hasDirectDCSAccess():
 		request.progress.report(Progress{Member: r.member, Message: err.Error(), Warning: true, Err: err})
 		return c.changeLeaderThroughDCS(ctx, before, request, errors.Is(err, ErrOutcomeUnknown))
 	default:
@@ -81,15 +81,16 @@ func (c *Client) changeLeader(ctx context.Context, before ops.State, request lea
 	return LeaderChange{}, r.errOfClass(classOfDCSResponse(r))
 }
 
-// sendLeaderRequest sends the request to the leader, or to the candidate if there is no leader. Any member can handle it,
-// so a client that cannot write to the DCS tries the others too. Its results are those of postPlannedStop.
-func (c *Client) sendLeaderRequest(ctx context.Context, s ops.State, request leaderRequest) (r response, accepted bool, err error) {
+// sendLeaderChangeRequest sends the request to the leader, or to the candidate if there is no leader. Any member can
+// handle it, so a client that cannot write to the DCS tries the others too. Its results are those of
+// postAndReportPreparation.
+func (c *Client) sendLeaderChangeRequest(ctx context.Context, s ops.State, request leaderChangeRequest) (r response, accepted bool, err error) {
 	first, hasLeader := s.Member(s.Leader.Name)
 	if !hasLeader {
 		first, _ = s.Member(request.Candidate)
 	}
 	recipients := []cluster.Member{first}
-	if !c.hasDCS() {
+	if !c.hasDirectDCSAccess() {
 		others := slices.DeleteFunc(leaderFirst(s.Cluster), func(m cluster.Member) bool { return m.Name == first.Name })
 		recipients = append(recipients, others...)
 	}
@@ -97,11 +98,11 @@ func (c *Client) sendLeaderRequest(ctx context.Context, s ops.State, request lea
 		if err != nil {
 			request.progress.report(Progress{Member: r.member, Message: err.Error(), Warning: true, Err: err})
 		}
-		r, accepted, err = c.postPlannedStop(ctx, m, "/"+string(request.kind), request.body(), leaderChangeTimeout, request.progress)
+		r, accepted, err = c.postAndReportPreparation(ctx, m, "/"+string(request.kind), request.body(), leaderChangeTimeout, request.progress)
 		// Old versions of Patroni switch over at /failover.
 		isUnsupported := r.code == http.StatusNotImplemented && strings.Contains(r.text, "Server does not support this operation")
 		if isUnsupported && request.kind == ops.Switchover {
-			r, err = c.call(ctx, m, http.MethodPost, "/failover", request.body(), leaderChangeTimeout)
+			r, err = c.callMember(ctx, m, http.MethodPost, "/failover", request.body(), leaderChangeTimeout)
 		}
 		r.member = m.Name
 		if !errors.Is(err, ErrUnavailable) {
@@ -121,12 +122,12 @@ func firstQuoted(text string) string {
 
 // changeLeaderThroughDCS writes a request to which no member has responded. mayBeDelivered reports whether a member may have
 // received it nevertheless.
-func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, request leaderRequest, mayBeDelivered bool) (LeaderChange, error) {
+func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, request leaderChangeRequest, mayBeDelivered bool) (LeaderChange, error) {
 	if err := ops.ValidateLeaderChange(request.kind, request.Failover, before.Config.Pause, time.Now()); err != nil {
 		return LeaderChange{}, markOutcomeUnknownIf(mayBeDelivered, err) // No member has checked it.
 	}
 	request.progress.report(Progress{Message: fmt.Sprintf("Could not %s using Patroni api, falling back to DCS", request.kind), Warning: true})
-	err := c.writeFailover(ctx, request.Failover, before.Failover.Version)
+	err := c.writeFailoverKey(ctx, request.Failover, before.Failover.Version)
 	// The conflicting request may be this one, if the member failed after it had stored it.
 	mayBeStored := err == nil || errors.Is(err, errConcurrentRequest)
 	awaitsOutcome := request.ScheduledAt.IsZero() && !c.config.NoFollowUp
@@ -138,9 +139,9 @@ func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, r
 
 var errConcurrentRequest = newError(ErrRejected, "another switchover or failover request was made concurrently; nothing was changed")
 
-// writeFailover writes the failover key, provided that it still has the given version.
-func (c *Client) writeFailover(ctx context.Context, f cluster.Failover, version uint64) error {
-	err := ops.WriteFailover(ctx, access{c}, f, &version)
+// writeFailoverKey writes the failover key, provided that it still has the given version.
+func (c *Client) writeFailoverKey(ctx context.Context, f cluster.Failover, version uint64) error {
+	err := ops.WriteFailoverKey(ctx, opsCluster{c}, f, &version)
 	if errors.Is(err, dcs.ErrConflict) {
 		return errConcurrentRequest
 	}
@@ -149,7 +150,7 @@ func (c *Client) writeFailover(ctx context.Context, f cluster.Failover, version 
 
 // awaitLeaderChange waits for the outcome of a request that is in the DCS. It withdraws a request on which no member
 // has acted within wait.
-func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, request leaderRequest, wait time.Duration) (LeaderChange, error) {
+func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, request leaderChangeRequest, wait time.Duration) (LeaderChange, error) {
 	previous := before.Leader.Name
 	deadline := time.Now().Add(wait)
 	tick := time.NewTicker(outcomePollInterval)
@@ -157,7 +158,7 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 	preparation := preparationReporter{progress: request.progress}
 	for {
 		readAt := time.Now()
-		s, err := c.read(ctx)
+		s, err := c.readState(ctx)
 		if err != nil {
 			// The class of the read's error would say that nothing was changed.
 			return LeaderChange{}, newError(errors.Join(ErrOutcomeUnknown, ctx.Err()), "%s result unknown: %v", request.kind, err)
@@ -195,15 +196,15 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 
 // withdrawLeaderChange removes the request that was made of the leader previous, so that it is not carried out after the
 // operator has given up. It returns the error with which the operation ends.
-func (c *Client) withdrawLeaderChange(ctx context.Context, s ops.State, request leaderRequest, previous string) error {
+func (c *Client) withdrawLeaderChange(ctx context.Context, s ops.State, request leaderChangeRequest, previous string) error {
 	const unknown = "%s result unknown: %s; see `pgregent explain`"
 	switch {
 	case !s.Failover.Requested():
 		return newError(ErrOutcomeUnknown, unknown, request.kind, "no new leader accepts writes yet")
-	case !c.hasDCS() || !ops.CanWithdraw(s.Cluster, request.Failover, previous):
+	case !c.hasDirectDCSAccess() || !ops.CanWithdrawLeaderChange(s.Cluster, request.Failover, previous):
 		return newError(ErrOutcomeUnknown, unknown, request.kind, "the request is still pending")
 	}
-	if err := ops.Withdraw(ctx, access{c}, s.Failover.Version); err != nil {
+	if err := ops.WithdrawLeaderChange(ctx, opsCluster{c}, s.Failover.Version); err != nil {
 		return newError(ErrOutcomeUnknown, unknown+": %v", request.kind, "the request could not be withdrawn", err)
 	}
 	// The outcome stays unknown, because a member may have read the request just before.

@@ -160,7 +160,7 @@ func TestLastKnownStatus(t *testing.T) {
 		}
 		_, err = c.client.LastKnownStatus(t.Context())
 		require.ErrorIs(t, err, admin.ErrUnavailable)
-		require.ErrorAs(t, err, new(*admin.OutageError))
+		require.ErrorAs(t, err, new(*admin.DCSOutageError))
 	})
 }
 
@@ -307,7 +307,7 @@ func TestOverviewAndDiagnose(t *testing.T) {
 		d, err := c.client.Diagnose(t.Context(), admin.CheckOptions{})
 		require.NoError(t, err)
 		m := d.Members[0]
-		for _, document := range []admin.Document{m.Status, m.Diagnostics, m.Decisions, m.Events} {
+		for _, document := range []admin.RawResponse{m.Status, m.Diagnostics, m.Decisions, m.Events} {
 			require.NoError(t, document.Err)
 			require.Contains(t, string(document.JSON), `"pg1"`)
 		}

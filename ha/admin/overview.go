@@ -29,7 +29,7 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	if status.Cached != nil {
 		return c.overviewOfMember(ctx, status.Cached.url, o)
 	}
-	s := status.state()
+	s := status.opsState()
 	members := s.KnownMembers(s.Config.FailsafeMode)
 	results := c.rest.Poll(ctx, members)
 	if o.History {
@@ -37,7 +37,7 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	}
 	now := time.Now()
 	overview := forecast.NewOverview(status.Cluster, s.Snapshot, results, now)
-	observation := api.Observation{Scope: status.Cluster, At: overview.At, Snapshot: s.Snapshot, Statuses: results}
+	observation := api.ClusterObservation{Scope: status.Cluster, At: overview.At, Snapshot: s.Snapshot, Statuses: results}
 	overview.SetVerdict(check.Judge(ctx, c.rest, observation))
 	if c.isClosed() { // Healthy members would be reported as unreachable.
 		return health.Overview{}, newError(ErrUnavailable, "%w", errClosed)

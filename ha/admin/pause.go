@@ -60,7 +60,7 @@ func (c *Client) PlanResume(ctx context.Context) (Plan, error) {
 }
 
 func (c *Client) planPause(ctx context.Context, paused bool) (s ops.State, plan Plan, err error) {
-	s, err = c.readForChange(ctx)
+	s, err = c.readStateForChange(ctx)
 	switch {
 	case err != nil, s.Config.Pause == paused:
 	case paused:
@@ -85,13 +85,13 @@ func (c *Client) setPaused(ctx context.Context, paused bool, o PauseOptions) err
 		return err
 	}
 	o.Progress.reportStep("waiting until all members have applied the change")
-	return c.awaitPause(ctx, s, paused, cmp.Or(o.WaitTimeout, s.Config.LoopWait+s.Config.TTL))
+	return c.awaitPauseApplied(ctx, s, paused, cmp.Or(o.WaitTimeout, s.Config.LoopWait+s.Config.TTL))
 }
 
 const pausePollInterval = 250 * time.Millisecond
 
-// awaitPause waits until the members that before lists have published the requested state, or have left.
-func (c *Client) awaitPause(ctx context.Context, before ops.State, paused bool, timeout time.Duration) error {
+// awaitPauseApplied waits until the members that before lists have published the requested state, or have left.
+func (c *Client) awaitPauseApplied(ctx context.Context, before ops.State, paused bool, timeout time.Duration) error {
 	deadline := time.Now().Add(timeout + time.Second)
 	return c.pollDCSUntil(ctx, pausePollInterval, func(s ops.State) (bool, error) {
 		var missing []string

@@ -15,10 +15,11 @@ const (
 	maxPlannedStopWait = 2 * time.Hour
 )
 
-// postPlannedStop sends a request for a switchover or restart, and reports the steps of its preparation until the member
-// responds. The timeout does not run while the member reports that it is preparing or shutting down. accepted reports
-// whether the member was seen to work on a request in the failover key. Like call, it fails only if there is no response.
-func (c *Client) postPlannedStop(ctx context.Context, m cluster.Member, path string, body any, timeout time.Duration,
+// postAndReportPreparation sends a request for a switchover or restart, and reports the steps of its preparation until
+// the member responds. The timeout does not run while the member reports that it is preparing or shutting down.
+// accepted reports whether the member was seen to work on a request in the failover key. Like call, it fails only if
+// there is no response.
+func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member, path string, body any, timeout time.Duration,
 	progress ProgressFunc) (r response, accepted bool, err error) {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,7 +28,7 @@ func (c *Client) postPlannedStop(ctx context.Context, m cluster.Member, path str
 	responded := make(chan struct{})
 	go func() {
 		defer close(responded)
-		r, err = c.call(call, m, http.MethodPost, path, body, maxPlannedStopWait)
+		r, err = c.callMember(call, m, http.MethodPost, path, body, maxPlannedStopWait)
 		hasTimedOut := call.Err() != nil && ctx.Err() == nil
 		if err != nil && hasTimedOut {
 			err = newError(ErrOutcomeUnknown, "member %s did not respond to POST %s within %v; the request may still be in progress",
@@ -45,7 +46,7 @@ func (c *Client) postPlannedStop(ctx context.Context, m cluster.Member, path str
 		case <-tick.C:
 		}
 		read, endRead := context.WithTimeout(ctx, preparationPollInterval)
-		s, _ := c.read(read) // A failed read shows no progress.
+		s, _ := c.readState(read) // A failed read shows no progress.
 		endRead()
 		if now, _ := s.Member(m.Name); now.IsPreparingOrStopping() {
 			deadline.Stop() // A slow progress report must not use up the timeout.

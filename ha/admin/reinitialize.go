@@ -53,7 +53,7 @@ func (c *Client) Reinitialize(ctx context.Context, member string, o Reinitialize
 		return err
 	}
 	body := map[string]any{"force": o.Force, "from_leader": o.FromLeader}
-	r, err := c.call(ctx, records[0], http.MethodPost, "/reinitialize", body, memberTimeout)
+	r, err := c.callMember(ctx, records[0], http.MethodPost, "/reinitialize", body, memberTimeout)
 	switch {
 	case err != nil:
 		return err
@@ -96,7 +96,7 @@ const reinitializeOutageTimeout = time.Minute
 // status for twice the ttl. A name that is not in the DCS also yields ErrOutcomeUnknown, because the key of a member
 // expires if its agent fails.
 func (c *Client) WaitForReinitialize(ctx context.Context, members []string, report func([]Reinitialization)) error {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	s, remaining, err := c.readMembers(ctx, members...)
 	// A clone does not need the DCS, so a short outage must not end the wait.

@@ -33,7 +33,7 @@ func (c *Client) Reload(ctx context.Context, member string) (ReloadResult, error
 	if err != nil {
 		return ReloadResult{}, err
 	}
-	r, err := c.call(ctx, records[0], http.MethodPost, "/reload", nil, memberTimeout)
+	r, err := c.callMember(ctx, records[0], http.MethodPost, "/reload", nil, memberTimeout)
 	if err = cmp.Or(err, r.err()); err != nil {
 		return ReloadResult{}, err
 	}

@@ -25,7 +25,7 @@ type RemoveMemberResult struct {
 // PlanRemoveMember returns the plan of [Client.RemoveMember]. If the member has just stopped, it waits for up to twice the
 // ttl until the member's key has expired.
 func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (Plan, error) {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
@@ -42,7 +42,7 @@ func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemb
 // It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
 // because the member would keep its vote. Use Member.RemoveMember of package embeddeddcs there.
 func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
@@ -56,15 +56,15 @@ func (c *Client) newMemberRemoval(ctx context.Context, name string, o RemoveMemb
 	switch {
 	case name == "":
 		return ops.MemberRemoval{}, newError(ErrInvalid, "the name of the member to remove is empty")
-	case !c.hasDCS():
+	case !c.hasDirectDCSAccess():
 		return ops.MemberRemoval{}, ErrNoDCS
 	}
 	operator := ops.Operator{Host: ops.SystemHost{}, Author: c.config.Author, Progress: o.Progress.reportStep}
 	if c.config.Transport != nil {
 		operator.Host = transportHost{client: c}
 	}
-	_, err := c.readForChange(ctx)
-	return ops.MemberRemoval{Operator: operator, Cluster: access{c}, Member: name, Confirmed: o.ConfirmedSteps}, err
+	_, err := c.readStateForChange(ctx)
+	return ops.MemberRemoval{Operator: operator, Cluster: opsCluster{c}, Member: name, Confirmed: o.ConfirmedSteps}, err
 }
 
 // transportHost is the ops.Host of a client that reaches members only through Config.Transport.

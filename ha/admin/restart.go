@@ -89,7 +89,7 @@ func (o RestartOptions) check(paused bool) error {
 
 // readMembers reads the cluster for an operation on the named members, and returns their records.
 func (c *Client) readMembers(ctx context.Context, names ...string) (ops.State, []cluster.Member, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return s, nil, err
 	}
@@ -162,14 +162,14 @@ func (c *Client) Restart(ctx context.Context, member string, o RestartOptions) e
 		return err
 	}
 	timeout := s.Config.PrimaryStartTimeout + s.Config.PrimaryStopTimeout + leaderChangeTimeout // the member's, and a margin
-	r, _, err := c.postPlannedStop(ctx, records[0], "/restart", o.body(), timeout, o.Progress)
+	r, _, err := c.postAndReportPreparation(ctx, records[0], "/restart", o.body(), timeout, o.Progress)
 	switch {
 	case err != nil:
 		return err
 	case r.code == http.StatusAccepted:
 		return nil
 	case r.code == http.StatusOK:
-		return c.checkChangesApplied(ctx, s, records[0])
+		return c.checkPendingSettingsApplied(ctx, s, records[0])
 	}
 	return r.errOfClass(classOfRestartResponse(s, r))
 }
@@ -192,10 +192,10 @@ func classOfRestartResponse(s ops.State, r response) error {
 	return classOfStatus(r.code)
 }
 
-// checkChangesApplied returns an error if a member's restart has not applied a change that was pending. before is the member's
-// key from before the restart.
-func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cluster.Member) error {
-	ctx, release := c.untilClosed(ctx)
+// checkPendingSettingsApplied returns an error if a member's restart has not applied a change that was pending. before
+// is the member's key from before the restart.
+func (c *Client) checkPendingSettingsApplied(ctx context.Context, s ops.State, before cluster.Member) error {
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	wasPending := before.PendingRestart || before.NewBinaries.Pending()
 	if !wasPending || c.config.NoFollowUp {
@@ -209,7 +209,7 @@ func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cl
 	defer cancel()
 	failure := notApplied(ErrOutcomeUnknown, "it is unknown whether the pending changes are in effect; see `pgregent list`")
 	for {
-		now, err := c.read(wait)
+		now, err := c.readState(wait)
 		switch m, _ := now.Member(before.Name); {
 		case err != nil || m.State != cluster.StateRunning:
 		case m.PendingRestart:
@@ -219,7 +219,7 @@ func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cl
 		case m.NewBinaries.Pending():
 			failure = notApplied(ErrFailed, m.NewBinaries.String())
 		default:
-			if why := c.describeRejectedChange(ctx, before); why != "" {
+			if why := c.describeRejectedSettings(ctx, before); why != "" {
 				return notApplied(ErrFailed, why)
 			}
 			return nil
@@ -232,9 +232,9 @@ func (c *Client) checkChangesApplied(ctx context.Context, s ops.State, before cl
 	}
 }
 
-// describeRejectedChange returns the problem of a member that has started with its last working settings, or "". A change
+// describeRejectedSettings returns the problem of a member that has started with its last working settings, or "". A change
 // that was rejected is no longer pending either.
-func (c *Client) describeRejectedChange(ctx context.Context, before cluster.Member) string {
+func (c *Client) describeRejectedSettings(ctx context.Context, before cluster.Member) string {
 	agent := c.rest.Poll(ctx, []cluster.Member{before})[0].Status.Pgregent
 	if agent == nil {
 		return ""
@@ -275,7 +275,7 @@ func (c *Client) cancelRequestOnMember(ctx context.Context, member, path string)
 	if err != nil {
 		return err
 	}
-	r, err := c.call(ctx, records[0], http.MethodDelete, path, nil, memberTimeout)
+	r, err := c.callMember(ctx, records[0], http.MethodDelete, path, nil, memberTimeout)
 	switch {
 	case err != nil:
 		return err

@@ -97,8 +97,8 @@ func newRollingRestart(s api.RollingRestartStatus) RollingRestart {
 	return r
 }
 
-// Activity describes what a running rolling restart is doing, such as "restarting pg2".
-func (r RollingRestart) Activity() string {
+// DescribeActivity describes what a running rolling restart is doing, such as "restarting pg2".
+func (r RollingRestart) DescribeActivity() string {
 	switch r.Current.Method {
 	case "":
 		return "waiting until all members are in sync"
@@ -137,7 +137,7 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 		plan.Warnings = []string{status.Warning}
 	}
 	plan.Restarts = newRollingRestart(status).Remaining
-	interruptions := map[string]interruption{}
+	interruptions := map[string]interruptionKind{}
 	for _, step := range plan.Restarts {
 		plan.Steps = append(plan.Steps, describeRestartStep(s, step))
 		interruptions[step.Member] = restarted
@@ -180,7 +180,7 @@ func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions
 	if o.Timeout < 0 {
 		return s, status, newError(ErrInvalid, "Timeout is negative")
 	}
-	if s, err = c.readForChange(ctx); err != nil {
+	if s, err = c.readStateForChange(ctx); err != nil {
 		return s, status, err
 	}
 	text, err := c.callRollingRestart(ctx, s, http.MethodPost, o.body(), o.DryRun, o.Progress)
@@ -203,7 +203,7 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 		if m.RunsPatroni() {
 			continue
 		}
-		r, err := c.call(ctx, m, method, rest.RollingRestartPath, body, memberTimeout)
+		r, err := c.callMember(ctx, m, method, rest.RollingRestartPath, body, memberTimeout)
 		switch {
 		case err != nil:
 			progress.report(unreachableMemberWarning(m, err))
@@ -234,7 +234,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 	if started.ID == "" || started.State == RollingRestartPlanned {
 		return started, newError(ErrInvalid, "the rolling restart was not started; pass the result of StartRollingRestart without DryRun")
 	}
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	const continues = "the rolling restart may still be in progress; check `pgregent list`"
 	tick := time.NewTicker(outcomePollInterval)
@@ -245,7 +245,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 	deadline := time.Now().Add(max(0, time.Until(r.ScheduledAt)) + api.DefaultRollingRestartTimeout)
 	for {
 		readAt := time.Now()
-		if s, err := c.read(ctx); err == nil {
+		if s, err := c.readState(ctx); err == nil {
 			record := s.RollingRestart
 			if record.ID != started.ID {
 				return r, newError(ErrOutcomeUnknown, "the record of the rolling restart was removed or replaced; check `pgregent list`")
@@ -257,7 +257,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 				version = record.Version
 				deadline = time.Now().Add(max(0, time.Until(r.ScheduledAt)) + 2*record.Timeout() + leaderChangeTimeout)
 			}
-			if text := r.Activity(); text != reported && r.State == RollingRestartRunning {
+			if text := r.DescribeActivity(); text != reported && r.State == RollingRestartRunning {
 				reported = text
 				progress.report(Progress{Member: r.Current.Member, Message: text})
 			}
@@ -286,7 +286,7 @@ func (r RollingRestart) failure() error {
 
 // PlanCancelRollingRestart returns the plan of [Client.CancelRollingRestart].
 func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	switch {
 	case err != nil:
 		return Plan{}, err
@@ -299,7 +299,7 @@ func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
 // CancelRollingRestart cancels a rolling restart that is scheduled or in progress, or dismisses a failed one. A member
 // that has begun to shut down completes its step. The error wraps [ErrNothingToCancel] if there is no such rolling restart.
 func (c *Client) CancelRollingRestart(ctx context.Context, o CancelOptions) error {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err == nil {
 		_, err = c.callRollingRestart(ctx, s, http.MethodDelete, nil, false, o.Progress)
 	}

@@ -20,7 +20,7 @@ const defaultSettleTimeout = 10 * time.Minute
 // [ErrOutcomeUnknown] and says what it was waiting for. It fails at once with [ErrUnauthorized], [ErrInvalid] or [ErrMoved]
 // if the cluster cannot be read for one of these reasons.
 func (c *Client) WaitUntilSettled(ctx context.Context) error {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		var cancel context.CancelFunc
@@ -31,7 +31,7 @@ func (c *Client) WaitUntilSettled(ctx context.Context) error {
 	defer tick.Stop()
 	why := "the DCS has not responded"
 	for {
-		s, err := c.readForChange(ctx)
+		s, err := c.readStateForChange(ctx)
 		switch {
 		case err == nil:
 			if why = ops.WhyNotSettled(s.Cluster, time.Now()); why == "" {

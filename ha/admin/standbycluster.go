@@ -29,8 +29,8 @@ type DemoteOptions struct {
 	Progress ProgressFunc
 }
 
-// section returns the standby_cluster section of the dynamic configuration.
-func (o DemoteOptions) section() map[string]any {
+// standbyClusterSection returns the standby_cluster section of the dynamic configuration.
+func (o DemoteOptions) standbyClusterSection() map[string]any {
 	section := map[string]any{}
 	for key, v := range map[string]string{"host": o.Host, "restore_command": o.RestoreCommand, "primary_slot_name": o.PrimarySlotName} {
 		if v != "" {
@@ -59,7 +59,7 @@ func (c *Client) DemoteCluster(ctx context.Context, o DemoteOptions) error {
 	if err != nil {
 		return err
 	}
-	return c.changeRole(ctx, s, change, o.Progress)
+	return c.changeClusterRole(ctx, s, change, o.Progress)
 }
 
 // PlanDemoteCluster returns what [Client.DemoteCluster] would do. It warns if no remote standby streams from the leader.
@@ -83,7 +83,7 @@ func (c *Client) PromoteCluster(ctx context.Context, o PromoteOptions) error {
 	if err != nil {
 		return err
 	}
-	return c.changeRole(ctx, s, promotion, o.Progress)
+	return c.changeClusterRole(ctx, s, promotion, o.Progress)
 }
 
 // PlanPromoteCluster returns what [Client.PromoteCluster] would do. Its warning is [Status.DescribePromotionLoss].
@@ -99,25 +99,27 @@ func (c *Client) PlanPromoteCluster(ctx context.Context) (Plan, error) {
 	return plan, nil
 }
 
-// roleChange is the demotion or promotion of a cluster.
-type roleChange struct {
+// clusterRoleChange is the demotion or promotion of a cluster.
+type clusterRoleChange struct {
 	noun, pastTense string
 	targetRole      string // of the leader's server
 	section         any    // the new standby_cluster section; nil removes it
 }
 
-var promotion = roleChange{noun: "promotion", pastTense: "promoted", targetRole: cluster.RolePrimary}
+var promotion = clusterRoleChange{noun: "promotion", pastTense: "promoted", targetRole: cluster.RolePrimary}
 
-func (r roleChange) patch() map[string]any { return map[string]any{"standby_cluster": r.section} }
+func (r clusterRoleChange) patch() map[string]any {
+	return map[string]any{"standby_cluster": r.section}
+}
 
-func (r roleChange) describe(leader string) string {
+func (r clusterRoleChange) describe(leader string) string {
 	return fmt.Sprintf("set %s in the dynamic configuration, making %s the %s", cluster.PythonJSON(r.patch()), leader,
 		strings.ReplaceAll(r.targetRole, "_", " "))
 }
 
 // checkRoleChange reads the cluster and refuses a change that it cannot make. The messages are patronictl's.
-func (c *Client) checkRoleChange(ctx context.Context, r roleChange) (ops.State, error) {
-	s, err := c.readForChange(ctx)
+func (c *Client) checkRoleChange(ctx context.Context, r clusterRoleChange) (ops.State, error) {
+	s, err := c.readStateForChange(ctx)
 	switch leader, _ := s.Member(s.Leader.Name); {
 	case err != nil:
 	case s.Leader.Name == "":
@@ -128,8 +130,8 @@ func (c *Client) checkRoleChange(ctx context.Context, r roleChange) (ops.State, 
 	return s, err
 }
 
-func (c *Client) checkDemotion(ctx context.Context, o DemoteOptions) (ops.State, roleChange, error) {
-	change := roleChange{noun: "demotion", pastTense: "demoted", targetRole: cluster.RoleStandbyLeader, section: o.section()}
+func (c *Client) checkDemotion(ctx context.Context, o DemoteOptions) (ops.State, clusterRoleChange, error) {
+	change := clusterRoleChange{noun: "demotion", pastTense: "demoted", targetRole: cluster.RoleStandbyLeader, section: o.standbyClusterSection()}
 	if hasAddress := o.Host != "" || o.Port != 0; !hasAddress && o.RestoreCommand == "" {
 		return ops.State{}, change, newError(ErrInvalid, "set at least one of Host, Port and RestoreCommand in DemoteOptions")
 	}
@@ -151,7 +153,7 @@ func pointsToMember(c cluster.Cluster, to dynconfig.Remote) bool {
 func (c *Client) demotionWarnings(ctx context.Context, s ops.State) []string {
 	leader, _ := s.Member(s.Leader.Name)
 	polled := c.rest.Poll(ctx, []cluster.Member{leader})[0]
-	if withholdsStatus(polled) {
+	if isStatusAccessDenied(polled) {
 		return []string{fmt.Sprintf("it is unknown whether a remote standby is streaming from %s, which withholds its status; "+
 			"check the credentials.", leader.Name)}
 	}
@@ -173,8 +175,8 @@ const (
 	rolePollInterval = 50 * time.Millisecond
 )
 
-// changeRole has the leader write the standby_cluster section, and waits until the change has taken effect.
-func (c *Client) changeRole(ctx context.Context, before ops.State, r roleChange, progress ProgressFunc) error {
+// changeClusterRole has the leader write the standby_cluster section, and waits until the change has taken effect.
+func (c *Client) changeClusterRole(ctx context.Context, before ops.State, r clusterRoleChange, progress ProgressFunc) error {
 	former, _ := before.Member(before.Leader.Name)
 	if _, err := c.callAnyMember(ctx, []cluster.Member{former}, http.MethodPatch, "/config", r.patch(), nil); err != nil {
 		return err
@@ -196,7 +198,7 @@ func (c *Client) changeRole(ctx context.Context, before ops.State, r roleChange,
 }
 
 // isComplete reports whether the leader has its new role and, after a demotion, the former leader is running again.
-func (r roleChange) isComplete(s ops.State, formerLeader string) bool {
+func (r clusterRoleChange) isComplete(s ops.State, formerLeader string) bool {
 	leader, _ := s.Member(s.Leader.Name)
 	former, _ := s.Member(formerLeader)
 	hasRole := leader.Role == r.targetRole && leader.State == cluster.StateRunning
@@ -205,7 +207,7 @@ func (r roleChange) isComplete(s ops.State, formerLeader string) bool {
 }
 
 // describeProgress returns the line that patronictl prints while it waits.
-func (r roleChange) describeProgress(s ops.State, formerLeader string) string {
+func (r clusterRoleChange) describeProgress(s ops.State, formerLeader string) string {
 	leader, _ := s.Member(s.Leader.Name)
 	former, _ := s.Member(formerLeader)
 	unlocked := "False"
@@ -223,7 +225,7 @@ func (r roleChange) describeProgress(s ops.State, formerLeader string) string {
 
 // DescribePromotionLoss describes the WAL that promoting a standby cluster would lose, as last known to its leader. It
 // returns "" if the cluster is not a standby cluster or its leader runs Patroni, which does not publish this.
-func (s Status) DescribePromotionLoss() string { return describePromotionLoss(s.state().Cluster) }
+func (s Status) DescribePromotionLoss() string { return describePromotionLoss(s.opsState().Cluster) }
 
 func describePromotionLoss(c cluster.Cluster) string {
 	m, ok := c.Member(c.Leader.Name)

@@ -45,7 +45,7 @@ type Status struct {
 	History []TimelineSwitch
 
 	// Cached is nil unless the status comes from a member's cached copy of the DCS. See [Client.LastKnownStatus].
-	Cached *CachedCopy
+	Cached *CachedDCSInfo
 	// Snapshot holds the keys that the status was decoded from. They may contain secrets, and must not be modified.
 	Snapshot dcs.Snapshot
 }
@@ -82,7 +82,7 @@ type TimelineSwitch struct {
 //
 // A DCS that holds no cluster of this name yields a Status without members, not an error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	s, err := c.read(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return Status{}, err
 	}
@@ -133,9 +133,9 @@ func (s Status) Member(name string) (Member, bool) {
 
 // Sites returns the sorted names of the members' sites.
 func (s Status) Sites() []string {
-	state := s.state()
+	state := s.opsState()
 	return state.Sites()
 }
 
-// state returns the records that s was made from.
-func (s Status) state() ops.State { return ops.NewState(s.Snapshot) }
+// opsState returns the records that s was made from.
+func (s Status) opsState() ops.State { return ops.NewState(s.Snapshot) }

@@ -76,25 +76,25 @@ func (c *Client) Failover(ctx context.Context, o FailoverOptions) (LeaderChange,
 	return c.changeLeader(ctx, s, request)
 }
 
-// leaderRequest is a request for a switchover or failover.
-type leaderRequest struct {
+// leaderChangeRequest is a request for a switchover or failover.
+type leaderChangeRequest struct {
 	cluster.Failover
-	kind     ops.ChangeKind
+	kind     ops.LeaderChangeKind
 	progress ProgressFunc
 }
 
 // request returns the request to the given leader, unless o names one.
-func (o SwitchoverOptions) request(leader string) leaderRequest {
+func (o SwitchoverOptions) request(leader string) leaderChangeRequest {
 	f := cluster.Failover{Leader: cmp.Or(o.Leader, leader), Candidate: o.Candidate, ScheduledAt: o.At, AllowDegraded: o.AllowDegraded}
 	if o.Candidate == "" {
 		f.Site = o.Site
 	}
-	return leaderRequest{Failover: f, kind: ops.Switchover, progress: o.Progress}
+	return leaderChangeRequest{Failover: f, kind: ops.Switchover, progress: o.Progress}
 }
 
 // readForSwitchover reads the cluster, and checks the options against it.
-func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (ops.State, leaderRequest, error) {
-	s, err := c.readForChange(ctx)
+func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (ops.State, leaderChangeRequest, error) {
+	s, err := c.readStateForChange(ctx)
 	request := o.request(s.Leader.Name)
 	if err == nil {
 		o.Site = request.Site
@@ -104,12 +104,12 @@ func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (op
 }
 
 // readForFailover reads the cluster, and checks the options against it.
-func (c *Client) readForFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderRequest, error) {
-	s, err := c.readForChange(ctx)
+func (c *Client) readForFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderChangeRequest, error) {
+	s, err := c.readStateForChange(ctx)
 	if err == nil {
 		err = newStatus(c.Name(), s).CheckFailover(o)
 	}
-	return s, leaderRequest{Failover: cluster.Failover{Candidate: o.Candidate}, kind: ops.Failover, progress: o.Progress}, err
+	return s, leaderChangeRequest{Failover: cluster.Failover{Candidate: o.Candidate}, kind: ops.Failover, progress: o.Progress}, err
 }
 
 // Candidates returns the sorted names of the members that a switchover or failover may name: all but the leader and those
@@ -138,7 +138,7 @@ func (s Status) CheckSwitchover(o SwitchoverOptions) error {
 	if err := s.checkCandidate(ops.Switchover, o.Candidate, o.Site); err != nil {
 		return err
 	}
-	return ops.ValidateKind(ops.Switchover, o.request(s.Leader).Failover, !o.At.IsZero(), s.Paused)
+	return ops.ValidateRequiredFields(ops.Switchover, o.request(s.Leader).Failover, !o.At.IsZero(), s.Paused)
 }
 
 // CheckFailover is like [Status.CheckSwitchover] for a failover.
@@ -146,12 +146,12 @@ func (s Status) CheckFailover(o FailoverOptions) error {
 	if err := s.checkCandidate(ops.Failover, o.Candidate, o.Site); err != nil {
 		return err
 	}
-	return ops.ValidateKind(ops.Failover, cluster.Failover{Candidate: o.Candidate}, false, s.Paused)
+	return ops.ValidateRequiredFields(ops.Failover, cluster.Failover{Candidate: o.Candidate}, false, s.Paused)
 }
 
 // checkCandidate checks the candidate and the site, each of which may be empty. The messages are those of patronictl.
-func (s Status) checkCandidate(kind ops.ChangeKind, candidate, site string) error {
-	state, names := s.state(), s.Candidates(site)
+func (s Status) checkCandidate(kind ops.LeaderChangeKind, candidate, site string) error {
+	state, names := s.opsState(), s.Candidates(site)
 	leaderChoosesBySite := site != "" && kind == ops.Switchover
 	switch {
 	case site != "" && len(state.MembersInSite(site)) == 0:
@@ -169,10 +169,10 @@ func (s Status) checkCandidate(kind ops.ChangeKind, candidate, site string) erro
 	return nil
 }
 
-// IsAsynchronous reports whether the cluster replicates synchronously, but commits do not wait for the given member. A
+// IsNonSyncStandby reports whether the cluster replicates synchronously, but commits do not wait for the given member. A
 // failover to that member can lose acknowledged commits.
-func (s Status) IsAsynchronous(member string) bool {
-	record := s.state().Sync
+func (s Status) IsNonSyncStandby(member string) bool {
+	record := s.opsState().Sync
 	isSynchronous := s.SynchronousMode != SynchronousOff && record.Leader != ""
 	return isSynchronous && !record.IsVoter(member)
 }
@@ -186,7 +186,7 @@ type CancelOptions struct {
 // PlanCancelSwitchover returns the plan of [Client.CancelSwitchover]. The error wraps [ErrNothingToCancel] if no switchover
 // is scheduled or being prepared.
 func (c *Client) PlanCancelSwitchover(ctx context.Context) (Plan, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return Plan{}, err
 	}
@@ -210,7 +210,7 @@ func planCancelSwitchover(s ops.State) (Plan, error) {
 // It returns the response of the member that canceled the switchover. If no member handles the request and [Config.OpenDCS]
 // is set, it removes the switchover from the DCS itself, and returns an empty message.
 func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message string, err error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -220,7 +220,7 @@ func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message
 	failure := newError(ErrUnavailable, "no member of cluster %s publishes an api_url", c.Name())
 	var isUncertain bool
 	for _, m := range leaderFirst(s.Cluster) {
-		r, err := c.call(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
+		r, err := c.callMember(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
 		switch {
 		case err != nil:
 			failure = err
@@ -235,9 +235,9 @@ func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message
 		}
 		isUncertain = isUncertain || errors.Is(failure, ErrOutcomeUnknown)
 	}
-	if !c.hasDCS() {
+	if !c.hasDirectDCSAccess() {
 		return "", markOutcomeUnknownIf(isUncertain, failure)
 	}
 	o.Progress.report(Progress{Message: "Could not find any accessible member of cluster " + c.Name(), Warning: true})
-	return "", markOutcomeUnknownIf(isUncertain, c.writeFailover(ctx, cluster.Failover{}, s.Failover.Version))
+	return "", markOutcomeUnknownIf(isUncertain, c.writeFailoverKey(ctx, cluster.Failover{}, s.Failover.Version))
 }

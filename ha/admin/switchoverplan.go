@@ -76,7 +76,7 @@ func (c *Client) PlanFailover(ctx context.Context, o FailoverOptions) (LeaderCha
 // LeaderChangeImpact returns only the Warnings, Loss and UnreadySlots of the plan for a switchover, or for a failover to
 // o.Candidate. It skips the checks that take time, and fails only if the DCS cannot be read. Use it to ask for confirmation.
 func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (LeaderChangePlan, error) {
-	s, err := c.read(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return LeaderChangePlan{}, err
 	}
@@ -84,7 +84,7 @@ func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (L
 	if s.Leader.Name == "" {
 		plan.setLoss(failoverLoss(s, o.Candidate, c.pollKnownMembers(ctx, s)))
 	}
-	c.addShutdownImpact(ctx, s, o.request(s.Leader.Name).Failover, &plan)
+	c.addPrimaryShutdownImpact(ctx, s, o.request(s.Leader.Name).Failover, &plan)
 	return plan, nil
 }
 
@@ -99,11 +99,11 @@ func (p *LeaderChangePlan) setLoss(loss *WALLoss) {
 	}
 }
 
-// addShutdownImpact adds to plan what ends with the current primary.
-func (c *Client) addShutdownImpact(ctx context.Context, s ops.State, f cluster.Failover, plan *LeaderChangePlan) {
+// addPrimaryShutdownImpact adds to plan what ends with the current primary.
+func (c *Client) addPrimaryShutdownImpact(ctx context.Context, s ops.State, f cluster.Failover, plan *LeaderChangePlan) {
 	slots, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, f)
 	plan.UnreadySlots = slots
-	plan.Warnings = slices.Concat(plan.Warnings, warnings, c.impactWarnings(ctx, s, map[string]interruption{s.Leader.Name: demoted}))
+	plan.Warnings = slices.Concat(plan.Warnings, warnings, c.impactWarnings(ctx, s, map[string]interruptionKind{s.Leader.Name: demoted}))
 }
 
 // logicalSlotsMissingOnCandidate returns the logical slots that the requested candidate, or else the best one, lacks,
@@ -124,18 +124,18 @@ func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State
 	return next.UnreadySlots, []string{next.DescribeUnreadySlots()}
 }
 
-func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request leaderRequest) (plan LeaderChangePlan, err error) {
-	ctx, release := c.untilClosed(ctx)
+func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request leaderChangeRequest) (plan LeaderChangePlan, err error) {
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	leader := s.Leader.Name
 	if leader == "" {
 		statuses := c.pollKnownMembers(ctx, s)
 		plan.setLoss(failoverLoss(s, request.Candidate, statuses))
-		if why := ops.WhyNotReplaceLeader(s.Cluster, request.Candidate, statuses); why != "" {
-			return plan, c.refuseFromStatuses(ctx, statuses, why)
+		if why := ops.WhyCannotReplaceLeader(s.Cluster, request.Candidate, statuses); why != "" {
+			return plan, c.refusalFromPoll(ctx, statuses, why)
 		}
 	}
-	c.addShutdownImpact(ctx, s, request.Failover, &plan)
+	c.addPrimaryShutdownImpact(ctx, s, request.Failover, &plan)
 
 	statuses := c.rest.Poll(ctx, s.Members)
 	isScheduled := !request.ScheduledAt.IsZero()
@@ -153,9 +153,9 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	}
 	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses, !awaitsLease)
 	if plan.NewLeader == "" {
-		return plan, c.refuseFromStatuses(ctx, statuses, "no candidate is eligible")
+		return plan, c.refusalFromPoll(ctx, statuses, "no candidate is eligible")
 	}
-	if err := c.checkNewLeader(ctx, s, request, plan.NewLeader); err != nil {
+	if err := c.checkLeaderChangeFeasible(ctx, s, request, plan.NewLeader); err != nil {
 		return plan, err
 	}
 
@@ -171,13 +171,13 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	return plan, nil
 }
 
-// refuseFromStatuses returns the error for a refusal that follows from a poll. It wraps ErrRejected only if the poll shows
+// refusalFromPoll returns the error for a refusal that follows from a poll. It wraps ErrRejected only if the poll shows
 // the state of the cluster rather than a fault of the client.
-func (c *Client) refuseFromStatuses(ctx context.Context, statuses []api.PollResult, why string) error {
+func (c *Client) refusalFromPoll(ctx context.Context, statuses []api.PollResult, why string) error {
 	if err := c.contextErr(ctx); err != nil {
 		return newError(ErrUnavailable, "%w", err)
 	}
-	if i := slices.IndexFunc(statuses, withholdsStatus); i >= 0 {
+	if i := slices.IndexFunc(statuses, isStatusAccessDenied); i >= 0 {
 		return newError(ErrUnauthorized, "%s; %s withholds its status, so check the credentials", why, statuses[i].Member)
 	}
 	return newError(ErrRejected, "%s", why)
@@ -209,8 +209,8 @@ func evaluateCandidates(s ops.State, f cluster.Failover, statuses []api.PollResu
 	return all, selected
 }
 
-// checkNewLeader runs the checks of the member that receives the request, and those of the leader's preparation.
-func (c *Client) checkNewLeader(ctx context.Context, s ops.State, request leaderRequest, newLeader string) error {
+// checkLeaderChangeFeasible runs the checks of the member that receives the request, and those of the leader's preparation.
+func (c *Client) checkLeaderChangeFeasible(ctx context.Context, s ops.State, request leaderChangeRequest, newLeader string) error {
 	if err := ops.ValidateLeaderChange(request.kind, request.Failover, s.Config.Pause, time.Now()); err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate strin
 	m, _ := s.Member(candidate)
 	members := []cluster.Member{m}
 	first := c.rest.Poll(ctx, members)[0].Status
-	if s.Config.StandbyCluster || api.HasReplayed(first.Replayed, first.Received) {
+	if s.Config.StandbyCluster || api.HasReplayCaughtUp(first.Replayed, first.Received) {
 		return false
 	}
 	// The status of a member can be as old as its last HA cycle.
@@ -269,13 +269,14 @@ func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate strin
 	return true
 }
 
-// checkMembersCanFollow returns the error of api.CheckFollowers if the leader would run that check for the switchover.
-func (c *Client) checkMembersCanFollow(ctx context.Context, s ops.State, request leaderRequest, candidate string) error {
+// checkMembersCanFollow returns the error of api.CheckMembersCanFollow if the leader would run that check for the
+// switchover.
+func (c *Client) checkMembersCanFollow(ctx context.Context, s ops.State, request leaderChangeRequest, candidate string) error {
 	leaderPrepares := !s.Config.StandbyCluster && !s.HasPatroniLeader()
 	if !leaderPrepares || request.AllowDegraded {
 		return nil
 	}
-	return api.CheckFollowers(ctx, s.Cluster, candidate, func(ctx context.Context, follower cluster.Member) (api.Probes, error) {
+	return api.CheckMembersCanFollow(ctx, s.Cluster, candidate, func(ctx context.Context, follower cluster.Member) (api.Probes, error) {
 		return c.rest.ReplicationProbes(ctx, follower.APIURL)
 	})
 }

@@ -20,7 +20,7 @@ type Token struct {
 
 // Tokens returns the join tokens that have not expired, oldest first.
 func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
-	s, err := c.readForChange(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
+	s, err := c.readStateForChange(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
 	if err != nil {
 		return nil, err
 	}
@@ -33,10 +33,10 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 
 // PlanRevokeToken returns the plan of [Client.RevokeToken].
 func (c *Client) PlanRevokeToken(ctx context.Context, token string) (Plan, error) {
-	if !c.hasDCS() {
+	if !c.hasDirectDCSAccess() {
 		return Plan{}, ErrNoDCS
 	}
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return Plan{}, err
 	}

@@ -25,7 +25,7 @@ type Transition struct {
 // Transitions returns a member's recent transitions, oldest first. It waits at most 10 seconds. It fails for a Patroni
 // member, which records none.
 func (c *Client) Transitions(ctx context.Context, m Member) ([]Transition, error) {
-	r, err := c.call(ctx, cluster.Member{Name: m.Name, APIURL: m.APIURL}, http.MethodGet, "/operations", nil, memberTimeout)
+	r, err := c.callMember(ctx, cluster.Member{Name: m.Name, APIURL: m.APIURL}, http.MethodGet, "/operations", nil, memberTimeout)
 	switch {
 	case err != nil:
 		return nil, err

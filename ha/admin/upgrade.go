@@ -30,7 +30,7 @@ type UpgradeOptions struct {
 // Validate returns an error that wraps [ErrInvalid] if the options are invalid in any cluster.
 func (o UpgradeOptions) Validate() error {
 	if o.To == 0 {
-		return newError(ErrInvalid, "To is required")
+		return newError(ErrInvalid, "UpgradeOptions.To is required")
 	}
 	return o.request().Validate()
 }
@@ -63,7 +63,7 @@ type UpgradePlan struct {
 // The error wraps [ErrFailed] if the preflight checks or the cutover failed, or the upgrade was canceled. The cluster then
 // stays on the old version, and the result has the warnings so far.
 func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, error) {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	if err := o.Validate(); err != nil {
 		return UpgradeResult{}, err
@@ -76,7 +76,7 @@ func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, 
 	if err := json.Unmarshal([]byte(body), &accepted); err != nil {
 		return UpgradeResult{}, newError(ErrOutcomeUnknown, "the upgrade was accepted, but the response is invalid: %w", err)
 	}
-	result, err := ops.AwaitUpgrade(ctx, access{c}, accepted.ID, o.Progress.reportStep)
+	result, err := ops.AwaitUpgrade(ctx, opsCluster{c}, accepted.ID, o.Progress.reportStep)
 	return UpgradeResult(result), err
 }
 
@@ -105,7 +105,7 @@ func (c *Client) PlanUpgrade(ctx context.Context, o UpgradeOptions) (UpgradePlan
 // UpgradeImpact returns the replication slots, replication clients and long transactions that an upgrade would end, one
 // sentence each. It changes nothing, and takes a few seconds at most.
 func (c *Client) UpgradeImpact(ctx context.Context) ([]string, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -128,12 +128,12 @@ type CleanUpOptions struct {
 // was kept on the old version is cloned. It returns when the running members have done so; only ctx limits the wait. The
 // error wraps [ErrRejected] while the upgrade is in progress or the cluster has no leader.
 func (c *Client) CleanUpUpgrade(ctx context.Context, o CleanUpOptions) error {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	if _, err := c.requestUpgrade(ctx, http.MethodPost, api.UpgradeRequest{Cleanup: true}); err != nil {
 		return err
 	}
-	return ops.AwaitUpgradeCleanup(ctx, access{c}, o.Progress.reportStep)
+	return ops.AwaitUpgradeCleanup(ctx, opsCluster{c}, o.Progress.reportStep)
 }
 
 // PlanCleanUpUpgrade returns what [Client.CleanUpUpgrade] would do.
@@ -171,7 +171,7 @@ func (o RevertOptions) request() (api.UpgradeRequest, error) {
 //
 // The error wraps [ErrRejected] while the cluster has a leader, and [ErrFailed] if an upgraded member became the leader first.
 func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {
-	ctx, release := c.untilClosed(ctx)
+	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	request, err := o.request()
 	if err != nil {
@@ -180,7 +180,7 @@ func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {
 	if _, err := c.requestUpgrade(ctx, http.MethodPost, request); err != nil {
 		return err
 	}
-	return ops.AwaitUpgradeRevert(ctx, access{c}, o.Progress.reportStep)
+	return ops.AwaitUpgradeRevert(ctx, opsCluster{c}, o.Progress.reportStep)
 }
 
 // PlanRevertUpgrade returns what [Client.RevertUpgrade] would do.
@@ -203,13 +203,13 @@ func (c *Client) PlanRevertUpgrade(ctx context.Context, o RevertOptions) (Plan, 
 
 // DescribeUpgrade says what the latest major upgrade is doing or waiting for, in one line for people. It returns "" if
 // nothing is left to do.
-func (s Status) DescribeUpgrade() string { return ops.DescribeUpgrade(s.state().Cluster) }
+func (s Status) DescribeUpgrade() string { return ops.DescribeUpgrade(s.opsState().Cluster) }
 
 // checkUpgradeRequest reads the cluster, and returns the error with which a member would refuse the request.
 func (c *Client) checkUpgradeRequest(ctx context.Context, r api.UpgradeRequest) (ops.State, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err == nil {
-		_, err = ops.NextUpgrade(s, r, c.config.Author, time.Now())
+		_, err = ops.NextUpgradeRecord(s, r, c.config.Author, time.Now())
 	}
 	return s, err
 }
@@ -217,7 +217,7 @@ func (c *Client) checkUpgradeRequest(ctx context.Context, r api.UpgradeRequest) 
 // requestUpgrade sends a request to a member and returns the body of the response. It goes through a member even with
 // access to the DCS, because an upgrade runs programs on all members, and so needs their authorization.
 func (c *Client) requestUpgrade(ctx context.Context, method string, request any) (string, error) {
-	s, err := c.readForChange(ctx)
+	s, err := c.readStateForChange(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -49,7 +49,7 @@ func (s Status) FailoverLoss(candidate string) *WALLoss {
 	if s.Leader != "" {
 		return nil
 	}
-	return failoverLoss(s.state(), candidate, nil)
+	return failoverLoss(s.opsState(), candidate, nil)
 }
 
 // failoverLoss returns the loss of a failover in a cluster without a leader, or nil if there is certainly none. It prefers
@@ -59,7 +59,7 @@ func failoverLoss(s ops.State, candidate string, statuses []api.PollResult) *WAL
 	loss := WALLoss{Candidate: candidate, CandidateEnd: max(m.ReceiveLSN, m.ReplayLSN, m.Location), LeaderEnd: s.Status.Optime,
 		Exact: leaderShutDownCleanly(s)}
 	for _, r := range statuses {
-		switch peer := r.Peer(cluster.Member{}); {
+		switch peer := r.PolicyPeer(cluster.Member{}); {
 		case r.Member == candidate && peer.ReplayingLocalWAL:
 			loss.CandidateEnd = 0 // Its WAL may end later than it has read so far.
 		case r.Member == candidate:

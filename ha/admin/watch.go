@@ -41,14 +41,14 @@ func (c *Client) Watch(ctx context.Context) iter.Seq2[Status, error] {
 					return
 				}
 			case last == nil || statusesDiffer(*last, status):
-				last = new(newStatus(status.Cluster, status.state())) // The caller may modify status.
+				last = new(newStatus(status.Cluster, status.opsState())) // The caller may modify status.
 				if !yield(status, nil) {
 					return
 				}
 			}
 
 			if notifications == nil && err == nil {
-				if notifications = c.subscribe(ctx); notifications != nil {
+				if notifications = c.subscribeToDCS(ctx); notifications != nil {
 					continue // A change since the read has caused no notification.
 				}
 			}
@@ -69,8 +69,8 @@ func (c *Client) Watch(ctx context.Context) iter.Seq2[Status, error] {
 	}
 }
 
-// subscribe returns the DCS's notifications of changes, or nil if they are unavailable.
-func (c *Client) subscribe(ctx context.Context) <-chan struct{} {
+// subscribeToDCS returns the DCS's notifications of changes, or nil if they are unavailable.
+func (c *Client) subscribeToDCS(ctx context.Context) <-chan struct{} {
 	store, err := c.openDCS(ctx)
 	if err != nil {
 		return nil

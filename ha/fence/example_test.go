@@ -13,7 +13,7 @@ func Example() {
 	fence.Main() // does not return in the guard
 
 	if closed, ok := fence.ClosedEpochFromEnv(); ok {
-		// The agent was killed, and the guard has stopped the primary. Open the DCS and call ha.Release.
+		// The agent was killed, and the guard has stopped the primary. Open the DCS and call ha.ReleaseLease.
 		fmt.Println("releasing the lease of epoch", closed.Epoch)
 		return
 	}

@@ -187,7 +187,7 @@ func rememberNonce(dir, nonce string) (earlier []string, err error) {
 	}
 	earlier = earlier[max(0, len(earlier)-maxNonces):]
 	text := strings.Join(append(slices.Clone(earlier), nonce), "\n") + "\n"
-	if err := atomicfile.Replace(path, []byte(text)); err != nil {
+	if err := atomicfile.ReplaceWithoutDirSync(path, []byte(text)); err != nil {
 		return earlier, err
 	}
 	return earlier, atomicfile.Sync(dir)

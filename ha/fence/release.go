@@ -39,7 +39,7 @@ type ClosedEpoch struct {
 const closedEpochEnv = "PGREGENT_CLOSED_EPOCH"
 
 // ClosedEpochFromEnv returns the epoch whose lease must be released, if the guard started this process as Options.Release.
-// Otherwise ok is false. The program should open the DCS and pass the epoch to ha.Release.
+// Otherwise ok is false. The program should open the DCS and pass the epoch to ha.ReleaseLease.
 func ClosedEpochFromEnv() (e ClosedEpoch, ok bool) {
 	err := json.Unmarshal([]byte(os.Getenv(closedEpochEnv)), &e)
 	return e, err == nil && e.Epoch != 0

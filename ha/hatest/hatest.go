@@ -311,14 +311,14 @@ func (c *Cluster) WaitForReplicas() {
 
 func (c *Cluster) allFollow(leader *member) bool {
 	for _, m := range c.members {
-		if m != leader && m.isConnected() && !m.follows(leader) {
+		if m != leader && m.isConnected() && !m.isReplicaOf(leader) {
 			return false
 		}
 	}
 	return true
 }
 
-func (m *member) follows(leader *member) bool {
+func (m *member) isReplicaOf(leader *member) bool {
 	s := m.node.Status()
 	return s.Streaming && s.Leader == leader.name && s.Timeline == leader.node.Status().Timeline
 }

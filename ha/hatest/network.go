@@ -60,7 +60,7 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	}
 	for _, to := range t.members {
 		handler := to.handler.Load()
-		reachable := t.reaches(to)
+		reachable := t.canReach(to)
 		if to.name == req.URL.Hostname() && handler != nil && reachable {
 			received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
 			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
@@ -75,7 +75,7 @@ func (t inMemoryTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("hatest: no route to host %s", req.URL.Hostname())}
 }
 
-func (t inMemoryTransport) reaches(to *member) bool {
+func (t inMemoryTransport) canReach(to *member) bool {
 	if t.from == nil {
 		return to.isConnected()
 	}

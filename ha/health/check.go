@@ -93,7 +93,7 @@ func (r CheckResult) Text() string {
 			label = "NOTE"
 		}
 		line("")
-		line("%s %s", label, title(g))
+		line("%s %s", label, findingTitle(g))
 		line("  Cause:  %s", g.Cause)
 		line("  Remedy: %s", g.Remedy)
 	}
@@ -107,8 +107,8 @@ const maxSummaryFindings = 4
 func (r CheckResult) Summary() string {
 	var titles []string
 	for _, g := range groupFindings(r.Findings) {
-		if g.Severity != SeverityOK && !slices.Contains(titles, title(g)) {
-			titles = append(titles, title(g))
+		if g.Severity != SeverityOK && !slices.Contains(titles, findingTitle(g)) {
+			titles = append(titles, findingTitle(g))
 		}
 	}
 	if more := len(titles) - maxSummaryFindings; more > 0 {
@@ -125,7 +125,7 @@ func (r CheckResult) Summary() string {
 	return "cluster " + r.Cluster + ": " + strings.Join(titles, ", ")
 }
 
-func title(f Finding) string {
+func findingTitle(f Finding) string {
 	if f.Member == "" {
 		return string(f.Code)
 	}

@@ -16,7 +16,7 @@ import (
 type dataDiskMonitor struct {
 	host     sched.Host
 	write    func() // writes to the disks; see Deps.ProbeDataDisk
-	progress diskwait.Progress
+	progress diskwait.WriteTracker
 	probedAt time.Duration
 }
 

@@ -22,7 +22,7 @@ func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
 }
 
 // checkMembersCanStreamFrom refuses a switchover to a candidate that other members could not follow; see
-// api.CheckFollowers.
+// api.CheckMembersCanFollow.
 func (n *Node) checkMembersCanStreamFrom(ctx context.Context, candidate string) error {
 	client, hasClient := n.cfg.Peers.(replicationProbeClient)
 	canProbe := hasClient && n.deps.Postgres.Capabilities().Probe != nil
@@ -40,5 +40,5 @@ func (n *Node) checkMembersCanStreamFrom(ctx context.Context, candidate string) 
 			})
 		})
 	}
-	return sched.CallErr(n.host, func() error { return api.CheckFollowers(ctx, state, candidate, probe) })
+	return sched.CallErr(n.host, func() error { return api.CheckMembersCanFollow(ctx, state, candidate, probe) })
 }

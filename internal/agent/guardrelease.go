@@ -25,7 +25,7 @@ import (
 //	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
-//		err = ha.Release(ctx, store, control, ended)
+//		err = ha.ReleaseLease(ctx, store, control, ended)
 //	}
 func ReleaseLeaseForGuard(ctx context.Context, store interface {
 	Read(ctx context.Context) (dcs.Snapshot, error)

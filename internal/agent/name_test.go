@@ -135,7 +135,7 @@ func TestScriptsOfOthers(t *testing.T) {
 			require.NoError(t, err)
 			f := c.Failover
 			f.Leader = old.name
-			require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+			require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 			b.until("the other member is the leader", 15*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 			old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
 			b.until("the cluster is healthy again", 20*time.Second, b.healthy)

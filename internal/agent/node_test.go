@@ -325,7 +325,7 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader = old.name
-		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 		took := b.until("another member is the leader", 10*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 2*time.Second)
 		require.EqualValues(t, 2, b.leader().fake.State().Timeline)

@@ -287,7 +287,7 @@ func TestRoleSettings(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader, f.Candidate = l.name, r.name
-		require.NoError(t, ops.WriteFailover(t.Context(), l.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), l.node, f, nil))
 		b.until("the switchover is complete", 20*time.Second, func() bool { return b.leader() == r })
 		b.until("the new primary has its settings", 10*time.Second, is(r, "8MB", 0))
 		b.until("the new replica has its settings", 10*time.Second, is(l, "4MB", 1))

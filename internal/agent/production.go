@@ -133,14 +133,14 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
 	if name == statedir.ProbeFileName {
-		return atomicfile.Overwrite(f.path(name), b)
+		return atomicfile.OverwriteInPlace(f.path(name), b)
 	}
 	if journal.IsEventLogFile(name) { // No space is reserved for events.
-		return atomicfile.Replace(f.path(name), b)
+		return atomicfile.ReplaceWithoutDirSync(f.path(name), b)
 	}
 	// These files, which include failsafe votes and grants, must be saved even if the disk is full, so their space is
 	// reserved (rule R14).
-	return atomicfile.WriteReserved(f.path(name), b)
+	return atomicfile.ReplaceReservingSpace(f.path(name), b)
 }
 
 // writeDynamicConfigFile writes the copy of the dynamic configuration. The file is group-readable if its directory is.
@@ -150,5 +150,5 @@ func writeDynamicConfigFile(ctx context.Context, path string, b []byte) error {
 	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640
 	}
-	return atomicfile.UpdateUnsynced(ctx, path, b, mode)
+	return atomicfile.WriteIfChangedUnsynced(ctx, path, b, mode)
 }

@@ -39,7 +39,7 @@ func (b *bubble) ask(leader, candidate string) {
 	require.NoError(b.t, err)
 	f := c.Failover
 	f.Leader, f.Candidate = leader, candidate
-	require.NoError(b.t, ops.WriteFailover(b.t.Context(), n.node, f, nil))
+	require.NoError(b.t, ops.WriteFailoverKey(b.t.Context(), n.node, f, nil))
 }
 
 func refuse(n *bubbleNode) {

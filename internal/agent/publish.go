@@ -97,7 +97,7 @@ func (t *publisher) notifyReplicaStarted(role string) {
 }
 
 // notifyLeaseDeadline notifies the callbacks of when the leadership ends unless it is renewed.
-func (t *publisher) notifyLeaseDeadline(until time.Time) { t.callbacks.LeaseRenewed(until) }
+func (t *publisher) notifyLeaseDeadline(until time.Time) { t.callbacks.NotifyLeaseRenewed(until) }
 
 // notifyCurrentRole notifies the callbacks of a role that no task has reported: a server that was already running when
 // the agent started, a promotion that completed after its task gave up, or a change of the standby leader.

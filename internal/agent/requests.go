@@ -217,7 +217,7 @@ func (w *requests) scheduledRestartValue() map[string]any {
 	if r == nil {
 		return nil
 	}
-	m := r.Published()
+	m := r.PatroniFields()
 	if !r.postmasterStartedAt.IsZero() {
 		m["postmaster_start_time"] = strings.Replace(cluster.ISOFormat(r.postmasterStartedAt), "T", " ", 1)
 	}

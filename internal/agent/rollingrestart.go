@@ -37,7 +37,7 @@ func (n *Node) updateRollingRestart(ctx context.Context, r cluster.RollingRestar
 	if r.Step.Method == cluster.RestartBySwitchover {
 		txn = ops.WithFailoverKey(txn, n.store.Cluster, cluster.Failover{Leader: r.Step.Member})
 	} else {
-		txn = ops.WithdrawStepSwitchover(txn, n.store.Cluster)
+		txn = ops.WithStepSwitchoverWithdrawn(txn, n.store.Cluster)
 	}
 	if err := n.lease.Commit(ctx, txn); err != nil {
 		return err

@@ -99,7 +99,7 @@ func TestPrePromoteRefuses(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader, f.Candidate = old.name, refuses.name
-		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 		b.until("the cause is reported", 10*time.Second, func() bool {
 			return refuses.node.Report().Ineligible == "pre_promote refused the promotion: exit status 1"
 		})
@@ -129,7 +129,7 @@ func TestPrePromoteHangs(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader = old.name
-		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 		b.until("the old leader steps down", 5*time.Second, func() bool { return b.leader() == nil })
 		took := b.until("the member is the leader again", 40*time.Second, func() bool { return b.leader() == old })
 		require.Greater(t, took, 15*time.Second, "the script must get its full timeout")
@@ -149,7 +149,7 @@ func TestBeforeStop(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader = old.name
-		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 		took := b.until("another member is the leader", 30*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Greater(t, took, 6*time.Second, "the demotion must wait for the script")
 		require.Less(t, took, 10*time.Second, "the wait must end at the script's timeout")
@@ -177,7 +177,7 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader = old.name
-		require.NoError(t, ops.WriteFailover(t.Context(), old.node, f, nil))
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), old.node, f, nil))
 		b.until("the script hangs", 5*time.Second, func() bool {
 			old.scripts.mu.Lock()
 			defer old.scripts.mu.Unlock()

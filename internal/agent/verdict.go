@@ -18,7 +18,7 @@ import (
 )
 
 // Judge evaluates the health of an observed cluster. It may block until ctx is done.
-type Judge func(context.Context, api.Observation) health.Verdict
+type Judge func(context.Context, api.ClusterObservation) health.Verdict
 
 const (
 	// verdictInterval is the time between two evaluations of a cluster in which nothing changes.
@@ -109,7 +109,7 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 // evaluateAndPublish publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
 func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapshot, dcsErr error,
 	statuses []api.PollResult) health.Verdict {
-	observation := api.Observation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
+	observation := api.ClusterObservation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
 	call, cancel := m.host.WithTimeout(ctx, m.scaleByClusterSize(judgeTimeout))
 	defer cancel()

@@ -18,9 +18,9 @@ func FindProblem(code problem.Code, statuses ...PollResult) problem.Problem {
 	return problem.Problem{}
 }
 
-// FindOtherPrimary returns a problem that indicates a primary of which the DCS knows nothing, or the zero Problem. A forced
-// failover would add a second one, so it is neither advised nor accepted.
-func FindOtherPrimary(c cluster.Cluster, statuses ...PollResult) problem.Problem {
+// FindUnknownPrimaryProblem returns a problem that indicates a primary of which the DCS knows nothing, or the zero
+// Problem. A forced failover would add a second one, so it is neither advised nor accepted.
+func FindUnknownPrimaryProblem(c cluster.Cluster, statuses ...PollResult) problem.Problem {
 	if p := FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" {
 		return p
 	}

@@ -13,11 +13,11 @@ import (
 // ReplicationProbeTimeout limits a member's test of its replication connections.
 const ReplicationProbeTimeout = 5 * time.Second
 
-// CheckFollowers returns an error if a switchover to candidate would cut off a member, because that member cannot open a
-// replication connection to it. probe is called concurrently, and makes a member test its connections.
+// CheckMembersCanFollow returns an error if a switchover to candidate would cut off a member, because that member
+// cannot open a replication connection to it. probe is called concurrently, and makes a member test its connections.
 //
 // A standby that does not stream now, or that gives no result, is no obstacle: the switchover may be part of its repair.
-func CheckFollowers(ctx context.Context, c cluster.Cluster, candidate string,
+func CheckMembersCanFollow(ctx context.Context, c cluster.Cluster, candidate string,
 	probe func(context.Context, cluster.Member) (Probes, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, ReplicationProbeTimeout)
 	defer cancel()

@@ -25,8 +25,8 @@ type Probes struct {
 	Results []postgres.ProbeResult `json:"results"`
 }
 
-// Unreachable returns the members whose REST API or DCS server could not be reached.
-func (p Probes) Unreachable() (names []string) {
+// UnreachableMembers returns the members whose REST API or DCS server could not be reached.
+func (p Probes) UnreachableMembers() (names []string) {
 	for _, r := range p.Results {
 		isLink := r.Kind == ProbeAPI || r.Kind == ProbeDCSPeer
 		if isLink && r.Outcome == postgres.ProbeFailed && !slices.Contains(names, r.Target) {
@@ -66,5 +66,5 @@ func (a PollResult) WithProbes(p Probes) PollResult {
 	if p.Member == "" {
 		return a
 	}
-	return a.WithUnreachable(p.Unreachable())
+	return a.WithUnreachable(p.UnreachableMembers())
 }

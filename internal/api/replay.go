@@ -9,9 +9,9 @@ import (
 // CandidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
 const CandidateReplayTimeout = 5 * time.Second
 
-// HasReplayed reports whether replay has reached a receive position, as far as it can. An idle primary can flush and send
-// the first pages of a record long before the rest.
-func HasReplayed(replayed, received wal.LSN) bool {
+// HasReplayCaughtUp reports whether replay has reached a receive position, as far as it can. An idle primary can flush
+// and send the first pages of a record long before the rest.
+func HasReplayCaughtUp(replayed, received wal.LSN) bool {
 	const maxPartialRecord = 32 << 10
 	return replayed >= received || !received.IsRecordEnd() && received-replayed <= maxPartialRecord
 }

@@ -17,9 +17,9 @@ type RestartRequest struct {
 	Timeout time.Duration
 }
 
-// Published returns the request as it appears in the member key and in responses: its schedule and filters under
+// PatroniFields returns the request as it appears in the member key and in responses: its schedule and filters under
 // Patroni's field names.
-func (r RestartRequest) Published() map[string]any {
+func (r RestartRequest) PatroniFields() map[string]any {
 	m := map[string]any{}
 	if !r.At.IsZero() {
 		m["schedule"] = cluster.ISOFormat(r.At)
@@ -39,7 +39,7 @@ func (r RestartRequest) Published() map[string]any {
 	return m
 }
 
-// formatVersion is the inverse of ParseVersion.
+// formatVersion is the inverse of ParsePostgresVersion.
 func formatVersion(v int) string {
 	if v >= 100000 {
 		return fmt.Sprintf("%d.%d", v/10000, v%10000)

@@ -154,8 +154,8 @@ type FailsafeStatus struct {
 	BallotVotes int      `json:"ballot_votes,omitempty"`
 }
 
-// GivesVotes reports whether the member votes once its grants have expired.
-func (f FailsafeStatus) GivesVotes() bool { return !f.NoVote || f.VotesWithoutState }
+// CanVote reports whether the member votes once its grants have expired.
+func (f FailsafeStatus) CanVote() bool { return !f.NoVote || f.VotesWithoutState }
 
 // Fence is the guard's report of the active fencing mechanisms and their guarantee.
 type Fence struct {
@@ -178,8 +178,8 @@ type PollResult struct {
 	Probes Probes
 }
 
-// Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
-func (a PollResult) Peer(m cluster.Member) policy.Peer {
+// PolicyPeer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
+func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 	p := policy.Peer{Name: a.Member, Site: m.Site, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == ""}
 	if a.Err != nil {
 		p.Detail = a.Err.Error()
@@ -227,7 +227,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	p.DiskStalled = g.DiskStalled
 	p.Superseded = g.Superseded
 	p.HoldsLease = g.LeaseLeft > 0
-	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.GivesVotes()
+	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.CanVote()
 	p.Streaming = s.ReplicationState == cluster.ReplicationStreaming
 	p.Granting = g.Failsafe != nil && g.Failsafe.GrantedTo != ""
 	if g.End.LSN > p.End.LSN {

@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Observation is the state of a cluster according to the DCS and the members' statuses.
-type Observation struct {
+// ClusterObservation is the state of a cluster according to the DCS and the members' statuses.
+type ClusterObservation struct {
 	Scope string
 	At    time.Time
 	// Snapshot is the content of the DCS. If DCSErr is set, it is the last content that the observer has read.

@@ -38,9 +38,10 @@ func WriteOwned(name string, data []byte, mode fs.FileMode, uid, gid int) error 
 	return Sync(filepath.Dir(name))
 }
 
-// Update is like [Write], but does nothing if the file already has the contents and the mode, so that it then succeeds on a
-// full disk. Its errors omit the random name of the temporary file, which would make one recurring problem look like many.
-func Update(name string, data []byte, mode fs.FileMode) (changed bool, err error) {
+// WriteIfChanged is like [Write], but does nothing if the file already has the contents and the mode, so that it then
+// succeeds on a full disk. Its errors omit the random name of the temporary file, which would make one recurring
+// problem look like many.
+func WriteIfChanged(name string, data []byte, mode fs.FileMode) (changed bool, err error) {
 	info, err := os.Lstat(name)
 	hasMode := err == nil && info.Mode().IsRegular() && info.Mode().Perm() == mode
 	if hasMode && hasContents(name, data) {
@@ -52,9 +53,9 @@ func Update(name string, data []byte, mode fs.FileMode) (changed bool, err error
 	return true, Sync(filepath.Dir(name))
 }
 
-// UpdateUnsynced replaces a file unless it already has the contents. Nothing is synced, so a crash of the system can lose the
-// file. Nothing is replaced after ctx is done, however long the write has taken.
-func UpdateUnsynced(ctx context.Context, name string, data []byte, mode fs.FileMode) error {
+// WriteIfChangedUnsynced replaces a file unless it already has the contents. Nothing is synced, so a crash of the
+// system can lose the file. Nothing is replaced after ctx is done, however long the write has taken.
+func WriteIfChangedUnsynced(ctx context.Context, name string, data []byte, mode fs.FileMode) error {
 	if hasContents(name, data) {
 		return nil
 	}

@@ -21,7 +21,7 @@ func TestUpdate(t *testing.T) {
 		mode    fs.FileMode
 		changed bool
 	}{{"a", 0o600, true}, {"a", 0o600, false}, {"a", 0o640, true}, {"b", 0o640, true}} {
-		changed, err := Update(name, []byte(step.text), step.mode)
+		changed, err := WriteIfChanged(name, []byte(step.text), step.mode)
 		require.NoError(t, err)
 		require.Equal(t, step.changed, changed, "%+v", step)
 		require.True(t, hasContents(name, []byte(step.text)))
@@ -31,7 +31,7 @@ func TestUpdate(t *testing.T) {
 	}
 
 	missing := filepath.Join(name+"-missing", "file")
-	_, err := Update(missing, nil, 0o600)
+	_, err := WriteIfChanged(missing, nil, 0o600)
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	require.EqualError(t, err, "write "+missing+": no such file or directory")
 }

@@ -30,7 +30,7 @@ func TestCheck(t *testing.T) {
 
 func TestReadMachine(t *testing.T) {
 	root := fstest.MapFS{}
-	require.Zero(t, ReadMachine(root))
+	require.Zero(t, IdentifyMachine(root))
 	root["etc/machine-id"] = &fstest.MapFile{Data: []byte("1\n")}
 	for name, text := range map[string]string{
 		"eth0/address": "permanent", "eth0/addr_assign_type": "0", "eth0/device": "",
@@ -39,7 +39,7 @@ func TestReadMachine(t *testing.T) {
 	} {
 		root["sys/class/net/"+name] = &fstest.MapFile{Data: []byte(text + "\n")}
 	}
-	m := ReadMachine(root)
+	m := IdentifyMachine(root)
 	require.Len(t, m.ID, 32)
 	require.Equal(t, []string{"permanent"}, m.HardwareAddresses)
 }

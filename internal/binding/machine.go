@@ -11,9 +11,9 @@ import (
 // permanentAddress is NET_ADDR_PERM of Linux: the address was neither generated nor set by software.
 const permanentAddress = "0"
 
-// ReadMachine identifies the Linux machine with the given root file system. It omits what it cannot read. The firmware's
+// IdentifyMachine identifies the Linux machine with the given root file system. It omits what it cannot read. The firmware's
 // UUID is not used, because only root can read it.
-func ReadMachine(root fs.FS) (m Machine) {
+func IdentifyMachine(root fs.FS) (m Machine) {
 	read := func(elements ...string) string {
 		text, _ := fs.ReadFile(root, path.Join(elements...))
 		return strings.TrimSpace(string(text))

@@ -96,9 +96,9 @@ func (r *Runner) Notify(e callbacks.Event) {
 	}
 }
 
-// LeaseRenewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if it is zero.
-// Callbacks with Options.ReapplyOnRenewal reapply the last event.
-func (r *Runner) LeaseRenewed(until time.Time) {
+// NotifyLeaseRenewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if
+// it is zero. Callbacks with Options.ReapplyOnRenewal reapply the last event.
+func (r *Runner) NotifyLeaseRenewed(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.primaryUntil = until

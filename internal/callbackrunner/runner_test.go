@@ -166,22 +166,22 @@ func TestRenewed(t *testing.T) {
 				return nil
 			}), callbacks.Options{ReapplyOnRenewal: true})}, nil)
 		defer r.Close(time.Second)
-		r.LeaseRenewed(began.Add(1)) // no event yet
+		r.NotifyLeaseRenewed(began.Add(1)) // no event yet
 		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
-		r.LeaseRenewed(began.Add(2))
+		r.NotifyLeaseRenewed(began.Add(2))
 		synctest.Wait()
 		require.Equal(t, []time.Duration{1, 2}, until)
 		fails = true
-		r.LeaseRenewed(began.Add(3))
+		r.NotifyLeaseRenewed(began.Add(3))
 		synctest.Wait()
-		r.LeaseRenewed(began.Add(4)) // does not wait for the backoff
+		r.NotifyLeaseRenewed(began.Add(4)) // does not wait for the backoff
 		synctest.Wait()
 		require.Len(t, until, 4)
 		fails = false
 		r.Notify(callbacks.Event{Role: "demoted", Epoch: 3})
 		synctest.Wait()
-		r.LeaseRenewed(began.Add(5))
+		r.NotifyLeaseRenewed(began.Add(5))
 		synctest.Wait()
 		require.Len(t, until, 5)
 	})
@@ -224,7 +224,7 @@ func TestOneStackForEachEvent(t *testing.T) {
 		for epoch := range 2 {
 			r.Notify(callbacks.Event{Role: "primary", Epoch: uint64(epoch)})
 			<-time.After(time.Minute)
-			r.LeaseRenewed(time.Now())
+			r.NotifyLeaseRenewed(time.Now())
 			synctest.Wait()
 			require.Equal(t, epoch+1, strings.Count(log.String(), "stack="))
 		}

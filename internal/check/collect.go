@@ -162,7 +162,7 @@ func fetchFreshestDCSCopy(ctx context.Context, source Source, urls []string, tim
 	var wg sync.WaitGroup
 	for i, url := range urls {
 		wg.Go(func() {
-			cached, err := source.Client.DCSSnapshot(ctx, url)
+			cached, err := source.Client.CachedDCSSnapshot(ctx, url)
 			isCopy := err == nil && cached.By != "" // Patroni serves an unknown path as a health check.
 			isSameCluster := source.Cluster == "" || cached.Scope == source.Cluster
 			if isCopy && isSameCluster {
@@ -193,6 +193,6 @@ func (m *Member) query(ctx context.Context, client *rest.Client) {
 	m.Probes, m.ProbesErr = client.Probes(ctx, m.APIURL, time.Until(deadline)*3/4)
 	wg.Wait()
 	if m.ProbesErr == nil && m.Status.Pgregent != nil {
-		m.Status.Pgregent.Unreachable = m.Probes.Unreachable() // The member's own poll can be a minute old.
+		m.Status.Pgregent.Unreachable = m.Probes.UnreachableMembers() // The member's own poll can be a minute old.
 	}
 }

@@ -24,7 +24,7 @@ const observedTimeout = 2 * time.Second
 // Judge returns the verdict that the metrics, the status page, list and explain show. It applies the rules of Evaluate,
 // with the default thresholds, to what the agents have already observed, so it causes no work in PostgreSQL or the DCS.
 // If client is nil, the disks, slots and certificates of other members are not checked.
-func Judge(ctx context.Context, client DiagnosticsClient, o api.Observation) health.Verdict {
+func Judge(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) health.Verdict {
 	options := DefaultOptions()
 	options.omitSurvival = true
 	return verdictOf(Evaluate(collectDiagnostics(ctx, client, o), options))
@@ -40,7 +40,7 @@ func verdictOf(r Result) health.Verdict {
 }
 
 // collectDiagnostics completes an observation with the diagnostics of the members that responded.
-func collectDiagnostics(ctx context.Context, client DiagnosticsClient, o api.Observation) Facts {
+func collectDiagnostics(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) Facts {
 	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
 	defer cancel()
 	facts := Facts{Cluster: o.Scope, At: o.At, Snapshot: o.Snapshot, DCSErr: o.DCSErr, Members: make([]Member, len(o.Statuses))}

@@ -279,5 +279,5 @@ func (m Member) unreachableMembers() []string {
 	if m.Probes.Member == "" {
 		return m.agentStatus().Unreachable
 	}
-	return m.Probes.Unreachable()
+	return m.Probes.UnreachableMembers()
 }

@@ -65,7 +65,7 @@ func resultFor(t *testing.T, v vector) any {
 			"clonefrom": tags.CloneFrom(),
 			"nostream":  tags.NoStream()}
 	case "same":
-		return pyvalue.SameObject(pair[0].(map[string]any), pair[1].(map[string]any))
+		return pyvalue.ObjectsEqualAsStrings(pair[0].(map[string]any), pair[1].(map[string]any))
 	case "patch":
 		base := pair[0].(map[string]any)
 		changed := dynconfig.ApplyPatch(base, pair[1].(map[string]any))

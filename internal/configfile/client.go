@@ -41,11 +41,11 @@ func LoadForClient(path string, o ClientOptions) (*File, error) {
 		}
 	}
 	if !o.WithoutSecrets {
-		if errs := ReadSecretFiles(tree, true); len(errs) > 0 {
+		if errs := ResolveSecretFiles(tree, true); len(errs) > 0 {
 			return nil, errors.Join(errs...)
 		}
 	}
-	f := ReadFile(&Reader{Section: tree}, o.CustomSections)
+	f := DecodeFile(&Reader{Section: tree}, o.CustomSections)
 	if f.Scope == "" {
 		return nil, errors.New("scope is missing: set it to the cluster name")
 	}

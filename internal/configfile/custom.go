@@ -15,8 +15,8 @@ type CustomSection struct {
 	Check func(settings map[string]any) error
 }
 
-// checkWithCustom is like checkSchema, but validates the custom sections with their own Check functions.
-func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []string, errs []error) {
+// checkSchemaWithCustomSections is like checkSchema, but validates the custom sections with their own Check functions.
+func checkSchemaWithCustomSections(tree map[string]any, custom []CustomSection) (warnings []string, errs []error) {
 	builtIn := maps.Clone(tree)
 	for _, s := range custom {
 		delete(builtIn, s.Name)
@@ -40,7 +40,7 @@ func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []st
 // IsReservedKey reports whether name is a top-level key of pgregent's or Patroni's configuration.
 func IsReservedKey(name string) bool {
 	_, isSetting := Schema()[name]
-	return isSetting || HasChildren(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
+	return isSetting || HasNestedSettings(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
 }
 
 // customDCSSectionNames returns the names of the custom sections that configure a DCS backend.

@@ -75,8 +75,8 @@ var Schema = sync.OnceValue(func() map[string]Setting {
 	return out
 })
 
-// HasChildren reports whether any setting is nested under path.
-func HasChildren(path string) bool {
+// HasNestedSettings reports whether any setting is nested under path.
+func HasNestedSettings(path string) bool {
 	for p := range Schema() {
 		if strings.HasPrefix(p, path+".") {
 			return true

@@ -28,8 +28,8 @@ type File struct {
 	stateDir string // empty for the default
 }
 
-// ReadFile interprets the settings in r, and records their errors there.
-func ReadFile(r *Reader, custom []CustomSection) File {
+// DecodeFile interprets the settings in r, and records their errors there.
+func DecodeFile(r *Reader, custom []CustomSection) File {
 	f := File{
 		Name:           r.RequiredString("name"),
 		Scope:          r.RequiredString("scope"),
@@ -53,8 +53,8 @@ func ReadFile(r *Reader, custom []CustomSection) File {
 	return f
 }
 
-// Prefix returns the path of the cluster's keys in the DCS, /<namespace>/<scope>.
-func (f *File) Prefix() string { return path.Join("/", f.Namespace, f.Scope) }
+// DCSPrefix returns the path of the cluster's keys in the DCS, /<namespace>/<scope>.
+func (f *File) DCSPrefix() string { return path.Join("/", f.Namespace, f.Scope) }
 
 // StateDir returns the member's state directory, where its guard can be reached.
 func (f *File) StateDir() string {

@@ -35,17 +35,17 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			setting, leaf := Schema()[path]
 			table, _ := v.(map[string]any)
 			switch k := setting.Type; {
-			case leaf && (table == nil || !HasChildren(path)):
+			case leaf && (table == nil || !HasNestedSettings(path)):
 				if v != nil && !matchesType(k, v) {
 					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, formatValue(path, v), k,
 						quotingHint(k, v)))
 				}
-			case HasChildren(path):
+			case HasNestedSettings(path):
 				if table == nil && v != nil {
 					errs = append(errs, fmt.Errorf("%s is %s, expected a mapping", path, formatValue(path, v)))
 				}
 				walk(path+".", table)
-			case table != nil && describesMethod(tree, path):
+			case table != nil && isCustomMethodSection(tree, path):
 			default:
 				w := fmt.Sprintf("%s is not a known setting and is ignored", path)
 				if near := spelling.Suggest(path, slices.Sorted(maps.Keys(Schema()))); near != "" {
@@ -106,8 +106,8 @@ func matchesType(k string, v any) bool {
 	return false
 }
 
-// describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
-func describesMethod(tree map[string]any, path string) bool {
+// isCustomMethodSection reports whether a mapping that is not in the schema configures a bootstrap or replica method.
+func isCustomMethodSection(tree map[string]any, path string) bool {
 	r := Section(tree)
 	for _, name := range dynconfig.ReplicaMethods(r.Mapping("postgresql")) {
 		if path == "postgresql."+name {

@@ -11,18 +11,18 @@ import (
 // SecretFileSuffix turns the name of a secret setting into the name of the setting that reads it from a file.
 const SecretFileSuffix = "_file"
 
-// SecretSettings returns the paths of the settings that hold a password or token and can be read from a file.
-func SecretSettings() []string {
+// SecretSettingPaths returns the paths of the settings that hold a password or token and can be read from a file.
+func SecretSettingPaths() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(Schema())), func(path string) bool {
 		_, hasFile := Schema()[path+SecretFileSuffix]
 		return !hasFile || path == "dns.key" // dns.key_file has a format of its own
 	})
 }
 
-// ReadSecretFiles replaces each setting such as password_file by the setting it stands for. If forTool is set, it
+// ResolveSecretFiles replaces each setting such as password_file by the setting it stands for. If forTool is set, it
 // skips unreadable files with secrets that most commands do not need, so that they work for users who may not read them.
-func ReadSecretFiles(tree map[string]any, forTool bool) (errs []error) {
-	for _, path := range SecretSettings() {
+func ResolveSecretFiles(tree map[string]any, forTool bool) (errs []error) {
+	for _, path := range SecretSettingPaths() {
 		file := Section(tree).Text(path + SecretFileSuffix)
 		if file == "" {
 			continue

@@ -29,7 +29,7 @@ func LoadTree(path string, text []byte, environ []string, custom []CustomSection
 	mergeTrees(tree, env)
 	hoistMemberName(tree)
 	bracketIPv6(tree)
-	w, e := checkWithCustom(tree, custom)
+	w, e := checkSchemaWithCustomSections(tree, custom)
 	return tree, slices.Concat(warnings, more, w), append(errs, e...)
 }
 
@@ -56,8 +56,8 @@ func bracketIPv6(tree map[string]any) {
 	}
 }
 
-// Files returns the files of the configuration at path, a file or a directory, in the order they are merged.
-func Files(path string) []string {
+// ListFiles returns the files of the configuration at path, a file or a directory, in the order they are merged.
+func ListFiles(path string) []string {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return []string{path}
 	}
@@ -73,7 +73,7 @@ func Files(path string) []string {
 // ReadFiles parses and merges the files at path, without the environment.
 func ReadFiles(path string) (tree map[string]any, warnings []string, err error) {
 	tree = map[string]any{}
-	for _, f := range Files(path) {
+	for _, f := range ListFiles(path) {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			return nil, nil, fmt.Errorf("read configuration: %w", err)

@@ -16,23 +16,23 @@ import (
 	"github.com/pgregent/pgregent/internal/fileowner"
 )
 
-// timeout is how long Agent waits for the agent, which first finishes any action in progress.
+// timeout is how long StopAgent waits for the agent, which first finishes any action in progress.
 const timeout = time.Minute
 
-// Agent makes the agent with the given state directory exit, and returns its process ID, or 0 if it was not running.
-func Agent(ctx context.Context, stateDir string) (pid int, err error) {
+// StopAgent makes the agent with the given state directory exit, and returns its process ID, or 0 if it was not running.
+func StopAgent(ctx context.Context, stateDir string) (pid int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if _, err := os.Stat(stateDir); errors.Is(err, os.ErrNotExist) {
 		return 0, nil
 	}
 	// The guard accepts only its own user. The signal is sent as that user too, because the guard chooses the process.
-	err = fileowner.Run(stateDir, func() (err error) {
+	err = fileowner.RunAsOwner(stateDir, func() (err error) {
 		if pid, err = fence.AgentPID(ctx, stateDir); err != nil || pid == 0 {
 			return err
 		}
 		if err := SignalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
-			return fmt.Errorf("detach: process %d: %w", pid, err)
+			return fmt.Errorf("detach the agent (process %d): %w", pid, err)
 		}
 		return nil
 	})

@@ -23,9 +23,9 @@ const (
 // ErrFailed is returned instead of waiting for a disk that has failed.
 var ErrFailed = fmt.Errorf("the disk has completed no write for %v", Timeout)
 
-// Progress tracks the writes to one disk. All times are on one monotonic clock. The zero value is an idle, healthy disk.
+// WriteTracker tracks the writes to one disk. All times are on one monotonic clock. The zero value is an idle, healthy disk.
 // It is not safe for concurrent use.
-type Progress struct {
+type WriteTracker struct {
 	inFlight int
 	waiting  bool          // a write has been requested since the last one ended
 	since    time.Duration // when the first such write was requested
@@ -33,13 +33,13 @@ type Progress struct {
 }
 
 // Begin records the start of a write.
-func (p *Progress) Begin(now time.Duration) {
+func (p *WriteTracker) Begin(now time.Duration) {
 	p.inFlight++
-	p.Request(now)
+	p.MarkWriteRequested(now)
 }
 
-// Request records that a write is wanted, which may have to wait for one in progress.
-func (p *Progress) Request(now time.Duration) {
+// MarkWriteRequested records that a write is wanted, which may have to wait for one in progress.
+func (p *WriteTracker) MarkWriteRequested(now time.Duration) {
 	if !p.waiting {
 		p.waiting = true
 		p.since = now
@@ -47,18 +47,18 @@ func (p *Progress) Request(now time.Duration) {
 }
 
 // End records that a write has returned. An error counts as progress, because the caller can handle it.
-func (p *Progress) End(began, now time.Duration) {
+func (p *WriteTracker) End(began, now time.Duration) {
 	p.inFlight--
 	p.waiting = false
 	p.wasSlow = now-began >= SlowAfter
 }
 
 // Idle reports whether no write is in progress.
-func (p *Progress) Idle() bool { return p.inFlight == 0 }
+func (p *WriteTracker) Idle() bool { return p.inFlight == 0 }
 
 // StalledFor returns how long writes have been waiting without any of them ending. A write that others have overtaken
 // does not count, because the disk has made progress since.
-func (p *Progress) StalledFor(now time.Duration) time.Duration {
+func (p *WriteTracker) StalledFor(now time.Duration) time.Duration {
 	if !p.waiting {
 		return 0
 	}
@@ -66,7 +66,7 @@ func (p *Progress) StalledFor(now time.Duration) time.Duration {
 }
 
 // Problems reports a disk that is slow or has failed. subject identifies it in metrics, and directory in messages.
-func (p *Progress) Problems(now time.Duration, subject, directory string) []problem.Problem {
+func (p *WriteTracker) Problems(now time.Duration, subject, directory string) []problem.Problem {
 	switch stalled := p.StalledFor(now); {
 	case stalled >= Timeout:
 		return []problem.Problem{{Code: problem.DiskFailed, Subject: subject,
@@ -80,18 +80,18 @@ func (p *Progress) Problems(now time.Duration, subject, directory string) []prob
 	return nil
 }
 
-// Gate runs the writes to one disk one at a time, so that a write that was given up never overtakes a later one. The
+// SerialWriter runs the writes to one disk one at a time, so that a write that was given up never overtakes a later one. The
 // zero value is ready to use. It is safe for concurrent use.
-type Gate struct {
+type SerialWriter struct {
 	mu       sync.Mutex
 	origin   time.Time // of the clock for progress
-	progress Progress
+	progress WriteTracker
 	done     chan struct{} // closed when the latest write has returned
 }
 
 // Do runs write and returns its error, or ErrFailed as soon as the disk has failed. While an earlier write hangs, no
 // further one is started.
-func (g *Gate) Do(write func() error) error {
+func (g *SerialWriter) Do(write func() error) error {
 	result := make(chan error, 1)
 	for {
 		started, done, left := g.start(func() { result <- write() })
@@ -106,11 +106,12 @@ func (g *Gate) Do(write func() error) error {
 	}
 }
 
-// Go starts write in the background, unless another write is in progress.
-func (g *Gate) Go(write func()) { g.start(write) }
+// GoIfIdle starts write in the background, unless another write is in progress.
+func (g *SerialWriter) GoIfIdle(write func()) { g.start(write) }
 
-// start is like Go. done and left describe whichever write is now in progress: its end, and the time until it has failed.
-func (g *Gate) start(write func()) (started bool, done <-chan struct{}, left time.Duration) {
+// start is like GoIfIdle. done and left describe whichever write is now in progress: its end, and the time until it has
+// failed.
+func (g *SerialWriter) start(write func()) (started bool, done <-chan struct{}, left time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.progress.Idle() {
@@ -129,8 +130,8 @@ func (g *Gate) start(write func()) (started bool, done <-chan struct{}, left tim
 	return true, g.done, Timeout
 }
 
-// Problems is like Progress.Problems.
-func (g *Gate) Problems(subject, directory string) []problem.Problem {
+// Problems is like WriteTracker.Problems.
+func (g *SerialWriter) Problems(subject, directory string) []problem.Problem {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.progress.Problems(time.Since(g.origin), subject, directory)

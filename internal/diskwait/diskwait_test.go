@@ -13,7 +13,7 @@ import (
 
 func TestGate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g Gate
+		var g SerialWriter
 		require.ErrorIs(t, g.Do(func() error { <-time.After(Timeout - time.Second); return io.EOF }), io.EOF)
 		require.Equal(t, problem.DiskSlow, g.Problems("", "")[0].Code)
 

@@ -32,7 +32,7 @@ func FuzzDynamic(f *testing.F) {
 		if changed := ApplyPatch(base, p); !changed {
 			old, err := pyvalue.ParseJSONObject(before)
 			require.NoError(t, err)
-			require.True(t, pyvalue.SameObject(old, base) || len(before) > len(jsonText(base)), "%s and %s", before,
+			require.True(t, pyvalue.ObjectsEqualAsStrings(old, base) || len(before) > len(jsonText(base)), "%s and %s", before,
 				[]byte(jsonText(base)))
 		}
 		require.False(t, ApplyPatch(base, p) && !hasNull(p), "a second application must change nothing: %s", patch)

@@ -62,7 +62,7 @@ func (p *dynamicParser) warnConflictingAliases(prefix string, section map[string
 		case !pyvalue.Truthy(value) && !isNumber:
 		case used == "":
 			used = name
-		case !pyvalue.SameRepr(section[used], value):
+		case !pyvalue.EqualAsRepr(section[used], value):
 			p.warn("%s%s is ignored because %s%s is set", prefix, name, prefix, used)
 		}
 	}

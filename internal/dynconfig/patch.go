@@ -26,7 +26,7 @@ func ApplyPatch(base, patch map[string]any) (changed bool) {
 		switch {
 		case exists && isMap && intoMap:
 			changed = ApplyPatch(into, sub) || changed
-		case !exists || !pyvalue.Same(old, v):
+		case !exists || !pyvalue.EqualAsStrings(old, v):
 			base[k], changed = v, true
 		}
 	}

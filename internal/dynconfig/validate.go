@@ -43,7 +43,7 @@ func ValidateChange(before, after map[string]any) []InvalidValue {
 	return slices.DeleteFunc(faults, func(f InvalidValue) bool {
 		is, _ := valueAt(after, f.Path)
 		was, ok := valueAt(before, f.Path)
-		return ok && pyvalue.SameRepr(was, is)
+		return ok && pyvalue.EqualAsRepr(was, is)
 	})
 }
 

@@ -63,9 +63,9 @@ func HasAdmission(ctx context.Context, c Config, name string) (bool, error) {
 	return err == nil && r.Get().Count > 0, err
 }
 
-// Revoke deletes the Admission of a name. That locks out a machine that has not finished joining, and so has no etcd
-// member whose removal would.
-func Revoke(ctx context.Context, c Config, name string) error {
+// RevokeAdmission deletes the Admission of a name. That locks out a machine that has not finished joining, and so has
+// no etcd member whose removal would.
+func RevokeAdmission(ctx context.Context, c Config, name string) error {
 	_, err := doOnNewConnection(ctx, c, clientv3.OpDelete(AdmissionPrefix+name))
 	return err
 }
@@ -122,7 +122,7 @@ func DialAsAdministrator(ctx context.Context, c Config, dir pki.Dir, urls []stri
 	if err != nil {
 		return nil, fmt.Errorf("pki.dir: %w", err)
 	}
-	if c.clientCertificate, err = ca.IssueAdministrator(); err != nil {
+	if c.clientCertificate, err = ca.IssueAdminCertificate(); err != nil {
 		return nil, err
 	}
 	return DialURLs(ctx, c, urls)

@@ -116,16 +116,17 @@ func newClient(c Config, url string) (*Client, error) {
 	return &Client{Client: client, config: c}, nil
 }
 
-// Remove removes a member, which may be running. A running member then stops for good; see Removed. etcd refuses the
-// change if the remaining members would have no quorum; Remove retries for up to 20 s.
+// RemoveMember removes a member, which may be running. A running member then stops for good; see IsMarkedRemoved. etcd
+// refuses the change if the remaining members would have no quorum; RemoveMember retries for up to 20 s.
 //
 // A learner that has never started has no name. It is identified by its peer URL instead.
-func (c *Client) Remove(ctx context.Context, name string) error {
-	return c.RemoveIf(ctx, name, func() error { return nil })
+func (c *Client) RemoveMember(ctx context.Context, name string) error {
+	return c.RemoveMemberIf(ctx, name, func() error { return nil })
 }
 
-// RemoveIf is like Remove, but calls check before each attempt. If check returns an error, RemoveIf returns it.
-func (c *Client) RemoveIf(ctx context.Context, name string, check func() error) error {
+// RemoveMemberIf is like RemoveMember, but calls check before each attempt. If check returns an error, RemoveMemberIf
+// returns it.
+func (c *Client) RemoveMemberIf(ctx context.Context, name string, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	members, err := c.Members(ctx)
@@ -147,7 +148,7 @@ func (c *Client) RemoveIf(ctx context.Context, name string, check func() error) 
 		return err
 	}
 	defer func() { _ = other.Close() }()
-	if err := other.handOverLeadership(ctx, target); err != nil {
+	if err := other.takeOverRaftLeadership(ctx, target); err != nil {
 		return err
 	}
 	for {
@@ -170,8 +171,8 @@ func (c *Client) RemoveIf(ctx context.Context, name string, check func() error) 
 	return nil
 }
 
-// handOverLeadership makes the client's member the raft leader if from is the leader now. That saves an election.
-func (c *Client) handOverLeadership(ctx context.Context, from Member) error {
+// takeOverRaftLeadership makes the client's member the raft leader if from is the leader now. That saves an election.
+func (c *Client) takeOverRaftLeadership(ctx context.Context, from Member) error {
 	status, err := pb.NewMaintenanceClient(c.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return fmt.Errorf("query the status of %s: %w", c.Endpoints()[0], err)
@@ -190,7 +191,7 @@ func (c *Client) handOverLeadership(ctx context.Context, from Member) error {
 	return nil
 }
 
-// SaveSnapshot writes a snapshot of all keys to a file, atomically and with mode 0600. RestoreData accepts it.
+// SaveSnapshot writes a snapshot of all keys to a file, atomically and with mode 0600. PrepareRestore accepts it.
 func (c *Client) SaveSnapshot(ctx context.Context, path string) error {
 	r, err := c.Snapshot(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 // checkDisk starts a write to etcd's disk unless the last one is still in progress, and logs a change of the disk's state.
 // It does not wait for the disk.
 func (s *Supervisor) checkDisk() {
-	s.disk.Go(func() {
+	s.disk.GoIfIdle(func() {
 		probeDisk(s.config)
 		rotateLog(s.config)
 	})

@@ -5,9 +5,10 @@
 //
 // # Starting a member
 //
-// Files determine how a member starts. [Bootstrap], [Join], [RestartAsNewCluster] and [RestoreData] record a [Request]
-// in the data directory, and the next start carries it out once. Without a request, a member that has
-// data restarts from it. A member that has neither never creates a cluster: it rejoins if the cluster still lists it.
+// Files determine how a member starts. [PrepareBootstrap], [PrepareJoin], [RestartAsNewCluster] and [PrepareRestore]
+// record a [StartRequest] in the data directory, and the next start carries it out once. Without a request, a member
+// that has data restarts from it. A member that has neither never creates a cluster: it rejoins if the cluster still
+// lists it.
 //
 // The functions that write files must run as the user who runs the agent.
 //

@@ -80,7 +80,7 @@ func (ms Members) Sort() {
 
 func (c Config) membersFile() string { return filepath.Join(c.StateDir(), "members.json") }
 
-// KnownMembers returns the members as the local server last saw them. It contacts no server. While a Request is
+// KnownMembers returns the members as the local server last saw them. It contacts no server. While a StartRequest is
 // pending, the list has one entry without an ID, which only says where to connect.
 func KnownMembers(c Config) (ms Members, err error) {
 	err = readJSON(c.membersFile(), &ms)

@@ -11,13 +11,13 @@ import (
 )
 
 // WithNewEtcd creates an embedded DCS with the local member as its only voter, and runs it while f runs. The agent takes
-// over its data afterward. Existing etcd data is preserved, as by PreserveData.
+// over its data afterward. Existing etcd data is preserved, as by MoveDataAside.
 func WithNewEtcd(ctx context.Context, e Config, f func() error) error {
-	return fileowner.Run(e.DataDir, func() error {
-		if _, err := PreserveData(e); err != nil {
+	return fileowner.RunAsOwner(e.DataDir, func() error {
+		if _, err := MoveDataAside(e); err != nil {
 			return err
 		}
-		if err := Bootstrap(e); err != nil {
+		if err := PrepareBootstrap(e); err != nil {
 			return err
 		}
 		supervisor, err := NewSupervisor(e, slog.New(slog.DiscardHandler))
@@ -29,6 +29,6 @@ func WithNewEtcd(ctx context.Context, e Config, f func() error) error {
 		go func() { stopped <- supervisor.Run(supervising) }()
 		err = f()
 		stop()
-		return errors.Join(err, <-stopped, Stop(context.WithoutCancel(ctx), e))
+		return errors.Join(err, <-stopped, StopServer(context.WithoutCancel(ctx), e))
 	})
 }

@@ -12,9 +12,9 @@ import (
 
 const peerDialTimeout = 3 * time.Second
 
-// DialPeers opens a connection to the peer port of every other voter, and returns the results by name. Followers do not
+// ProbePeerPorts opens a connection to the peer port of every other voter, and returns the results by name. Followers do not
 // need each other while the raft leader lives, so nothing else reveals a firewall between them before an election.
-func DialPeers(ctx context.Context, c Config) map[string]error {
+func ProbePeerPorts(ctx context.Context, c Config) map[string]error {
 	members, _ := KnownMembers(c) // The file is missing only before etcd has joined.
 	tlsConfig, err := c.tlsConfig()
 	if err != nil { // That is not the network's fault, and tls_files_invalid reports it.

@@ -20,9 +20,10 @@ const stopTimeout = 5 * time.Second
 // so unlike a PID file it is never stale.
 func (c Config) lockFile() string { return filepath.Join(c.StateDir(), "etcd.lock") }
 
-// Lock marks the calling process as the member's server until it closes the file or exits. It returns ErrRunning if
-// there is another. The process must not call PID, Running or Stop, because closing the file anywhere releases the lock.
-func Lock(c Config) (*os.File, error) {
+// AcquireServerLock marks the calling process as the member's server until it closes the file or exits. It returns
+// ErrRunning if there is another. The process must not call ServerPID, IsServerRunning or StopServer, because closing
+// the file anywhere releases the lock.
+func AcquireServerLock(c Config) (*os.File, error) {
 	f, err := os.OpenFile(c.lockFile(), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
@@ -38,16 +39,16 @@ func Lock(c Config) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", c.lockFile(), err)
 }
 
-// HoldsLock reports whether f, the result of Lock, is still the lock file. It is not after the state directory was
-// deleted.
+// HoldsLock reports whether f, the result of AcquireServerLock, is still the lock file. It is not after the state
+// directory was deleted.
 func HoldsLock(c Config, f *os.File) bool {
 	held, heldErr := f.Stat()
 	current, err := os.Stat(c.lockFile())
 	return heldErr == nil && err == nil && os.SameFile(held, current)
 }
 
-// PID returns the process ID of the member's server, or 0 if it is not running.
-func PID(c Config) int {
+// ServerPID returns the process ID of the member's server, or 0 if it is not running.
+func ServerPID(c Config) int {
 	f, err := os.Open(c.lockFile())
 	if err != nil {
 		return 0
@@ -60,11 +61,11 @@ func PID(c Config) int {
 	return int(lock.Pid)
 }
 
-// Running reports whether the member's server is running.
-func Running(c Config) bool { return PID(c) != 0 }
+// IsServerRunning reports whether the member's server is running.
+func IsServerRunning(c Config) bool { return ServerPID(c) != 0 }
 
-// Stop stops the member's server, if it is running, and waits until it has exited. A running agent starts it again.
-func Stop(ctx context.Context, c Config) error {
+// StopServer stops the member's server, if it is running, and waits until it has exited. A running agent starts it again.
+func StopServer(ctx context.Context, c Config) error {
 	p := findProcess(c)
 	if p == nil {
 		return nil
@@ -82,7 +83,7 @@ type process struct {
 
 // findProcess returns the running server, or nil.
 func findProcess(c Config) *process {
-	pid := PID(c)
+	pid := ServerPID(c)
 	if pid == 0 {
 		return nil
 	}
@@ -90,7 +91,7 @@ func findProcess(c Config) *process {
 	if err != nil {
 		return nil
 	}
-	if PID(c) != pid { // it exited meanwhile, and the PID may have been reused
+	if ServerPID(c) != pid { // it exited meanwhile, and the PID may have been reused
 		p.close()
 		return nil
 	}

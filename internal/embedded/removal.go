@@ -20,7 +20,7 @@ import (
 // ErrRemoved reports that the member was removed from the etcd cluster.
 var ErrRemoved = errors.New("this member was removed from the cluster")
 
-// confirmRemovalTimeout limits ConfirmRemoval, which delays the restart of the server.
+// confirmRemovalTimeout limits CheckNotRemoved, which delays the restart of the server.
 const confirmRemovalTimeout = time.Second
 
 func removedError(c Config) error {
@@ -29,14 +29,14 @@ func removedError(c Config) error {
 
 func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }
 
-// Removed reports whether the member has learned that it was removed from the cluster. It does not start again until
-// Bootstrap, Join or RestoreData is called.
-func Removed(c Config) bool {
+// IsMarkedRemoved reports whether the member has learned that it was removed from the cluster. It does not start again until
+// PrepareBootstrap, PrepareJoin or PrepareRestore is called.
+func IsMarkedRemoved(c Config) bool {
 	_, err := os.Stat(c.removedFile())
 	return err == nil
 }
 
-// MarkRemoved makes Removed return true.
+// MarkRemoved makes IsMarkedRemoved return true.
 func MarkRemoved(c Config) error { return writeFile(c.removedFile(), strings.NewReader("")) }
 
 // ForgetOwnID removes this member's ID from KnownMembers. A member that replaces itself calls it first, so that the
@@ -49,8 +49,8 @@ func ForgetOwnID(c Config) error {
 	return SaveMembers(c, slices.DeleteFunc(known, func(m Member) bool { return m.Name == c.Name }))
 }
 
-// savedIdentity returns this member as it was last saved. Its ID is 0 while it joins.
-func savedIdentity(c Config) Member {
+// savedLocalMember returns this member as it was last saved. Its ID is 0 while it joins.
+func savedLocalMember(c Config) Member {
 	known, _ := KnownMembers(c) // an unreadable file is like a missing one
 	self, _ := known.Find(c.Name)
 	return self
@@ -61,7 +61,7 @@ func savedIdentity(c Config) Member {
 // The error matches ErrRemoved, or dcs.ErrUnavailable if no voter has a quorum.
 func CheckMembership(ctx context.Context, c Config) error {
 	others := OtherClientURLs(c)
-	if savedIdentity(c).ID == 0 || len(others) == 0 {
+	if savedLocalMember(c).ID == 0 || len(others) == 0 {
 		return nil
 	}
 	removed, err := isRemovedAccordingTo(ctx, c, append(others, c.ClientURL()))
@@ -75,10 +75,10 @@ func CheckMembership(ctx context.Context, c Config) error {
 	return nil
 }
 
-// ConfirmRemoval returns an error that matches ErrRemoved if any other voter says that this member was removed, and
+// CheckNotRemoved returns an error that matches ErrRemoved if any other voter says that this member was removed, and
 // nil otherwise. It asks all of them, because after a forced recovery the lost members may still list each other.
-func ConfirmRemoval(ctx context.Context, c Config) error {
-	if savedIdentity(c).ID == 0 {
+func CheckNotRemoved(ctx context.Context, c Config) error {
+	if savedLocalMember(c).ID == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmRemovalTimeout)
@@ -101,7 +101,7 @@ func ConfirmRemoval(ctx context.Context, c Config) error {
 
 // isRemovedAccordingTo reports whether a voter at one of the URLs is in this member's cluster and does not list it.
 func isRemovedAccordingTo(ctx context.Context, c Config, urls []string) (bool, error) {
-	self := savedIdentity(c)
+	self := savedLocalMember(c)
 	client, err := DialURLs(ctx, c, urls)
 	if err != nil {
 		return false, err
@@ -113,6 +113,6 @@ func isRemovedAccordingTo(ctx context.Context, c Config, urls []string) (bool, e
 	}
 	sameCluster := list.Header.ClusterId == self.ClusterID
 	listed := slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.ID == self.ID })
-	replacedMeanwhile := savedIdentity(c).ID != self.ID
+	replacedMeanwhile := savedLocalMember(c).ID != self.ID
 	return sameCluster && !listed && !replacedMeanwhile, nil
 }

@@ -12,9 +12,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Roster returns the sorted names of all members that can have data: the etcd members other than witnesses, and the
+// DataMemberNames returns the sorted names of all members that can have data: the etcd members other than witnesses, and the
 // machines that are admitted but still joining, whose agents already use the DCS. It needs a quorum.
-func Roster(ctx context.Context, c Config) ([]string, error) {
+func DataMemberNames(ctx context.Context, c Config) ([]string, error) {
 	client, err := Dial(ctx, c)
 	if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ const (
 	preferLocalBackoff = 5 * time.Second
 )
 
-// OpenStore opens the cluster's keys through Endpoints(c). A long-lived store needs FollowMembers.
+// OpenStore opens the cluster's keys through Endpoints(c). A long-lived store needs KeepEndpointsUpdated.
 func OpenStore(ctx context.Context, c Config, log *slog.Logger) (*etcd.Store, error) {
 	return etcd.Open(ctx, storeConfig(c, Endpoints(c), log))
 }
@@ -30,13 +30,13 @@ func storeConfig(c Config, endpoints []string, log *slog.Logger) etcd.Config {
 		Key: c.Key, Logger: log}
 }
 
-// FollowMembers keeps the endpoints of a store equal to Endpoints(c) until ctx is done.
+// KeepEndpointsUpdated keeps the endpoints of a store equal to Endpoints(c) until ctx is done.
 //
 // It also returns the store to the local member once that has recovered. The store would otherwise stay with the
 // member that it switched to. If that is on the primary's machine, its requests would time out during a failover.
 //
 // After a change of Config.CACert, it replaces the store's clients, which would keep trusting the previous CAs.
-func FollowMembers(ctx context.Context, c Config, store *etcd.Store, log *slog.Logger) {
+func KeepEndpointsUpdated(ctx context.Context, c Config, store *etcd.Store, log *slog.Logger) {
 	tick := time.NewTicker(followInterval)
 	defer tick.Stop()
 	var lastChange time.Time

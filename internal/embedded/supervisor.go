@@ -47,14 +47,14 @@ type Supervisor struct {
 	adopted atomic.Bool
 	problem atomic.Pointer[problem.Problem] // nil unless the server has failed and is not serving again yet
 
-	disk        diskwait.Gate // of the data directory
-	diskProblem problem.Code  // as last logged; only Run uses it
+	disk        diskwait.SerialWriter // of the data directory
+	diskProblem problem.Code          // as last logged; only Run uses it
 }
 
 // NewSupervisor checks the configuration and returns a Supervisor. The error matches ErrRemoved if the member must not
 // start.
 func NewSupervisor(c Config, log *slog.Logger) (*Supervisor, error) {
-	if Removed(c) {
+	if IsMarkedRemoved(c) {
 		return nil, removedError(c)
 	}
 	program, err := FindProgram(c)
@@ -93,7 +93,7 @@ func FindProgram(c Config) (string, error) {
 }
 
 // Run adopts or starts the server, and restarts it whenever it exits. It returns nil when ctx is done, and leaves the
-// server running; see Stop. It returns an error that matches ErrRemoved if the member is removed from the cluster.
+// server running; see StopServer. It returns an error that matches ErrRemoved if the member is removed from the cluster.
 func (s *Supervisor) Run(ctx context.Context) error {
 	if dir, err := os.Open(s.config.StateDir()); err == nil { // see Supervised
 		defer func() { _ = dir.Close() }()
@@ -102,11 +102,11 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	backoff := minRestartBackoff
 	for {
 		started := time.Now()
-		err := s.runOnce(ctx)
+		err := s.superviseUntilExit(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if Removed(s.config) {
+		if IsMarkedRemoved(s.config) {
 			return removedError(s.config)
 		}
 		if time.Since(started) > stableAfter {
@@ -114,7 +114,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		}
 		s.reportFailure(err)
 		// A server that cannot start does not learn of its removal.
-		if err := ConfirmRemoval(ctx, s.config); err != nil {
+		if err := CheckNotRemoved(ctx, s.config); err != nil {
 			return err
 		}
 		if strings.Contains(err.Error(), lostLogPanic) {
@@ -141,15 +141,15 @@ func (s *Supervisor) replaceRolledBackMember(ctx context.Context) {
 		return
 	}
 	_ = others.Close()
-	if err := WriteRequest(s.config, Request{Action: ActionJoin}); err != nil {
+	if err := WriteStartRequest(s.config, StartRequest{Action: ActionJoin}); err != nil {
 		s.reportFailure(err)
 		return
 	}
 	s.log.Warn("the data directory of the embedded etcd was rolled back; replacing this member")
 }
 
-// Supervised reports whether a Supervisor of any process is running for the member, and would restart its server.
-func Supervised(c Config) bool {
+// IsSupervised reports whether a Supervisor of any process is running for the member, and would restart its server.
+func IsSupervised(c Config) bool {
 	dir, err := os.Open(c.StateDir())
 	if err != nil {
 		return false
@@ -158,8 +158,8 @@ func Supervised(c Config) bool {
 	return errors.Is(syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
-// runOnce adopts or starts a server, and returns why it exited.
-func (s *Supervisor) runOnce(ctx context.Context) error {
+// superviseUntilExit adopts or starts a server, and returns why it exited.
+func (s *Supervisor) superviseUntilExit(ctx context.Context) error {
 	logStart := logSize(s.config)
 	p, err := s.adopt(ctx)
 	if err != nil {
@@ -235,8 +235,8 @@ func (s *Supervisor) start() (*process, error) {
 	if s.problem.Load() == nil {
 		s.log.Info("started the embedded etcd", "pid", p.pid, "log", s.config.LogFile())
 	}
-	// Until the server has taken its lock, Stop would not find it.
-	for deadline := time.Now().Add(stopTimeout); PID(s.config) == 0 && time.Now().Before(deadline); {
+	// Until the server has taken its lock, StopServer would not find it.
+	for deadline := time.Now().Add(stopTimeout); ServerPID(s.config) == 0 && time.Now().Before(deadline); {
 		select {
 		case <-p.exited:
 			return p, nil
@@ -267,8 +267,8 @@ func (s *Supervisor) clearFailureIfServing(ctx context.Context) {
 	}
 }
 
-// Adopted reports whether the current server was started by an earlier agent. It is safe for concurrent use.
-func (s *Supervisor) Adopted() bool { return s.adopted.Load() }
+// IsServerAdopted reports whether the current server was started by an earlier agent. It is safe for concurrent use.
+func (s *Supervisor) IsServerAdopted() bool { return s.adopted.Load() }
 
 // Problems reports a server that has exited and is not serving again yet, and a disk that is slow or has failed. It is
 // safe for concurrent use.

@@ -14,11 +14,11 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// Run calls f as the owner of dir, or of its parent if dir does not exist. It changes the user only if the caller is
+// RunAsOwner calls f as the owner of dir, or of its parent if dir does not exist. It changes the user only if the caller is
 // root. Files that f creates thus belong to the agent's user, and a link planted by that user cannot redirect root.
 //
-// The user changes for the whole process, so nothing else may use files or call Run until f has returned.
-func Run(dir string, f func() error) (err error) {
+// The user changes for the whole process, so nothing else may use files or call RunAsOwner until f has returned.
+func RunAsOwner(dir string, f func() error) (err error) {
 	if os.Geteuid() != 0 {
 		return f()
 	}
@@ -52,9 +52,9 @@ func ownerOf(path string) (*syscall.Stat_t, error) {
 	return info.Sys().(*syscall.Stat_t), nil
 }
 
-// Replace replaces a file atomically and keeps its owner and mode. The previous contents are saved
+// ReplaceWithBackup replaces a file atomically and keeps its owner and mode. The previous contents are saved
 // under the name backup.
-func Replace(file, backup string, contents []byte) error {
+func ReplaceWithBackup(file, backup string, contents []byte) error {
 	previous, err := os.ReadFile(file)
 	if err != nil {
 		return err

@@ -123,7 +123,7 @@ func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
 // mostAdvancedWALEnd returns the end of the WAL of the failed leader, or else of the most advanced member other than name.
 func (w *simulation) mostAdvancedWALEnd(name string) (best wal.Position) {
 	for _, a := range w.statuses {
-		p := a.Peer(cluster.Member{})
+		p := a.PolicyPeer(cluster.Member{})
 		if a.Err == nil && a.Member != name && (a.Member == w.beforeFailure.Leader.Name || best.Compare(p.End) < 0) {
 			best = p.End
 			if a.Member == w.beforeFailure.Leader.Name {

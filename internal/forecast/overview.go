@@ -148,7 +148,7 @@ func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
 		st := a.Status
 		o.State, o.Timeline, o.Version = st.State, st.Timeline, "Patroni "+st.Version
 		o.ReplicationState = st.ReplicationState
-		if at := a.Peer(m).End.LSN; at > 0 {
+		if at := a.PolicyPeer(m).End.LSN; at > 0 {
 			o.LSN = at
 		}
 		if p := st.Pgregent; p != nil {

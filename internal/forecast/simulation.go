@@ -89,7 +89,7 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	it, _ := snap.Item(lease.KeyLease)
 	r, err := lease.ParseRecord(it.Value)
 	metadata, _ := cluster.ParseLeaseMetadata(r.Metadata)
-	s := &simMember{PollResult: a, peer: a.Peer(m)}
+	s := &simMember{PollResult: a, peer: a.PolicyPeer(m)}
 	s.peer.End.LSN = w.expectedWALEnd(s, metadata.Flushed)
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	id := lease.Identity{Name: a.Member}
@@ -254,7 +254,7 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 	f.Voters, f.Polled, f.SinceVoteRequest = b.Members, true, time.Hour
 	for _, m := range b.Members {
 		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
-			votes := !o.peer.Patroni && o.failsafeStatus().GivesVotes() && o.grantRemaining(at) == 0
+			votes := !o.peer.Patroni && o.failsafeStatus().CanVote() && o.grantRemaining(at) == 0
 			isReached := o.Member == m && w.canReachEachOther(s.Member, m)
 			return isReached && votes
 		}) {
@@ -398,7 +398,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 				}
 			})
 	}
-	if p := api.FindOtherPrimary(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
+	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
 	mostWALFirst := slices.Clone(w.survivors)

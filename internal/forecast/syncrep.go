@@ -21,7 +21,7 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	end := w.beforeFailure.Status.Optime
 	for _, a := range w.statuses {
 		if a.Member == w.beforeFailure.Leader.Name && a.Err == nil {
-			end = max(end, a.Peer(cluster.Member{}).End.LSN)
+			end = max(end, a.PolicyPeer(cluster.Member{}).End.LSN)
 		}
 	}
 	if have := next.peer.End.LSN; end > have {

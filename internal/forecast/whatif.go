@@ -99,7 +99,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 // UnreadySlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns
 // nil if that is unknown, as for a Patroni member, which does not report its slots.
 func UnreadySlots(c cluster.Cluster, standby api.PollResult) (names []string) {
-	peer, own := standby.Peer(cluster.Member{}), standby.Status.Pgregent
+	peer, own := standby.PolicyPeer(cluster.Member{}), standby.Status.Pgregent
 	if own == nil || !peer.InRecovery || own.WasPrimary {
 		return nil
 	}

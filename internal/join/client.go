@@ -28,7 +28,7 @@ const (
 )
 
 // errBusy marks the response of a member that cannot handle a request at present.
-var errBusy = errors.New("not ready")
+var errBusy = errors.New("the member cannot serve the request yet")
 
 // Client joins a cluster. It is not safe for concurrent use.
 type Client struct {
@@ -56,19 +56,20 @@ func Connect(ctx context.Context, token Token) (*Client, error) {
 		switch {
 		case len(cas) > 1:
 			return pki.ErrReplacing
-		case err != nil || !token.Pins(cas[0]):
+		case err != nil || !token.MatchesCA(cas[0]):
 			return errors.New("its certificate authority does not match the token, which is for another cluster or " +
 				"for an authority that was replaced")
 		}
-		c.http = newHTTPClient(dataMemberTLS(cas[0]))
+		c.http = newHTTPClient(tlsConfigTrustingDataMembers(cas[0]))
 		return nil
 	})
 	return c, err
 }
 
-// dataMemberTLS returns a TLS configuration that accepts any data member as the server, under any address. It does not
-// accept a witness, which could otherwise collect a token and exchange it for the cluster's secrets.
-func dataMemberTLS(cas ...*x509.Certificate) *tls.Config {
+// tlsConfigTrustingDataMembers returns a TLS configuration that accepts any data member as the server, under any
+// address. It does not accept a witness, which could otherwise collect a token and exchange it for the cluster's
+// secrets.
+func tlsConfigTrustingDataMembers(cas ...*x509.Certificate) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, //nolint:gosec // replaced by VerifyConnection
@@ -83,24 +84,24 @@ func dataMemberTLS(cas ...*x509.Certificate) *tls.Config {
 }
 
 // Check presents the token and the candidate, and checks that this machine can reach the members. It changes nothing.
-func (c *Client) Check(ctx context.Context, candidate Candidate) (Cluster, error) {
-	var offer Offer
+func (c *Client) Check(ctx context.Context, candidate Candidate) (ClusterInfo, error) {
+	var offer CheckResponse
 	if err := post(ctx, c.http, c.token.Servers, checkPath, c.newRequest(candidate), &offer); err != nil {
-		return Cluster{}, err
+		return ClusterInfo{}, err
 	}
-	for i, err := range probeAll(ctx, offer.Endpoints, "") {
+	for i, err := range probeEndpoints(ctx, offer.Endpoints, "") {
 		if e := offer.Endpoints[i]; err != nil {
-			return Cluster{}, fmt.Errorf("this machine cannot reach the %s port of %s at %s: %w; open the port in the firewall",
+			return ClusterInfo{}, fmt.Errorf("this machine cannot reach the %s port of %s at %s: %w; open the port in the firewall",
 				e.Service, e.Member, e.Address, err)
 		}
 	}
 	return offer.Cluster, nil
 }
 
-// Admit lets the cluster connect to the candidate's ports, and obtains the credentials for key. The cluster reserves the
-// candidate's name for a few minutes, during which the same candidate can call Admit again.
-func (c *Client) Admit(ctx context.Context, candidate Candidate, cluster Cluster, key crypto.PublicKey) (Credentials, error) {
-	ports, err := listen(candidate, candidate.Services(cluster.HasEmbeddedDCS()))
+// RequestAdmission lets the cluster connect to the candidate's ports, and obtains the credentials for key. The cluster
+// reserves the candidate's name for a few minutes, during which the same candidate can call RequestAdmission again.
+func (c *Client) RequestAdmission(ctx context.Context, candidate Candidate, cluster ClusterInfo, key crypto.PublicKey) (Credentials, error) {
+	ports, err := startNonceResponder(candidate, candidate.Services(cluster.HasEmbeddedDCS()))
 	if err != nil {
 		return Credentials{}, err
 	}
@@ -119,14 +120,14 @@ func (c *Client) newRequest(candidate Candidate) request {
 	return request{TokenID: c.token.ID, TokenSecret: c.token.secret[:], Candidate: candidate}
 }
 
-// Renew obtains a new certificate in PEM format for the witness whose files are in dir, from any data member that is
-// registered in store. The current certificate must still be valid.
-func Renew(ctx context.Context, dir pki.Dir, store dcs.Store) ([]byte, error) {
+// RenewWitnessCertificate obtains a new certificate in PEM format for the witness whose files are in dir, from any data
+// member that is registered in store. The current certificate must still be valid.
+func RenewWitnessCertificate(ctx context.Context, dir pki.Dir, store dcs.Store) ([]byte, error) {
 	cas, err := dir.LoadCACertificates()
 	if err != nil {
 		return nil, err
 	}
-	pair, err := tls.LoadX509KeyPair(dir.Cert(), dir.Key())
+	pair, err := tls.LoadX509KeyPair(dir.CertPath(), dir.KeyPath())
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func Renew(ctx context.Context, dir pki.Dir, store dcs.Store) ([]byte, error) {
 	if len(servers) == 0 {
 		return nil, errors.New("no data member is running")
 	}
-	config := dataMemberTLS(cas...)
+	config := tlsConfigTrustingDataMembers(cas...)
 	config.Certificates = []tls.Certificate{pair}
 	var credentials Credentials
 	err = post(ctx, newHTTPClient(config), servers, renewPath, nil, &credentials)

@@ -41,13 +41,13 @@ func newTestCluster(t *testing.T) *testCluster {
 	require.NoError(t, c.dir.SaveSecrets(secrets))
 	c.ca, err = secrets.Authority()
 	require.NoError(t, err)
-	require.NoError(t, c.dir.Reissue(c.ca, pki.Identity{Name: "pg1"}, time.Hour))
+	require.NoError(t, c.dir.ReissueCertificate(c.ca, pki.Identity{Name: "pg1"}, time.Hour))
 	c.etcd.Store(&[]EtcdMember{{Name: "pg1"}, {Name: "stopped", Peer: "127.0.0.1:1", Client: "127.0.0.1:2"}})
 	c.address = serve(t, c.dir, NewHandler(ServerConfig{
 		Dir: c.dir, Store: c.store, Log: slog.New(slog.DiscardHandler),
 		Admit: func(context.Context, pki.Identity) error { return nil },
-		Describe: func(context.Context) (Cluster, error) {
-			return Cluster{Scope: "demo", Major: 15, Etcd: *c.etcd.Load(), CertificateLifetime: time.Hour}, nil
+		Describe: func(context.Context) (ClusterInfo, error) {
+			return ClusterInfo{Scope: "demo", Major: 15, Etcd: *c.etcd.Load(), CertificateLifetime: time.Hour}, nil
 		},
 	}))
 	c.put(cluster.KeyInitialize, []byte("7712020754714095450"))
@@ -57,7 +57,7 @@ func newTestCluster(t *testing.T) *testCluster {
 
 // serve serves handler with the certificate in dir and returns the address.
 func serve(t *testing.T, dir pki.Dir, handler http.Handler) string {
-	pair, err := tls.LoadX509KeyPair(dir.Cert(), dir.Key())
+	pair, err := tls.LoadX509KeyPair(dir.CertPath(), dir.KeyPath())
 	require.NoError(t, err)
 	s := httptest.NewUnstartedServer(handler)
 	s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequestClientCert}
@@ -104,7 +104,7 @@ func joinWith(t *testing.T, token Token, candidate Candidate) (pki.Dir, Credenti
 	}
 	key, err := pki.GenerateKey()
 	require.NoError(t, err)
-	credentials, err := client.Admit(t.Context(), candidate, cl, key.Public())
+	credentials, err := client.RequestAdmission(t.Context(), candidate, cl, key.Public())
 	if err != nil {
 		return "", Credentials{}, err
 	}
@@ -184,7 +184,7 @@ func TestInvalidTokens(t *testing.T) {
 func TestWriteAccessToTheDCSYieldsNoToken(t *testing.T) {
 	c := newTestCluster(t)
 	expired := c.token(-time.Minute)
-	require.NoError(t, updateRegistry(t.Context(), c.store, func(r *registry, _ dcs.Snapshot) error {
+	require.NoError(t, updateRegistry(t.Context(), c.store, func(r *tokenRegistry, _ dcs.Snapshot) error {
 		r.Tokens[0].Expires = time.Now().Add(time.Hour)
 		return nil
 	}))
@@ -206,7 +206,7 @@ func TestWitnessToken(t *testing.T) {
 	require.NoError(t, err)
 	c.requireRefused(token, newCandidate(t, "pg2"), "only witnesses")
 
-	require.NoError(t, updateRegistry(t.Context(), c.store, func(r *registry, _ dcs.Snapshot) error {
+	require.NoError(t, updateRegistry(t.Context(), c.store, func(r *tokenRegistry, _ dcs.Snapshot) error {
 		r.Tokens[0].WitnessOnly = false
 		return nil
 	}))
@@ -217,8 +217,8 @@ func TestWitnessToken(t *testing.T) {
 func TestTokenIsNotSentToImpostors(t *testing.T) {
 	c := newTestCluster(t)
 	witness := pki.Dir(t.TempDir())
-	require.NoError(t, witness.Reissue(c.ca, pki.Identity{Name: "witness", Witness: true}, time.Hour))
-	caCert, err := os.ReadFile(c.dir.CACert())
+	require.NoError(t, witness.ReissueCertificate(c.ca, pki.Identity{Name: "witness", Witness: true}, time.Hour))
+	caCert, err := os.ReadFile(c.dir.CACertPath())
 	require.NoError(t, err)
 	for _, dir := range []pki.Dir{witness, newTestCluster(t).dir} {
 		token := c.token(time.Hour)
@@ -253,7 +253,7 @@ func TestUnacceptableCandidates(t *testing.T) {
 	unreachable.Listen = "127.0.0.2"
 	c.requireRefused(token, unreachable, "cannot reach the PostgreSQL port")
 
-	other, err := listen(Candidate{Listen: "127.0.0.1", Ports: unreachable.Ports}, unreachable.Services(true))
+	other, err := startNonceResponder(Candidate{Listen: "127.0.0.1", Ports: unreachable.Ports}, unreachable.Services(true))
 	require.NoError(t, err)
 	defer other.close()
 	c.requireRefused(token, unreachable, "another server responds")
@@ -265,7 +265,7 @@ func TestCandidateCannotReachMember(t *testing.T) {
 	token := c.token(time.Hour)
 	token.Servers = []string{serve(t, c.dir, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == caPath {
-			http.ServeFile(w, r, c.dir.CACert())
+			http.ServeFile(w, r, c.dir.CACertPath())
 			return
 		}
 		fmt.Fprintf(w, `{"endpoints": [{"member": "pg1", "service": %q, "address": %q}]}`, EtcdPeer, closed)
@@ -291,7 +291,7 @@ func TestConcurrentJoinsWithOneName(t *testing.T) {
 	_, _, err := joinWith(t, token, <-admitted)
 	require.NoError(t, err, "the admitted machine can repeat its join")
 
-	require.NoError(t, ReleaseName(t.Context(), c.store, "pg2"))
+	require.NoError(t, ReleaseNameReservation(t.Context(), c.store, "pg2"))
 	_, _, err = joinWith(t, token, newCandidate(t, "pg2"))
 	require.NoError(t, err)
 }
@@ -302,24 +302,24 @@ func TestRenew(t *testing.T) {
 	witness.Witness = true
 	dir, _, err := joinWith(t, c.token(time.Hour), witness)
 	require.NoError(t, err)
-	_, err = Renew(t.Context(), dir, c.store)
+	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.ErrorContains(t, err, "not a witness of cluster", "it is not a member of the DCS")
 
 	c.etcd.Store(&[]EtcdMember{{Name: "witness"}})
 	before, err := dir.Identity()
 	require.NoError(t, err)
 	require.NotEmpty(t, before.ID)
-	cert, err := Renew(t.Context(), dir, c.store)
+	cert, err := RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.NoError(t, err)
 	require.NoError(t, dir.SaveCertificate(cert))
 	id, err := dir.Identity()
 	require.NoError(t, err)
 	require.Equal(t, pki.Identity{Name: "witness", ID: before.ID, Witness: true, Hosts: []string{}}, id)
 
-	require.NoError(t, dir.Reissue(c.ca, id, -time.Minute))
-	_, err = Renew(t.Context(), dir, c.store)
+	require.NoError(t, dir.ReissueCertificate(c.ca, id, -time.Minute))
+	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.ErrorContains(t, err, "expired")
-	require.NoError(t, dir.Reissue(newTestCluster(t).ca, id, time.Hour))
-	_, err = Renew(t.Context(), dir, c.store)
+	require.NoError(t, dir.ReissueCertificate(newTestCluster(t).ca, id, time.Hour))
+	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.ErrorContains(t, err, "unknown authority")
 }

@@ -19,15 +19,15 @@ var portOptions = map[Service]string{
 	PostgreSQL: "--pg-port", RestAPI: "--api-port", EtcdClient: "--etcd-client-port", EtcdPeer: "--etcd-peer-port",
 }
 
-// responder occupies a candidate's ports and sends a nonce to everyone who connects. With the nonce, the cluster can tell
-// that the advertised address leads to the candidate, and not to another machine.
-type responder struct {
+// nonceResponder occupies a candidate's ports and sends a nonce to everyone who connects. With the nonce, the cluster
+// can tell that the advertised address leads to the candidate, and not to another machine.
+type nonceResponder struct {
 	nonce     string
 	listeners []net.Listener
 }
 
-func listen(c Candidate, services []Service) (*responder, error) {
-	r := &responder{nonce: rand.Text()}
+func startNonceResponder(c Candidate, services []Service) (*nonceResponder, error) {
+	r := &nonceResponder{nonce: rand.Text()}
 	for _, s := range services {
 		if port := c.Ports[s]; port < 1 || port > 65535 {
 			r.close()
@@ -45,7 +45,7 @@ func listen(c Candidate, services []Service) (*responder, error) {
 	return r, nil
 }
 
-func (r *responder) serve(l net.Listener) {
+func (r *nonceResponder) serve(l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -56,23 +56,23 @@ func (r *responder) serve(l net.Listener) {
 	}
 }
 
-func (r *responder) close() {
+func (r *nonceResponder) close() {
 	for _, l := range r.listeners {
 		_ = l.Close()
 	}
 }
 
-// CheckPorts returns an error unless the given services of c can listen on their addresses.
-func CheckPorts(c Candidate, services []Service) error {
-	r, err := listen(c, services)
+// CheckPortsAvailable returns an error unless the given services of c can listen on their addresses.
+func CheckPortsAvailable(c Candidate, services []Service) error {
+	r, err := startNonceResponder(c, services)
 	if err == nil {
 		r.close()
 	}
 	return err
 }
 
-// probe connects to address and expects the server to send nonce, which may be empty.
-func probe(ctx context.Context, address, nonce string) error {
+// probeAddress connects to address and expects the server to send nonce, which may be empty.
+func probeAddress(ctx context.Context, address, nonce string) error {
 	deadline := time.Now().Add(probeTimeout)
 	conn, err := (&net.Dialer{Deadline: deadline}).DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -87,12 +87,12 @@ func probe(ctx context.Context, address, nonce string) error {
 	return nil
 }
 
-// probeAll probes the endpoints concurrently and returns the result for each.
-func probeAll(ctx context.Context, endpoints []Endpoint, nonce string) []error {
+// probeEndpoints probes the endpoints concurrently and returns the result for each.
+func probeEndpoints(ctx context.Context, endpoints []Endpoint, nonce string) []error {
 	errs := make([]error, len(endpoints))
 	var wg sync.WaitGroup
 	for i, e := range endpoints {
-		wg.Go(func() { errs[i] = probe(ctx, e.Address, nonce) })
+		wg.Go(func() { errs[i] = probeAddress(ctx, e.Address, nonce) })
 	}
 	wg.Wait()
 	return errs

@@ -107,8 +107,8 @@ func (c Candidate) Validate() error {
 	return errors.Join(CheckName("--name", c.Name), checkHost("--listen", c.Listen))
 }
 
-// Cluster holds what a new member must know to write its configuration.
-type Cluster struct {
+// ClusterInfo holds what a new member must know to write its configuration.
+type ClusterInfo struct {
 	Scope     string `json:"scope"`
 	Namespace string `json:"namespace"`
 	// Major and SystemID identify PostgreSQL's major version and the database cluster.
@@ -125,7 +125,7 @@ type Cluster struct {
 }
 
 // HasEmbeddedDCS reports whether the members run the DCS themselves.
-func (c Cluster) HasEmbeddedDCS() bool { return c.ExternalDCS == nil }
+func (c ClusterInfo) HasEmbeddedDCS() bool { return c.ExternalDCS == nil }
 
 // EtcdMember is a member of the embedded DCS.
 type EtcdMember struct {
@@ -154,9 +154,9 @@ type request struct {
 	PublicKey []byte `json:"public_key,omitempty"` // in PKIX format
 }
 
-// Offer is the response to a check.
-type Offer struct {
-	Cluster Cluster `json:"cluster"`
+// CheckResponse is the response to a check.
+type CheckResponse struct {
+	Cluster ClusterInfo `json:"cluster"`
 	// Endpoints are the services that are running and that the candidate must be able to reach.
 	Endpoints []Endpoint `json:"endpoints"`
 }

@@ -29,10 +29,10 @@ const DefaultTokenTTL = time.Hour
 // expiredTokenRetention is how long an expired token is remembered, so that its user learns why it is refused.
 const expiredTokenRetention = 7 * 24 * time.Hour
 
-// registry holds the tokens and the joins in progress.
-type registry struct {
-	Tokens       []TokenRecord `json:"tokens,omitempty"`
-	Reservations []reservation `json:"reservations,omitempty"`
+// tokenRegistry holds the tokens and the joins in progress.
+type tokenRegistry struct {
+	Tokens       []TokenRecord     `json:"tokens,omitempty"`
+	Reservations []nameReservation `json:"reservations,omitempty"`
 }
 
 // TokenRecord is the stored form of a token.
@@ -46,8 +46,8 @@ type TokenRecord struct {
 	Digest []byte `json:"digest"`
 }
 
-// reservation keeps a name for a member between its admission and its start, when it has no other trace in the cluster.
-type reservation struct {
+// nameReservation keeps a name for a member between its admission and its start, when it has no other trace in the cluster.
+type nameReservation struct {
 	Name    string    `json:"name"`
 	Address string    `json:"address"`
 	Expires time.Time `json:"expires"`
@@ -64,7 +64,7 @@ func (t TokenRecord) digest(ca *pki.Authority, secret []byte) ([]byte, error) {
 }
 
 // authenticate returns a refusal unless the request has a valid token for its kind of member.
-func (r *registry) authenticate(ca *pki.Authority, req request) error {
+func (r *tokenRegistry) authenticate(ca *pki.Authority, req request) error {
 	var record TokenRecord
 	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == req.TokenID }); i >= 0 {
 		record = r.Tokens[i]
@@ -86,17 +86,17 @@ func (r *registry) authenticate(ca *pki.Authority, req request) error {
 
 // decodeRegistry returns the registry in snap. A damaged one counts as empty, which revokes all tokens and lets the next
 // update repair it. So does one in an unsupported format, but updateRegistry does not replace that.
-func decodeRegistry(snap dcs.Snapshot) *registry {
+func decodeRegistry(snap dcs.Snapshot) *tokenRegistry {
 	item, _ := snap.Item(registryKey)
-	r := &registry{}
+	r := &tokenRegistry{}
 	if registryFormat.Unmarshal(item.Value, r) != nil {
-		return &registry{}
+		return &tokenRegistry{}
 	}
 	return r
 }
 
 // updateRegistry applies change to the registry atomically. change runs again if the registry changed meanwhile.
-func updateRegistry(ctx context.Context, store dcs.Store, change func(*registry, dcs.Snapshot) error) error {
+func updateRegistry(ctx context.Context, store dcs.Store, change func(*tokenRegistry, dcs.Snapshot) error) error {
 	for {
 		snap, err := store.Read(ctx)
 		if err != nil {
@@ -108,7 +108,7 @@ func updateRegistry(ctx context.Context, store dcs.Store, change func(*registry,
 		}
 		r, now := decodeRegistry(snap), time.Now()
 		r.Tokens = slices.DeleteFunc(r.Tokens, func(t TokenRecord) bool { return now.Sub(t.Expires) > expiredTokenRetention })
-		r.Reservations = slices.DeleteFunc(r.Reservations, func(r reservation) bool { return now.After(r.Expires) })
+		r.Reservations = slices.DeleteFunc(r.Reservations, func(r nameReservation) bool { return now.After(r.Expires) })
 		if err := change(r, snap); err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self s
 	if record.Digest, err = record.digest(ca, t.secret[:]); err != nil {
 		return Token{}, err
 	}
-	err = updateRegistry(ctx, store, func(r *registry, snap dcs.Snapshot) error {
+	err = updateRegistry(ctx, store, func(r *tokenRegistry, snap dcs.Snapshot) error {
 		others := slices.DeleteFunc(apiAddresses(snap), func(address string) bool { return address == self })
 		t.Servers = append([]string{self}, others...)
 		r.Tokens = append(r.Tokens, record)
@@ -176,7 +176,7 @@ func HasToken(snap dcs.Snapshot, id string) bool {
 
 // RevokeToken deletes the token with the given ID. Members that have joined with it are not affected.
 func RevokeToken(ctx context.Context, store dcs.Store, id string) error {
-	return updateRegistry(ctx, store, func(r *registry, _ dcs.Snapshot) error {
+	return updateRegistry(ctx, store, func(r *tokenRegistry, _ dcs.Snapshot) error {
 		i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id })
 		if i < 0 {
 			return ErrUnknownToken
@@ -186,11 +186,11 @@ func RevokeToken(ctx context.Context, store dcs.Store, id string) error {
 	})
 }
 
-// ReleaseName deletes the reservation of a member that has started. Otherwise the name would stay reserved for a few
-// minutes, even if the member were removed.
-func ReleaseName(ctx context.Context, store dcs.Store, name string) error {
-	return updateRegistry(ctx, store, func(r *registry, _ dcs.Snapshot) error {
-		r.Reservations = slices.DeleteFunc(r.Reservations, func(r reservation) bool { return r.Name == name })
+// ReleaseNameReservation deletes the reservation of a member that has started. Otherwise the name would stay reserved
+// for a few minutes, even if the member were removed.
+func ReleaseNameReservation(ctx context.Context, store dcs.Store, name string) error {
+	return updateRegistry(ctx, store, func(r *tokenRegistry, _ dcs.Snapshot) error {
+		r.Reservations = slices.DeleteFunc(r.Reservations, func(r nameReservation) bool { return r.Name == name })
 		return nil
 	})
 }

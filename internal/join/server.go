@@ -36,7 +36,7 @@ type ServerConfig struct {
 	Dir   pki.Dir
 	Store dcs.Store
 	// Describe returns the cluster as this member knows it, without the SystemID. It is called concurrently.
-	Describe func(context.Context) (Cluster, error)
+	Describe func(context.Context) (ClusterInfo, error)
 	// Admit gives a new member access to the embedded DCS. It is not called with an external DCS.
 	Admit func(context.Context, pki.Identity) error
 	Log   *slog.Logger
@@ -55,16 +55,16 @@ type server struct {
 func NewHandler(c ServerConfig) http.Handler {
 	s := &server{ServerConfig: c, reading: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+caPath, func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, s.Dir.CACert()) })
-	mux.Handle("POST "+checkPath, s.endpoint(s.check))
-	mux.Handle("POST "+admitPath, s.endpoint(s.admit))
-	mux.Handle("POST "+renewPath, s.endpoint(s.renew))
+	mux.HandleFunc("GET "+caPath, func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, s.Dir.CACertPath()) })
+	mux.Handle("POST "+checkPath, s.jsonHandler(s.handleCheck))
+	mux.Handle("POST "+admitPath, s.jsonHandler(s.handleAdmit))
+	mux.Handle("POST "+renewPath, s.jsonHandler(s.handleRenew))
 	return mux
 }
 
-// endpoint returns a handler that responds with the result of f as JSON. A refusal has the status 403. Any other error
+// jsonHandler returns a handler that responds with the result of f as JSON. A refusal has the status 403. Any other error
 // has the status 503, and the client tries again.
-func (s *server) endpoint(f func(context.Context, *http.Request, *pki.Authority) (any, error)) http.Handler {
+func (s *server) jsonHandler(f func(context.Context, *http.Request, *pki.Authority) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil {
 			http.Error(w, "joining requires TLS; set restapi.certfile", http.StatusForbidden)
@@ -94,20 +94,20 @@ func (s *server) endpoint(f func(context.Context, *http.Request, *pki.Authority)
 	})
 }
 
-// application is an authenticated request of an acceptable candidate.
-type application struct {
+// joinAttempt is an authenticated request of an acceptable candidate.
+type joinAttempt struct {
 	request
-	cluster Cluster
+	cluster ClusterInfo
 	state   cluster.Cluster
 }
 
 // validateJoinRequest authenticates a request and checks its candidate against the cluster. It changes nothing.
-func (s *server) validateJoinRequest(ctx context.Context, r *http.Request, ca *pki.Authority) (*application, error) {
-	a := &application{}
+func (s *server) validateJoinRequest(ctx context.Context, r *http.Request, ca *pki.Authority) (*joinAttempt, error) {
+	a := &joinAttempt{}
 	if json.NewDecoder(r.Body).Decode(&a.request) != nil {
 		return nil, refusef("the request is malformed; use the same version of pgregent on all machines")
 	}
-	// A new member would have no pki.Replacement.
+	// A new member would have no pki.CAReplacement.
 	if cas, _ := s.Dir.LoadCACertificates(); len(cas) > 1 {
 		return nil, refusef("%v", pki.ErrReplacing)
 	}
@@ -151,7 +151,7 @@ func (s *server) readDCS(ctx context.Context) (dcs.Snapshot, error) {
 
 // checkUnique refuses a candidate whose name or etcd address belongs to another member, even a stopped one. Names
 // conflict if they map to the same replication slot.
-func (a *application) checkUnique(reg *registry) error {
+func (a *joinAttempt) checkUnique(reg *tokenRegistry) error {
 	c := a.Candidate
 	conflicts := func(name string) bool { return slotname.ForMember(name) == slotname.ForMember(c.Name) }
 	names := slices.Clone(a.state.Status.RetainSlots)
@@ -182,20 +182,20 @@ func (a *application) checkUnique(reg *registry) error {
 }
 
 // address identifies the candidate across attempts. Two candidates cannot both listen on it.
-func (a *application) address() string {
+func (a *joinAttempt) address() string {
 	return a.Candidate.Address(a.Candidate.Services(a.cluster.HasEmbeddedDCS())[0])
 }
 
-// check describes the cluster to a candidate.
-func (s *server) check(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
+// handleCheck describes the cluster to a candidate.
+func (s *server) handleCheck(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
 	a, err := s.validateJoinRequest(ctx, r, ca)
 	if err != nil {
 		return nil, err
 	}
 	// Services that this member cannot reach either are left out, so that a failed member does not prevent a join.
-	offer := Offer{Cluster: a.cluster}
+	offer := CheckResponse{Cluster: a.cluster}
 	endpoints := a.memberEndpoints()
-	for i, err := range probeAll(ctx, endpoints, "") {
+	for i, err := range probeEndpoints(ctx, endpoints, "") {
 		if err == nil {
 			offer.Endpoints = append(offer.Endpoints, endpoints[i])
 		}
@@ -204,7 +204,7 @@ func (s *server) check(ctx context.Context, r *http.Request, ca *pki.Authority) 
 }
 
 // memberEndpoints returns the services of the existing members that the candidate will connect to.
-func (a *application) memberEndpoints() (all []Endpoint) {
+func (a *joinAttempt) memberEndpoints() (all []Endpoint) {
 	for _, m := range a.state.Members {
 		if u, err := url.Parse(m.APIURL); err == nil {
 			all = append(all, Endpoint{m.Name, RestAPI, u.Host})
@@ -221,8 +221,8 @@ func (a *application) memberEndpoints() (all []Endpoint) {
 	return all
 }
 
-// admit connects back to a candidate, reserves its name and returns its credentials. It can be repeated.
-func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
+// handleAdmit connects back to a candidate, reserves its name and returns its credentials. It can be repeated.
+func (s *server) handleAdmit(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
 	a, err := s.validateJoinRequest(ctx, r, ca)
 	if err != nil {
 		return nil, err
@@ -249,7 +249,7 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 		return nil, err
 	}
 	// The checks are repeated in the transaction, against a concurrent revocation or a join through another member.
-	err = updateRegistry(ctx, s.Store, func(reg *registry, snap dcs.Snapshot) error {
+	err = updateRegistry(ctx, s.Store, func(reg *tokenRegistry, snap dcs.Snapshot) error {
 		if err := reg.authenticate(ca, a.request); err != nil {
 			return err
 		}
@@ -257,8 +257,8 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 		if err := a.checkUnique(reg); err != nil {
 			return err
 		}
-		reg.Reservations = slices.DeleteFunc(reg.Reservations, func(r reservation) bool { return r.Address == a.address() })
-		reg.Reservations = append(reg.Reservations, reservation{c.Name, a.address(), time.Now().Add(reservationTTL).UTC()})
+		reg.Reservations = slices.DeleteFunc(reg.Reservations, func(r nameReservation) bool { return r.Address == a.address() })
+		reg.Reservations = append(reg.Reservations, nameReservation{c.Name, a.address(), time.Now().Add(reservationTTL).UTC()})
 		return nil
 	})
 	if err == nil && a.cluster.HasEmbeddedDCS() {
@@ -272,12 +272,12 @@ func (s *server) admit(ctx context.Context, r *http.Request, ca *pki.Authority) 
 }
 
 // probeCandidate refuses a candidate that this member cannot reach on all of its ports.
-func (a *application) probeCandidate(ctx context.Context) error {
+func (a *joinAttempt) probeCandidate(ctx context.Context) error {
 	var own []Endpoint
 	for _, service := range a.Candidate.Services(a.cluster.HasEmbeddedDCS()) {
 		own = append(own, Endpoint{a.Candidate.Name, service, a.Candidate.Address(service)})
 	}
-	for i, err := range probeAll(ctx, own, a.Nonce) {
+	for i, err := range probeEndpoints(ctx, own, a.Nonce) {
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -289,8 +289,8 @@ func (a *application) probeCandidate(ctx context.Context) error {
 	return nil
 }
 
-// renew issues a new certificate to a witness that presents its current one and is still a member.
-func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
+// handleRenew issues a new certificate to a witness that presents its current one and is still a member.
+func (s *server) handleRenew(ctx context.Context, r *http.Request, ca *pki.Authority) (any, error) {
 	if len(r.TLS.PeerCertificates) == 0 {
 		return nil, refusef("client certificate required")
 	}
@@ -314,7 +314,7 @@ func (s *server) renew(ctx context.Context, r *http.Request, ca *pki.Authority) 
 
 // verifyMemberCertificate checks that cert is valid and was issued by one of the CAs, and returns its subject.
 func verifyMemberCertificate(cert *x509.Certificate, cas ...*x509.Certificate) (pki.Identity, error) {
-	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.Pool(cas...)}); err != nil {
+	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.NewCertPool(cas...)}); err != nil {
 		return pki.Identity{}, fmt.Errorf("invalid member certificate: %w", err)
 	}
 	return pki.IdentityOf(cert)

@@ -37,8 +37,8 @@ type Token struct {
 // String returns the token's ID.
 func (t Token) String() string { return t.ID }
 
-// Pins reports whether ca is the certificate authority of the cluster that issued the token.
-func (t Token) Pins(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
+// MatchesCA reports whether ca is the certificate authority of the cluster that issued the token.
+func (t Token) MatchesCA(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
 // Encode returns the token in the form that the operator passes to pgregent join.
 func (t Token) Encode() string {

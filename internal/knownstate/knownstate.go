@@ -32,8 +32,8 @@ type State struct {
 	MembersComplete bool `json:"members_complete,omitempty"`
 }
 
-// SavedSnapshot returns the keys in the contents of a [File]. It is empty if they are unreadable.
-func SavedSnapshot(contents []byte) dcs.Snapshot {
+// ParseSnapshot returns the keys in the contents of a [File]. It is empty if they are unreadable.
+func ParseSnapshot(contents []byte) dcs.Snapshot {
 	var state State
 	_ = Format.Unmarshal(contents, &state)
 	return state.Snapshot()

@@ -19,14 +19,14 @@ func EvaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []api.Po
 	}
 	leader := slices.IndexFunc(statuses, func(a api.PollResult) bool { return a.Member == c.Leader.Name && a.Err == nil })
 	if leader >= 0 {
-		v.Server.Branch.End = statuses[leader].Peer(cluster.Member{}).End
+		v.Server.Branch.End = statuses[leader].PolicyPeer(cluster.Member{}).End
 	}
 	for _, a := range statuses {
 		if a.Member == c.Leader.Name {
 			continue
 		}
 		m, _ := c.Member(a.Member)
-		p := a.Peer(m)
+		p := a.PolicyPeer(m)
 		p.Connected = a.Status.ReplicationState == cluster.ReplicationStreaming
 		if leader >= 0 {
 			p.Connected = slices.Contains(statuses[leader].Status.Streams, a.Member)

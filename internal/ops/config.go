@@ -118,7 +118,7 @@ func WriteConfig(ctx context.Context, c Cluster, stored cluster.Config, change C
 	}
 	txn := dcs.Txn{If: []dcs.Cond{{Key: cluster.KeyConfig, Version: dcs.Version(stored.Version)}}, Then: slices.Clone(change.With)}
 	value := cluster.EncodeConfig(next)
-	if !IsStored(stored, next) {
+	if !EqualsStoredConfig(stored, next) {
 		author := cluster.EncodeConfigAuthor(change.Author, stored.Version, value)
 		txn.Then = append(txn.Then, dcs.Put(cluster.KeyConfig, value), dcs.Put(cluster.KeyConfigAuthor, author))
 	}
@@ -134,8 +134,8 @@ func WriteConfig(ctx context.Context, c Cluster, stored cluster.Config, change C
 	return nil, configWriteError(err)
 }
 
-// IsStored reports whether writing config over stored would change nothing.
-func IsStored(stored cluster.Config, config map[string]any) bool {
+// EqualsStoredConfig reports whether writing config over stored would change nothing.
+func EqualsStoredConfig(stored cluster.Config, config map[string]any) bool {
 	isReadable := stored.Present && stored.Err == nil
 	return isReadable && bytes.Equal(cluster.EncodeConfig(stored.Raw), cluster.EncodeConfig(config))
 }

@@ -201,13 +201,13 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 		if err := SetPaused(ctx, m.From, true, m.Author); err != nil {
 			return err
 		}
-		m.report("Success: cluster management is paused")
+		m.reportProgress("Success: cluster management is paused")
 	}
 	err = Retry(ctx, m.Host, 2*from.Config.TTL+DCSTimeout, func() (err error) {
 		if from, err = Read(ctx, m.From); err != nil {
 			return err
 		}
-		return m.checkLeaseFrozen(from)
+		return m.checkLeaseCannotExpire(from)
 	})
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, remedy)
@@ -217,12 +217,12 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 			return fmt.Errorf("copy the key %s: %w; %s", op.Key, err, remedy)
 		}
 	}
-	return m.markMoved(ctx, from)
+	return m.markSourceMoved(ctx, from)
 }
 
-// checkLeaseFrozen returns an error unless the member holds a lease that cannot expire, and no other member is about to
-// acquire it. A lease that can expire would fence the primary while its agent restarts.
-func (m DCSMove) checkLeaseFrozen(from State) error {
+// checkLeaseCannotExpire returns an error unless the member holds a lease that cannot expire, and no other member is
+// about to acquire it. A lease that can expire would fence the primary while its agent restarts.
+func (m DCSMove) checkLeaseCannotExpire(from State) error {
 	item, _ := from.Snapshot.Item(lease.KeyLease)
 	record, err := lease.ParseRecord(item.Value)
 	holdsLease := err == nil && record.State == lease.StateHeld && record.Holder == m.Member
@@ -259,9 +259,9 @@ func opsToCopyPermanentKeys(from, to dcs.Snapshot) []dcs.Op {
 	return ops
 }
 
-// markMoved keeps members from acquiring the lease in the previous DCS. It fails if the pause has ended or a failover has
-// been requested since from was read, because a member may then be acquiring it already.
-func (m DCSMove) markMoved(ctx context.Context, from State) error {
+// markSourceMoved keeps members from acquiring the lease in the previous DCS. It fails if the pause has ended or a
+// failover has been requested since from was read, because a member may then be acquiring it already.
+func (m DCSMove) markSourceMoved(ctx context.Context, from State) error {
 	record := cluster.DCSMove{
 		Operation: cluster.NewOperation(cluster.KindDCSMove, from.DCSMove.Key, m.Author, m.Host.Now()),
 		To:        m.ToKind,

@@ -59,16 +59,16 @@ type RecoveryResult struct {
 	CommitsWait bool // synchronous_mode_strict is on, and the leader has no standby yet
 }
 
-// UnconfirmedError reports that DCSRecovery.Lost does not name all other members. It wraps api.ErrInvalid.
-type UnconfirmedError struct{ Members []string }
+// UnconfirmedLossError reports that DCSRecovery.Lost does not name all other members. It wraps api.ErrInvalid.
+type UnconfirmedLossError struct{ Members []string }
 
 // Error names the members.
-func (e *UnconfirmedError) Error() string {
+func (e *UnconfirmedLossError) Error() string {
 	return fmt.Sprintf("--lost must name all other members (%s), to confirm that they are off", strings.Join(e.Members, ","))
 }
 
 // Unwrap returns api.ErrInvalid.
-func (e *UnconfirmedError) Unwrap() error { return api.ErrInvalid }
+func (e *UnconfirmedLossError) Unwrap() error { return api.ErrInvalid }
 
 // Plan verifies as much of the operator's statement as this machine can, and changes nothing.
 func (r DCSRecovery) Plan(ctx context.Context) (RecoveryPlan, error) {
@@ -100,7 +100,7 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	if err := r.checkAllLostMembersNamed(voters, peers); err != nil {
 		return plan, err
 	}
-	if err := CheckEtcdOff(ctx, r.Host, voters); err != nil {
+	if err := CheckEtcdNotListening(ctx, r.Host, voters); err != nil {
 		return plan, err
 	}
 	for _, m := range peers { // An agent or a PostgreSQL can outlive its etcd.
@@ -138,13 +138,13 @@ func (r DCSRecovery) checkAllLostMembersNamed(voters []EtcdMember, peers []clust
 	slices.Sort(others)
 	isMissing := func(name string) bool { return !slices.Contains(r.Lost, name) }
 	if len(r.Lost) == 0 || slices.ContainsFunc(others, isMissing) {
-		return &UnconfirmedError{Members: slices.Compact(others)}
+		return &UnconfirmedLossError{Members: slices.Compact(others)}
 	}
 	return nil
 }
 
-// CheckEtcdOff returns an error if the etcd of one of the members accepts connections. It wraps api.ErrRejected.
-func CheckEtcdOff(ctx context.Context, h Host, members []EtcdMember) error {
+// CheckEtcdNotListening returns an error if the etcd of one of the members accepts connections. It wraps api.ErrRejected.
+func CheckEtcdNotListening(ctx context.Context, h Host, members []EtcdMember) error {
 	for _, m := range members {
 		for _, url := range m.PeerURLs {
 			if h.IsListening(ctx, url) {
@@ -165,14 +165,14 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 		return RecoveryResult{}, err
 	}
 	for _, warning := range plan.Warnings {
-		r.report("%s", warning)
+		r.reportProgress("%s", warning)
 	}
 	if plan.hasOtherVoters {
 		if err := r.becomeOnlyVoter(ctx); err != nil {
 			return RecoveryResult{}, errorAfterPartialChange(ctx, fmt.Errorf("restart the embedded etcd as the only voter: %w", err))
 		}
 	}
-	r.report("%s is the only voter of the embedded DCS; waiting for it to become the leader", r.Member)
+	r.reportProgress("%s is the only voter of the embedded DCS; waiting for it to become the leader", r.Member)
 	var s State
 	err = Retry(ctx, r.Host, DCSTimeout, func() (err error) {
 		s, err = Read(ctx, r.Cluster)
@@ -182,9 +182,9 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 		return RecoveryResult{}, errorAfterPartialChange(ctx, err)
 	}
 
-	err = Retry(ctx, r.Host, 3*s.Config.TTL+leaderActionTimeout, func() error { return r.advanceToLeader(ctx) })
+	err = Retry(ctx, r.Host, 3*s.Config.TTL+leaderActionTimeout, func() error { return r.stepTowardLeadership(ctx) })
 	if err == nil {
-		err = Retry(ctx, r.Host, DCSTimeout, func() error { return r.supersedeLostMembers(ctx) })
+		err = Retry(ctx, r.Host, DCSTimeout, func() error { return r.beginNewLeaseIncarnation(ctx) })
 	}
 	cleanup := context.WithoutCancel(ctx)
 	err = errors.Join(err, Retry(cleanup, r.Host, DCSTimeout, func() error { return r.resumeFailsafe(cleanup) }))
@@ -202,12 +202,12 @@ func (r DCSRecovery) becomeOnlyVoter(ctx context.Context) error {
 	return Retry(ctx, r.Host, EtcdRestartTimeout, func() error { return r.Machine.CheckOnlyVoter(ctx) })
 }
 
-// advanceToLeader takes the next step that makes the member the leader. It returns nil when that is done, and otherwise an
-// error that says what it is waiting for.
+// stepTowardLeadership takes the next step that makes the member the leader. It returns nil when that is done, and
+// otherwise an error that says what it is waiting for.
 //
 // It does what docs/tasks/repair.md prescribes if the leader and too many replicas have failed. The operator's
 // confirmation replaces the failsafe votes of the lost members, and a manual failover accepts the loss of their WAL.
-func (r DCSRecovery) advanceToLeader(ctx context.Context) error {
+func (r DCSRecovery) stepTowardLeadership(ctx context.Context) error {
 	s, err := Read(ctx, r.Cluster)
 	if err != nil {
 		return err
@@ -244,10 +244,10 @@ func (r DCSRecovery) requestFailover(ctx context.Context, s State) error {
 	})
 }
 
-// supersedeLostMembers begins a new incarnation in the lease record. Without that, a lost member that is readmitted and has
-// seen a higher epoch would take this DCS for an outdated one, and write its own copy back (rule R16). The holder keeps
-// its lease.
-func (r DCSRecovery) supersedeLostMembers(ctx context.Context) error {
+// beginNewLeaseIncarnation begins a new incarnation in the lease record. Without that, a lost member that is readmitted
+// and has seen a higher epoch would take this DCS for an outdated one, and write its own copy back (rule R16). The
+// holder keeps its lease.
+func (r DCSRecovery) beginNewLeaseIncarnation(ctx context.Context) error {
 	s, err := Read(ctx, r.Cluster)
 	if err != nil {
 		return err

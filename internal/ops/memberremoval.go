@@ -68,10 +68,10 @@ func (r MemberRemoval) plan(ctx context.Context) (RemovalPlan, State, error) {
 	mayBeStopped := present && r.Member != s.Leader.Name
 	switch {
 	case r.Etcd != nil: // An interrupted removal may have taken its vote a moment ago.
-		s, err = r.awaitDeparture(ctx, s)
+		s, err = r.awaitMemberKeyExpiry(ctx, s)
 	case mayBeStopped && !r.Host.IsListening(ctx, m.APIURL):
-		r.report("Waiting for the DCS key of %s to expire", r.Member)
-		s, err = r.awaitDeparture(ctx, s)
+		r.reportProgress("Waiting for the DCS key of %s to expire", r.Member)
+		s, err = r.awaitMemberKeyExpiry(ctx, s)
 	}
 	if err != nil {
 		return RemovalPlan{}, s, err
@@ -109,16 +109,16 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 	if err := r.removeFromEtcd(ctx, plan); err != nil {
 		return RemovalResult{}, err
 	}
-	result, err := r.dropSlotAfterDeparture(ctx, s)
+	result, err := r.dropSlotAfterKeyExpiry(ctx, s)
 	if err != nil {
 		return result, errorAfterPartialChange(ctx, fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err))
 	}
 	return result, nil
 }
 
-func (r MemberRemoval) dropSlotAfterDeparture(ctx context.Context, s State) (RemovalResult, error) {
-	s, err := r.awaitDeparture(ctx, s)
-	if err != nil || !r.isKnown(s) {
+func (r MemberRemoval) dropSlotAfterKeyExpiry(ctx context.Context, s State) (RemovalResult, error) {
+	s, err := r.awaitMemberKeyExpiry(ctx, s)
+	if err != nil || !r.isMemberKnown(s) {
 		return RemovalResult{}, err
 	}
 	if err := r.checkSlotRemovable(ctx, s); err != nil {
@@ -127,9 +127,9 @@ func (r MemberRemoval) dropSlotAfterDeparture(ctx context.Context, s State) (Rem
 	return r.dropSlot(ctx, s)
 }
 
-// awaitDeparture gives the member the time to stop, and its key the time to expire. It returns the state after that,
+// awaitMemberKeyExpiry gives the member the time to stop, and its key the time to expire. It returns the state after that,
 // whether or not the member is gone.
-func (r MemberRemoval) awaitDeparture(ctx context.Context, s State) (State, error) {
+func (r MemberRemoval) awaitMemberKeyExpiry(ctx context.Context, s State) (State, error) {
 	var readErr error
 	_ = Retry(ctx, r.Host, 2*s.Config.TTL+DCSTimeout, func() error {
 		if s, readErr = Read(ctx, r.Cluster); readErr != nil {
@@ -168,7 +168,7 @@ func (r MemberRemoval) checkSlotRemovable(ctx context.Context, s State) error {
 	if err := r.checkNoConflictingOperation(s); err != nil {
 		return err
 	}
-	if !r.isKnown(s) {
+	if !r.isMemberKnown(s) {
 		return errors.New("the cluster has no record of it; check the name with pgregent list")
 	}
 	return r.checkNotStreaming(ctx, s)
@@ -201,8 +201,8 @@ func (r MemberRemoval) isSlotDropPending(s State) bool {
 	return s.MemberRemoval.Active() && s.MemberRemoval.Member == r.Member
 }
 
-// isKnown reports whether the member has a key, a slot, an entry in the failsafe list or an unfinished removal.
-func (r MemberRemoval) isKnown(s State) bool {
+// isMemberKnown reports whether the member has a key, a slot, an entry in the failsafe list or an unfinished removal.
+func (r MemberRemoval) isMemberKnown(s State) bool {
 	_, present := s.Member(r.Member)
 	_, listed := s.Failsafe.Members[r.Member]
 	isFailsafeVoter := listed && s.Config.FailsafeMode
@@ -228,7 +228,7 @@ func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, er
 		switch _, present := s.Member(r.Member); {
 		case present:
 			return RemovalResult{}, errorAfterPartialChange(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
-		case !r.isKnown(s):
+		case !r.isMemberKnown(s):
 			return r.result(s), nil
 		case r.Host.Now().After(deadline):
 			return RemovalResult{}, &api.Refusal{Err: api.ErrOutcomeUnknown,

@@ -33,7 +33,7 @@ func (r MemberRemoval) planEtcdRemoval(ctx context.Context, s State) (RemovalPla
 	if err != nil {
 		return RemovalPlan{}, errorBeforeAnyChange(api.ErrUnavailable, "%w", err)
 	}
-	plan := RemovalPlan{Slot: r.isKnown(s)}
+	plan := RemovalPlan{Slot: r.isMemberKnown(s)}
 	if slices.ContainsFunc(members, func(m EtcdMember) bool { return m.Name == r.Member }) {
 		remaining := slices.DeleteFunc(members, func(m EtcdMember) bool { return m.Name == r.Member || m.Learner })
 		if err := r.checkVoteRemovable(s, remaining); err != nil {
@@ -82,7 +82,7 @@ func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error
 // checkRemovableNow returns an error if the member is the leader or may be about to become it, or if the cluster is
 // paused. A removed leader cannot release its lease, and may have commits that no other member has.
 func (r MemberRemoval) checkRemovableNow(s State) error {
-	hasData := r.isKnown(s) || s.Sync.IsVoter(r.Member)
+	hasData := r.isMemberKnown(s) || s.Sync.IsVoter(r.Member)
 	switch {
 	case s.Leader.Name == r.Member:
 		return errors.New("it is the leader; run pgregent switchover first")
@@ -129,9 +129,9 @@ func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) err
 	case !plan.Vote:
 		return nil
 	}
-	r.report("Removed %s from the embedded DCS, which now has %d voters", r.Member, plan.remainingVoters)
+	r.reportProgress("Removed %s from the embedded DCS, which now has %d voters", r.Member, plan.remainingVoters)
 	if plan.remainingVoters < minFaultTolerantVoters {
-		r.report("With fewer than %d voters, the cluster does not survive the loss of a machine. Add a member or a witness.",
+		r.reportProgress("With fewer than %d voters, the cluster does not survive the loss of a machine. Add a member or a witness.",
 			minFaultTolerantVoters)
 	}
 	return nil

@@ -47,7 +47,7 @@ const (
 	leaderActionTimeout = 90 * time.Second
 )
 
-func (o Operator) report(format string, args ...any) {
+func (o Operator) reportProgress(format string, args ...any) {
 	if o.Progress != nil {
 		o.Progress(fmt.Sprintf(format, args...))
 	}

@@ -47,21 +47,21 @@ func NewRestartRequest(o RestartOptions, paused bool) (r api.RestartRequest, err
 	switch {
 	case !o.At.IsZero() && paused:
 		return r, ErrRestartScheduledInPause
-	case o.IfRole != "" && !IsRestartRole(o.IfRole):
+	case o.IfRole != "" && !IsValidRestartRole(o.IfRole):
 		return r, invalid("IfRole is %q, expected primary, standby_leader or replica", o.IfRole)
 	case o.Timeout < 0:
 		return r, invalid("Timeout is negative")
 	case o.IfVersionBelow == "":
 		return r, nil
 	}
-	if r.Below, err = ParseVersion(o.IfVersionBelow); err != nil {
+	if r.Below, err = ParsePostgresVersion(o.IfVersionBelow); err != nil {
 		return r, invalid("%v", err)
 	}
 	return r, nil
 }
 
-// IsRestartRole reports whether a restart may be made conditional on the role.
-func IsRestartRole(role string) bool {
+// IsValidRestartRole reports whether a restart may be made conditional on the role.
+func IsValidRestartRole(role string) bool {
 	return slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader, cluster.RoleReplica}, role)
 }
 
@@ -102,8 +102,8 @@ func CheckReinitializeRole(c cluster.Cluster, member string, holdsLease bool) er
 	return nil
 }
 
-// ParseVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
-func ParseVersion(s string) (int, error) {
+// ParsePostgresVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
+func ParsePostgresVersion(s string) (int, error) {
 	parts := strings.Split(s, ".")
 	var n []int
 	for _, p := range parts {

@@ -89,7 +89,7 @@ func CancelRollingRestart(ctx context.Context, access Cluster) (existed bool, er
 		}
 		r.State = cluster.OperationCanceled
 		r.Step = cluster.RestartStep{}
-		return WithdrawStepSwitchover(RollingRestartTxn(r), c), nil
+		return WithStepSwitchoverWithdrawn(RollingRestartTxn(r), c), nil
 	})
 	return existed, err
 }
@@ -140,8 +140,8 @@ func WithFailoverKey(txn dcs.Txn, c cluster.Cluster, f cluster.Failover) dcs.Txn
 	return txn
 }
 
-// WithdrawStepSwitchover adds the removal of the switchover request to txn, if the current step in c has made one.
-func WithdrawStepSwitchover(txn dcs.Txn, c cluster.Cluster) dcs.Txn {
+// WithStepSwitchoverWithdrawn adds the removal of the switchover request to txn, if the current step in c has made one.
+func WithStepSwitchoverWithdrawn(txn dcs.Txn, c cluster.Cluster) dcs.Txn {
 	step, f := c.RollingRestart.Step, c.Failover
 	isOwnRequest := f.Leader == step.Member && f.Candidate == "" && f.Site == "" && f.ScheduledAt.IsZero()
 	if step.Method != cluster.RestartBySwitchover || !isOwnRequest {

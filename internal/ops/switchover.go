@@ -13,23 +13,23 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// ChangeKind is the way in which an operator asks for another leader.
-type ChangeKind string
+// LeaderChangeKind is the way in which an operator asks for another leader.
+type LeaderChangeKind string
 
 // Kinds of leader changes. Both are requests in Patroni's failover key.
 const (
-	Switchover ChangeKind = "switchover" // the request names the leader, which hands over without losing commits
-	Failover   ChangeKind = "failover"   // the request names only a candidate, which may lack commits
+	Switchover LeaderChangeKind = "switchover" // the request names the leader, which hands over without losing commits
+	Failover   LeaderChangeKind = "failover"   // the request names only a candidate, which may lack commits
 )
 
 // title returns the kind for the start of one of Patroni's messages.
-func (k ChangeKind) title() string { return strings.ToUpper(string(k[:1])) + string(k[1:]) }
+func (k LeaderChangeKind) title() string { return strings.ToUpper(string(k[:1])) + string(k[1:]) }
 
 // ValidateLeaderChange checks the request f on its own, with Patroni's messages and in Patroni's order. The error wraps
 // api.ErrInvalid.
-func ValidateLeaderChange(kind ChangeKind, f cluster.Failover, paused bool, now time.Time) error {
+func ValidateLeaderChange(kind LeaderChangeKind, f cluster.Failover, paused bool, now time.Time) error {
 	scheduled := !f.ScheduledAt.IsZero()
-	if err := ValidateKind(kind, f, scheduled, paused); err != nil {
+	if err := ValidateRequiredFields(kind, f, scheduled, paused); err != nil {
 		return err
 	}
 	if scheduled && f.ScheduledAt.Before(now) {
@@ -38,9 +38,9 @@ func ValidateLeaderChange(kind ChangeKind, f cluster.Failover, paused bool, now 
 	return ValidateCandidate(f, paused)
 }
 
-// ValidateKind is the part of [ValidateLeaderChange] that Patroni runs before it parses the schedule. It checks that f names
-// the member that its kind needs, and that it may be scheduled.
-func ValidateKind(kind ChangeKind, f cluster.Failover, scheduled, paused bool) error {
+// ValidateRequiredFields is the part of [ValidateLeaderChange] that Patroni runs before it parses the schedule. It
+// checks that f names the member that its kind needs, and that it may be scheduled.
+func ValidateRequiredFields(kind LeaderChangeKind, f cluster.Failover, scheduled, paused bool) error {
 	var why string
 	switch {
 	case kind == Failover && f.Candidate == "":
@@ -71,7 +71,7 @@ func ValidateCandidate(f cluster.Failover, paused bool) error {
 // ChangeLeader checks a valid request against the state of the cluster and writes it to the failover key. It returns the
 // name of the new leader once that member accepts writes. A scheduled switchover returns an empty name as soon as it is
 // stored.
-func ChangeLeader(ctx context.Context, m Member, kind ChangeKind, f cluster.Failover) (leader string, err error) {
+func ChangeLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluster.Failover) (leader string, err error) {
 	if kind == Switchover {
 		m.RefreshComparisons(ctx, f.Candidate)
 	}
@@ -83,7 +83,7 @@ func ChangeLeader(ctx context.Context, m Member, kind ChangeKind, f cluster.Fail
 	if err := CheckLeaderChange(s.Cluster, kind, f, time.Now(), poll); err != nil {
 		return "", err
 	}
-	err = WriteFailover(ctx, m, f, nil)
+	err = WriteFailoverKey(ctx, m, f, nil)
 	if err == nil && f.ScheduledAt.IsZero() {
 		leader, err = awaitNewLeader(ctx, m, kind, f, s.Leader.Name)
 	}
@@ -98,7 +98,7 @@ func ChangeLeader(ctx context.Context, m Member, kind ChangeKind, f cluster.Fail
 
 // CheckLeaderChange returns the refusal of a valid request in the cluster c, or nil if the request may succeed. poll returns
 // the statuses of members. The candidates of a scheduled switchover are evaluated only when it is due.
-func CheckLeaderChange(c cluster.Cluster, kind ChangeKind, f cluster.Failover, now time.Time,
+func CheckLeaderChange(c cluster.Cluster, kind LeaderChangeKind, f cluster.Failover, now time.Time,
 	poll func([]cluster.Member) []api.PollResult) error {
 	impossible := func(why string) error { return &api.Refusal{Text: string(kind) + " is not possible: " + why} }
 	if why := policy.WhyExcluded(c, policy.OpSwitchover, now); why != "" && kind == Switchover {
@@ -134,7 +134,7 @@ func CheckLeaderChange(c cluster.Cluster, kind ChangeKind, f cluster.Failover, n
 		return nil // Patroni accepts a failover to the current leader and reports its failure later.
 	}
 	if _, hasLeader := c.Member(c.Leader.Name); !hasLeader {
-		if why := WhyNotReplaceLeader(c, f.Candidate, poll(c.KnownMembers(c.Config.FailsafeMode))); why != "" {
+		if why := WhyCannotReplaceLeader(c, f.Candidate, poll(c.KnownMembers(c.Config.FailsafeMode))); why != "" {
 			return impossible(why)
 		}
 	}
@@ -167,9 +167,9 @@ func possibleCandidates(c cluster.Cluster, f cluster.Failover) (members []cluste
 	return members
 }
 
-// WriteFailover writes the failover key. An empty f clears the request. If version is not nil and the key has another
+// WriteFailoverKey writes the failover key. An empty f clears the request. If version is not nil and the key has another
 // version, the error wraps dcs.ErrConflict.
-func WriteFailover(ctx context.Context, c Cluster, f cluster.Failover, version *uint64) error {
+func WriteFailoverKey(ctx context.Context, c Cluster, f cluster.Failover, version *uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, DCSTimeout)
 	defer cancel()
 	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f))}}
@@ -196,7 +196,7 @@ const (
 // awaitNewLeader waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
 // request is discarded. It returns the new leader. Its timeout does not run while the old leader reports that it is
 // preparing or shutting down, both of which are limited.
-func awaitNewLeader(ctx context.Context, m Member, kind ChangeKind, f cluster.Failover, old string) (leader string, err error) {
+func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluster.Failover, old string) (leader string, err error) {
 	r := m.Report()
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
@@ -228,7 +228,7 @@ func awaitNewLeader(ctx context.Context, m Member, kind ChangeKind, f cluster.Fa
 		default:
 			oldLeader, _ := s.Member(old)
 			// A request is not withdrawn while its candidate may still be waiting for the lease to expire.
-			awaitsLease := CanWithdraw(s.Cluster, f, old) && time.Since(began)+limit < r.TTL+10*time.Second
+			awaitsLease := CanWithdrawLeaderChange(s.Cluster, f, old) && time.Since(began)+limit < r.TTL+10*time.Second
 			if oldLeader.IsPreparingOrStopping() || awaitsLease {
 				timeout.Reset(limit)
 			}
@@ -276,5 +276,5 @@ func CancelSwitchover(ctx context.Context, m Member) (cluster.Failover, Switchov
 	case !request.Requested() || request.ScheduledAt.IsZero():
 		return request, NothingToCancel, nil
 	}
-	return request, ScheduleDeleted, WriteFailover(ctx, m, cluster.Failover{}, &request.Version)
+	return request, ScheduleDeleted, WriteFailoverKey(ctx, m, cluster.Failover{}, &request.Version)
 }

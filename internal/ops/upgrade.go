@@ -43,7 +43,7 @@ func tryUpgradeRequest(ctx context.Context, c Cluster, r api.UpgradeRequest, aut
 		return cluster.Upgrade{}, err
 	}
 	s := NewState(snapshot)
-	u, err := NextUpgrade(s, r, author, now())
+	u, err := NextUpgradeRecord(s, r, author, now())
 	if err != nil {
 		return cluster.Upgrade{}, err
 	}
@@ -61,17 +61,18 @@ func UpgradeTxn(u cluster.Upgrade) dcs.Txn {
 	}
 }
 
-// NextUpgrade returns the upgrade record that a valid request leads to, or why the state of the cluster does not allow it.
-func NextUpgrade(s State, r api.UpgradeRequest, author string, now time.Time) (u cluster.Upgrade, err error) {
+// NextUpgradeRecord returns the upgrade record that a valid request leads to, or why the state of the cluster does not
+// allow it.
+func NextUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Time) (u cluster.Upgrade, err error) {
 	switch {
 	case r.Cancel:
-		u, err = cancelUpgrade(s.Cluster)
+		u, err = upgradeRecordForCancel(s.Cluster)
 	case r.Cleanup:
-		u, err = cleanUpUpgrade(s.Cluster)
+		u, err = upgradeRecordForCleanup(s.Cluster)
 	case r.RevertTo != "":
-		u, err = revertUpgrade(s.Cluster, r.RevertTo, r.AllowLag)
+		u, err = upgradeRecordForRevert(s.Cluster, r.RevertTo, r.AllowLag)
 	default:
-		u, err = beginUpgrade(s, r, author, now)
+		u, err = newUpgradeRecord(s, r, author, now)
 	}
 	if err != nil {
 		return cluster.Upgrade{}, &api.Refusal{Text: err.Error()}
@@ -79,8 +80,8 @@ func NextUpgrade(s State, r api.UpgradeRequest, author string, now time.Time) (u
 	return u, nil
 }
 
-// beginUpgrade returns the record of a new upgrade.
-func beginUpgrade(s State, r api.UpgradeRequest, author string, now time.Time) (cluster.Upgrade, error) {
+// newUpgradeRecord returns the record of a new upgrade.
+func newUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Time) (cluster.Upgrade, error) {
 	if err := checkUpgradable(s.Cluster, r.Keep, now); err != nil {
 		return cluster.Upgrade{}, err
 	}
@@ -144,8 +145,8 @@ func hasRunningPrimary(c cluster.Cluster) bool {
 	return leader.Role == cluster.RolePrimary && leader.State == cluster.StateRunning
 }
 
-// cancelUpgrade fails an upgrade that has not reached its commit point.
-func cancelUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
+// upgradeRecordForCancel fails an upgrade that has not reached its commit point.
+func upgradeRecordForCancel(c cluster.Cluster) (cluster.Upgrade, error) {
 	switch u := c.Upgrade; {
 	case u.Cancelable():
 		return u.Fail("it was canceled"), nil
@@ -155,8 +156,8 @@ func cancelUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
 	return c.Upgrade, errors.New("no upgrade is in progress")
 }
 
-// cleanUpUpgrade tells the members to remove the files of the old version. A member that was kept on it is cloned.
-func cleanUpUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
+// upgradeRecordForCleanup tells the members to remove the files of the old version. A member that was kept on it is cloned.
+func upgradeRecordForCleanup(c cluster.Cluster) (cluster.Upgrade, error) {
 	u := c.Upgrade
 	switch {
 	case u.Active():
@@ -168,9 +169,9 @@ func cleanUpUpgrade(c cluster.Cluster) (cluster.Upgrade, error) {
 	return u, nil
 }
 
-// revertUpgrade tells a member that still has the old version to become the leader, once the lease has expired. With
-// allowLag, the member may also lack commits from before the upgrade.
-func revertUpgrade(c cluster.Cluster, member string, allowLag bool) (cluster.Upgrade, error) {
+// upgradeRecordForRevert tells a member that still has the old version to become the leader, once the lease has
+// expired. With allowLag, the member may also lack commits from before the upgrade.
+func upgradeRecordForRevert(c cluster.Cluster, member string, allowLag bool) (cluster.Upgrade, error) {
 	u := c.Upgrade
 	m, _ := c.Member(member)
 	switch {

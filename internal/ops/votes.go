@@ -11,10 +11,10 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// WhyNotReplaceLeader returns why a candidate cannot replace a leader whose agent is gone, with the remedy, or "". statuses
-// must include every known member that responds.
-func WhyNotReplaceLeader(c cluster.Cluster, candidate string, statuses []api.PollResult) string {
-	if p := api.FindOtherPrimary(c, statuses...); p.Code != "" {
+// WhyCannotReplaceLeader returns why a candidate cannot replace a leader whose agent is gone, with the remedy, or "".
+// statuses must include every known member that responds.
+func WhyCannotReplaceLeader(c cluster.Cluster, candidate string, statuses []api.PollResult) string {
+	if p := api.FindUnknownPrimaryProblem(c, statuses...); p.Code != "" {
 		return p.String()
 	}
 	return whyVotesMissing(c, candidate, statuses)
@@ -61,7 +61,7 @@ func whyNoVote(member string, statuses []api.PollResult, ttl time.Duration) stri
 	switch f := statuses[i].Status.Pgregent.Failsafe; {
 	case f == nil:
 		return ""
-	case !f.GivesVotes():
+	case !f.CanVote():
 		return "has lost its record of grants"
 	case f.GrantLeft > ttl.Seconds():
 		return fmt.Sprintf("has a grant to %q outstanding for another %.0fs", f.GrantedTo, f.GrantLeft)

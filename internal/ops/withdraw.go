@@ -10,11 +10,11 @@ import (
 // WithdrawnText is the refusal that replaces a request whose sender has given up.
 const WithdrawnText = "no member began it in time, so the request was withdrawn"
 
-// CanWithdraw reports whether c holds the request f, and shows no sign that a member has begun it. leader was the leader
-// when the request was made.
+// CanWithdrawLeaderChange reports whether c holds the request f, and shows no sign that a member has begun it. leader
+// was the leader when the request was made.
 //
 // Safety: no rule relies on a request staying in the key. A member that has just read it completes an ordinary handover.
-func CanWithdraw(c cluster.Cluster, f cluster.Failover, leader string) bool {
+func CanWithdrawLeaderChange(c cluster.Cluster, f cluster.Failover, leader string) bool {
 	stored := c.Failover
 	hasSameMembers := stored.Leader == f.Leader && stored.Target() == f.Target()
 	isOwn := hasSameMembers && stored.ScheduledAt.Sub(f.ScheduledAt).Abs() < time.Second // The DCS has a rounded time.
@@ -24,10 +24,10 @@ func CanWithdraw(c cluster.Cluster, f cluster.Failover, leader string) bool {
 	return isOwn && !mayHaveBegun
 }
 
-// Withdraw replaces the request in the failover key, provided that the key still has the given version. The request would
-// otherwise be carried out long after its sender has received an error.
-func Withdraw(ctx context.Context, c Cluster, version uint64) error {
-	return WriteFailover(ctx, c, cluster.Failover{Refused: WithdrawnText}, &version)
+// WithdrawLeaderChange replaces the request in the failover key, provided that the key still has the given version. The
+// request would otherwise be carried out long after its sender has received an error.
+func WithdrawLeaderChange(ctx context.Context, c Cluster, version uint64) error {
+	return WriteFailoverKey(ctx, c, cluster.Failover{Refused: WithdrawnText}, &version)
 }
 
 // withdrawIfNotBegun withdraws the request f if it can, and reports whether it did. before is the state of the cluster before
@@ -35,8 +35,8 @@ func Withdraw(ctx context.Context, c Cluster, version uint64) error {
 func withdrawIfNotBegun(ctx context.Context, c Cluster, before cluster.Cluster, f cluster.Failover) bool {
 	s, err := Read(ctx, c)
 	wasWritten := err == nil && s.Failover.Version != before.Failover.Version
-	if !wasWritten || !CanWithdraw(s.Cluster, f, before.Leader.Name) {
+	if !wasWritten || !CanWithdrawLeaderChange(s.Cluster, f, before.Leader.Name) {
 		return false
 	}
-	return Withdraw(ctx, c, s.Failover.Version) == nil
+	return WithdrawLeaderChange(ctx, c, s.Failover.Version) == nil
 }

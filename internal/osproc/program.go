@@ -21,7 +21,7 @@ func CheckProgram(name string) error {
 	}
 	if interpreter := interpreterOf(path); interpreter != "" {
 		if _, err := lookPath(interpreter); err != nil {
-			return fmt.Errorf("the interpreter of %s: %w", name, err)
+			return fmt.Errorf("cannot run the interpreter of %s: %w", name, err)
 		}
 	}
 	return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// isProtectedParameter reports whether only the dynamic configuration may set a parameter, because all members must
+// isClusterWideParameter reports whether only the dynamic configuration may set a parameter, because all members must
 // agree on it.
-func isProtectedParameter(name string) bool {
+func isClusterWideParameter(name string) bool {
 	p, ok := postgres.ProtectedParameter(name)
 	return ok && !p.FileOnly
 }
@@ -95,7 +95,7 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 		}
 	}
 	for k, v := range local {
-		if !isProtectedParameter(k) {
+		if !isClusterWideParameter(k) {
 			merged[strings.ToLower(k)] = v
 		}
 	}

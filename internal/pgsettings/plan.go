@@ -229,7 +229,7 @@ func (p *Plan) addOverriddenParameters(local postgres.Settings, before, after dy
 	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
 		_, existed := a[name]
 		_, has := b[name]
-		if isProtectedParameter(name) || existed == has && formatParameterValue(a[name]) == formatParameterValue(b[name]) {
+		if isClusterWideParameter(name) || existed == has && formatParameterValue(a[name]) == formatParameterValue(b[name]) {
 			continue
 		}
 		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: formatParameterValue(a[name]), New: formatParameterValue(b[name]),

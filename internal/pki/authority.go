@@ -154,9 +154,9 @@ func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Durat
 	return encodeCertificate(der), nil
 }
 
-// IssueAdministrator returns a short-lived client certificate that belongs to no member. It proves possession of the CA's
+// IssueAdminCertificate returns a short-lived client certificate that belongs to no member. It proves possession of the CA's
 // key to the embedded DCS.
-func (a *Authority) IssueAdministrator() (*tls.Certificate, error) {
+func (a *Authority) IssueAdminCertificate() (*tls.Certificate, error) {
 	key, _, err := newKey()
 	if err != nil {
 		return nil, err

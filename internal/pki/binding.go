@@ -13,17 +13,17 @@ import (
 func (d Dir) bindingFile() string { return filepath.Join(string(d), "binding.json") }
 
 func bindingForThisMachine(member, dataDir string) binding.Binding {
-	return binding.Binding{Member: member, DataDir: dataDir, Machine: binding.ReadMachine(os.DirFS("/"))}
+	return binding.Binding{Member: member, DataDir: dataDir, Machine: binding.IdentifyMachine(os.DirFS("/"))}
 }
 
-// Bind records that the member's certificate may be used only on this machine and with this data directory.
-func (d Dir) Bind(member, dataDir string) error {
+// BindToMachine records that the member's certificate may be used only on this machine and with this data directory.
+func (d Dir) BindToMachine(member, dataDir string) error {
 	id, err := d.Identity()
 	if err != nil {
 		return err
 	}
 	if id.Name != member {
-		return fmt.Errorf("%s belongs to the member %s, not to %s; add a new member with pgregent join", d.Cert(), id.Name, member)
+		return fmt.Errorf("%s belongs to the member %s, not to %s; add a new member with pgregent join", d.CertPath(), id.Name, member)
 	}
 	text, err := json.Marshal(bindingForThisMachine(member, dataDir))
 	if err != nil {
@@ -32,8 +32,8 @@ func (d Dir) Bind(member, dataDir string) error {
 	return d.write(d.bindingFile(), text)
 }
 
-// CheckBinding returns an error that matches binding.ErrMismatch unless Bind was called on this machine with the same
-// arguments. A failure to read an existing record is no mismatch, because it may be temporary.
+// CheckBinding returns an error that matches binding.ErrMismatch unless BindToMachine was called on this machine with
+// the same arguments. A failure to read an existing record is no mismatch, because it may be temporary.
 func (d Dir) CheckBinding(member, dataDir string) error {
 	var bound binding.Binding
 	text, err := os.ReadFile(d.bindingFile())

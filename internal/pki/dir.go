@@ -19,20 +19,22 @@ import (
 // and replace files atomically, with mode 0600. They must run as the directory's owner if they write.
 type Dir string
 
-// CACert returns the path of the CA's certificate.
-func (d Dir) CACert() string { return filepath.Join(string(d), "ca.crt") }
+// CACertPath returns the path of the CA's certificate.
+func (d Dir) CACertPath() string { return filepath.Join(string(d), "ca.crt") }
 
-// CAKey returns the path of the CA's private key, which a witness does not have.
-func (d Dir) CAKey() string { return filepath.Join(string(d), "ca.key") }
+// CAKeyPath returns the path of the CA's private key, which a witness does not have.
+func (d Dir) CAKeyPath() string { return filepath.Join(string(d), "ca.key") }
 
-// Cert returns the path of the member's certificate.
-func (d Dir) Cert() string { return filepath.Join(string(d), "member.crt") }
+// CertPath returns the path of the member's certificate.
+func (d Dir) CertPath() string { return filepath.Join(string(d), "member.crt") }
 
-// Key returns the path of the member's private key.
-func (d Dir) Key() string { return filepath.Join(string(d), "member.key") }
+// KeyPath returns the path of the member's private key.
+func (d Dir) KeyPath() string { return filepath.Join(string(d), "member.key") }
 
-// Password returns the path of an account's password, which a witness does not have.
-func (d Dir) Password(account string) string { return filepath.Join(string(d), account+".password") }
+// PasswordPath returns the path of an account's password, which a witness does not have.
+func (d Dir) PasswordPath(account string) string {
+	return filepath.Join(string(d), account+".password")
+}
 
 func (d Dir) write(name string, data []byte) error {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
@@ -48,9 +50,9 @@ func (d Dir) Clear() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	own := []string{d.CAKey(), d.CACert(), d.Key(), d.Cert(), d.bindingFile()}
+	own := []string{d.CAKeyPath(), d.CACertPath(), d.KeyPath(), d.CertPath(), d.bindingFile()}
 	for _, account := range accounts {
-		own = append(own, d.Password(account))
+		own = append(own, d.PasswordPath(account))
 	}
 	var found []string
 	for _, e := range entries {
@@ -69,10 +71,10 @@ func (d Dir) Clear() error {
 }
 
 func (d Dir) readAuthority() (cert, key []byte, err error) {
-	if cert, err = os.ReadFile(d.CACert()); err != nil {
+	if cert, err = os.ReadFile(d.CACertPath()); err != nil {
 		return nil, nil, err
 	}
-	key, err = os.ReadFile(d.CAKey())
+	key, err = os.ReadFile(d.CAKeyPath())
 	return cert, key, err
 }
 
@@ -86,7 +88,7 @@ func (d Dir) LoadAuthority() (*Authority, error) {
 }
 
 // LoadCertificate reads the member's certificate.
-func (d Dir) LoadCertificate() (*x509.Certificate, error) { return ReadCertificate(d.Cert()) }
+func (d Dir) LoadCertificate() (*x509.Certificate, error) { return ReadCertificate(d.CertPath()) }
 
 // ReadCertificate reads the first certificate of a PEM file.
 func ReadCertificate(name string) (*x509.Certificate, error) {
@@ -98,8 +100,10 @@ func ReadCertificate(name string) (*x509.Certificate, error) {
 }
 
 // LoadCACertificates reads the certificates of the CAs that the member trusts. There is one, except during a
-// [Replacement].
-func (d Dir) LoadCACertificates() ([]*x509.Certificate, error) { return readCertificates(d.CACert()) }
+// [CAReplacement].
+func (d Dir) LoadCACertificates() ([]*x509.Certificate, error) {
+	return readCertificates(d.CACertPath())
+}
 
 func readCertificates(name string) ([]*x509.Certificate, error) {
 	data, err := os.ReadFile(name)
@@ -108,7 +112,7 @@ func readCertificates(name string) ([]*x509.Certificate, error) {
 	}
 	certs, err := ParseCertificates(data)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+		return nil, fmt.Errorf("parse the certificates in %s: %w", name, err)
 	}
 	return certs, nil
 }
@@ -122,8 +126,8 @@ func (d Dir) Identity() (Identity, error) {
 	return IdentityOf(cert)
 }
 
-// Pool returns a pool that contains only the given CAs.
-func Pool(cas ...*x509.Certificate) *x509.CertPool {
+// NewCertPool returns a pool that contains only the given CAs.
+func NewCertPool(cas ...*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, ca := range cas {
 		pool.AddCert(ca)
@@ -131,9 +135,9 @@ func Pool(cas ...*x509.Certificate) *x509.CertPool {
 	return pool
 }
 
-// Reissue replaces the member's certificate with one for id. It keeps the member's key, or creates it if it is missing.
-// Only one file changes, so a server never reads a certificate together with the wrong key.
-func (d Dir) Reissue(ca *Authority, id Identity, lifetime time.Duration) error {
+// ReissueCertificate replaces the member's certificate with one for id. It keeps the member's key, or creates it if it
+// is missing. Only one file changes, so a server never reads a certificate together with the wrong key.
+func (d Dir) ReissueCertificate(ca *Authority, id Identity, lifetime time.Duration) error {
 	key, err := d.loadOrCreateKey()
 	if err != nil {
 		return err
@@ -142,11 +146,11 @@ func (d Dir) Reissue(ca *Authority, id Identity, lifetime time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return d.write(d.Cert(), cert)
+	return d.write(d.CertPath(), cert)
 }
 
 func (d Dir) loadOrCreateKey() (crypto.Signer, error) {
-	data, err := os.ReadFile(d.Key())
+	data, err := os.ReadFile(d.KeyPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		key, err := GenerateKey()
 		if err != nil {
@@ -159,7 +163,7 @@ func (d Dir) loadOrCreateKey() (crypto.Signer, error) {
 	}
 	key, err := parseKey(data)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", d.Key(), err)
+		return nil, fmt.Errorf("parse the private key %s: %w", d.KeyPath(), err)
 	}
 	return key, nil
 }
@@ -176,23 +180,23 @@ func (d Dir) SaveKey(key crypto.Signer) error {
 	if err != nil {
 		return err
 	}
-	return d.write(d.Key(), data)
+	return d.write(d.KeyPath(), data)
 }
 
 // SaveCACert replaces the CA's certificate, which is in PEM format.
-func (d Dir) SaveCACert(certPEM []byte) error { return d.write(d.CACert(), certPEM) }
+func (d Dir) SaveCACert(certPEM []byte) error { return d.write(d.CACertPath(), certPEM) }
 
 // SaveCertificate replaces the member's certificate with one that another member issued. It changes nothing unless the
 // certificate is valid now, was signed by the CA in d and matches the member's key.
 func (d Dir) SaveCertificate(certPEM []byte) error {
-	key, err := os.ReadFile(d.Key())
+	key, err := os.ReadFile(d.KeyPath())
 	if err != nil {
 		return err
 	}
 	if err := d.verifyKeyPair(certPEM, key); err != nil {
 		return fmt.Errorf("the issued certificate is unusable: %w", err)
 	}
-	return d.write(d.Cert(), certPEM)
+	return d.write(d.CertPath(), certPEM)
 }
 
 // verifyKeyPair checks that a certificate matches a key, is valid now, and was signed by a CA in d.
@@ -203,7 +207,7 @@ func (d Dir) verifyKeyPair(certPEM, keyPEM []byte) error {
 	}
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err == nil {
-		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(cas...)})
+		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: NewCertPool(cas...)})
 	}
 	return err
 }

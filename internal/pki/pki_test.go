@@ -27,16 +27,16 @@ func newMember(t *testing.T) (Dir, *Authority) {
 	require.NoError(t, d.SaveSecrets(secrets))
 	ca, err := d.LoadAuthority()
 	require.NoError(t, err)
-	require.NoError(t, d.Reissue(ca, pg1, DefaultLifetime))
+	require.NoError(t, d.ReissueCertificate(ca, pg1, DefaultLifetime))
 	return d, ca
 }
 
 func verify(t *testing.T, d Dir, host string) error {
 	cas, err := d.LoadCACertificates()
 	require.NoError(t, err)
-	pair, err := tls.LoadX509KeyPair(d.Cert(), d.Key())
+	pair, err := tls.LoadX509KeyPair(d.CertPath(), d.KeyPath())
 	require.NoError(t, err)
-	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: Pool(cas...), DNSName: host})
+	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: NewCertPool(cas...), DNSName: host})
 	return err
 }
 
@@ -51,7 +51,7 @@ func TestCertificate(t *testing.T) {
 	require.Equal(t, pg1, id)
 
 	id.Hosts = []string{"10.0.0.2"}
-	require.NoError(t, d.Reissue(ca, id, DefaultLifetime))
+	require.NoError(t, d.ReissueCertificate(ca, id, DefaultLifetime))
 	require.NoError(t, verify(t, d, "10.0.0.2"))
 	require.Error(t, verify(t, d, "10.0.0.1"))
 
@@ -124,7 +124,7 @@ func TestRenewAfterLongShutdown(t *testing.T) {
 
 func TestRenewReplacesDeletedKey(t *testing.T) {
 	d, _ := newMember(t)
-	require.NoError(t, os.Remove(d.Key()))
+	require.NoError(t, os.Remove(d.KeyPath()))
 	r := Renewer{Dir: d, Lifetime: DefaultLifetime, Log: slog.New(slog.DiscardHandler)}
 	require.NoError(t, r.RenewIfDue(t.Context()))
 	require.NoError(t, verify(t, d, "10.0.0.1"))
@@ -135,10 +135,10 @@ func TestClearSparesForeignDirectory(t *testing.T) {
 	foreign := filepath.Join(string(d), "index.txt")
 	require.NoError(t, os.WriteFile(foreign, nil, 0o600))
 	require.Error(t, d.Clear())
-	require.FileExists(t, d.CAKey())
+	require.FileExists(t, d.CAKeyPath())
 	require.NoError(t, os.Remove(foreign))
 	require.NoError(t, d.Clear())
-	require.NoFileExists(t, d.CAKey())
+	require.NoFileExists(t, d.CAKeyPath())
 }
 
 // A witness depends on another member for its certificate. Both that request and the reload are retried.
@@ -146,8 +146,8 @@ func TestRunRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lifetime = time.Hour
 		d, ca := newMember(t)
-		require.NoError(t, d.Reissue(ca, pg1, lifetime))
-		require.NoError(t, os.Remove(d.CAKey()))
+		require.NoError(t, d.ReissueCertificate(ca, pg1, lifetime))
+		require.NoError(t, os.Remove(d.CAKeyPath()))
 		first, err := d.LoadCertificate()
 		require.NoError(t, err)
 		var requests, reloads atomic.Int32
@@ -179,16 +179,16 @@ func TestReplacement(t *testing.T) {
 	d, oldCA := newMember(t)
 	oldCert, err := d.LoadCertificate()
 	require.NoError(t, err)
-	var r Replacement
+	var r CAReplacement
 	for range 2 {
-		all, err := NewReplacements("demo", []Identity{pg1, {Name: "w", Witness: true}}, time.Hour)
+		all, err := NewCAReplacements("demo", []Identity{pg1, {Name: "w", Witness: true}}, time.Hour)
 		require.NoError(t, err)
 		require.Empty(t, all["w"].CAKey)
 		_, err = d.CheckReplacement(all["w"])
 		require.Error(t, err)
 		r = all["pg1"]
-		require.Error(t, d.Switch(r), "the member does not trust the CA yet")
-		for _, step := range []func(Replacement) error{d.Trust, d.Trust, d.Switch, d.Switch} {
+		require.Error(t, d.SwitchToNewCA(r), "the member does not trust the CA yet")
+		for _, step := range []func(CAReplacement) error{d.TrustNewCA, d.TrustNewCA, d.SwitchToNewCA, d.SwitchToNewCA} {
 			require.NoError(t, step(r))
 			require.NoError(t, verify(t, d, "10.0.0.1"))
 		}
@@ -200,11 +200,11 @@ func TestReplacement(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, cas[2], ca.Certificate(), "renewals use the new CA")
 
-	require.NoError(t, d.Retire(r))
+	require.NoError(t, d.DistrustOldCAs(r))
 	require.NoError(t, verify(t, d, "10.0.0.1"))
 	cert, err := d.LoadCertificate()
 	require.NoError(t, err)
 	require.NotEqual(t, oldCert.PublicKey, cert.PublicKey)
-	require.NoError(t, d.Reissue(oldCA, pg1, time.Hour))
+	require.NoError(t, d.ReissueCertificate(oldCA, pg1, time.Hour))
 	require.Error(t, verify(t, d, "10.0.0.1"))
 }

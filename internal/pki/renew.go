@@ -29,7 +29,7 @@ func (r *Renewer) RenewIfDue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, keyErr := tls.LoadX509KeyPair(r.Dir.Cert(), r.Dir.Key())
+	_, keyErr := tls.LoadX509KeyPair(r.Dir.CertPath(), r.Dir.KeyPath())
 	// A certificate from the future was issued while the clock was wrong.
 	if now := time.Now(); cert.NotAfter.Sub(now) > r.Lifetime/2 && cert.NotBefore.Before(now) && keyErr == nil {
 		return nil
@@ -39,7 +39,7 @@ func (r *Renewer) RenewIfDue(ctx context.Context) error {
 	if err := r.renew(ctx, cert); err != nil {
 		return err
 	}
-	r.Log.Info("renewed the member's certificate", "file", r.Dir.Cert())
+	r.Log.Info("renewed the member's certificate", "file", r.Dir.CertPath())
 	return nil
 }
 
@@ -59,7 +59,7 @@ func (r *Renewer) renew(ctx context.Context, current *x509.Certificate) error {
 	if err != nil {
 		return err
 	}
-	return r.Dir.Reissue(ca, id, r.Lifetime)
+	return r.Dir.ReissueCertificate(ca, id, r.Lifetime)
 }
 
 // Run renews the certificate until ctx is canceled, and retries after errors. Whenever the certificate differs from the
@@ -71,7 +71,7 @@ func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 	loaded, _ := r.Dir.LoadCertificate() // if it is unreadable, RenewIfDue reports that
 	for {
 		if err := r.RenewIfDue(ctx); err != nil && ctx.Err() == nil {
-			r.Log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.Cert(), "error", err)
+			r.Log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.CertPath(), "error", err)
 		}
 		if current, err := r.Dir.LoadCertificate(); err == nil && !current.Equal(loaded) {
 			call, cancel := context.WithTimeout(ctx, renewalTimeout)

@@ -11,20 +11,20 @@ import (
 	"time"
 )
 
-// Replacement holds what one member needs to move to a new CA, in PEM format. It includes a new key for the member,
+// CAReplacement holds what one member needs to move to a new CA, in PEM format. It includes a new key for the member,
 // because whoever has the old one could use the new certificate.
 //
-// A member applies it with [Dir.Trust], [Dir.Switch] and [Dir.Retire]. Each of them can be repeated, and must have been
-// applied on all members before the next.
-type Replacement struct {
+// A member applies it with [Dir.TrustNewCA], [Dir.SwitchToNewCA] and [Dir.DistrustOldCAs]. Each of them can be
+// repeated, and must have been applied on all members before the next.
+type CAReplacement struct {
 	CACert string `json:"ca_cert"`
 	CAKey  string `json:"ca_key,omitempty"` // empty for a witness
 	Cert   string `json:"cert"`
 	Key    string `json:"key"`
 }
 
-// NewReplacements creates a CA, and returns a Replacement for each member by name.
-func NewReplacements(cluster string, members []Identity, lifetime time.Duration) (map[string]Replacement, error) {
+// NewCAReplacements creates a CA, and returns a CAReplacement for each member by name.
+func NewCAReplacements(cluster string, members []Identity, lifetime time.Duration) (map[string]CAReplacement, error) {
 	caCert, caKey, err := newAuthority(cluster)
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func NewReplacements(cluster string, members []Identity, lifetime time.Duration)
 	if err != nil {
 		return nil, err
 	}
-	all := map[string]Replacement{}
+	all := map[string]CAReplacement{}
 	for _, id := range members {
 		key, keyPEM, err := newKey()
 		if err != nil {
@@ -43,7 +43,7 @@ func NewReplacements(cluster string, members []Identity, lifetime time.Duration)
 		if err != nil {
 			return nil, err
 		}
-		r := Replacement{CACert: string(caCert), Cert: string(cert), Key: string(keyPEM)}
+		r := CAReplacement{CACert: string(caCert), Cert: string(cert), Key: string(keyPEM)}
 		if !id.Witness {
 			r.CAKey = string(caKey)
 		}
@@ -53,7 +53,7 @@ func NewReplacements(cluster string, members []Identity, lifetime time.Duration)
 }
 
 // CheckReplacement returns the certificate of the new CA, or an error unless r is complete and was made for the member.
-func (d Dir) CheckReplacement(r Replacement) (*x509.Certificate, error) {
+func (d Dir) CheckReplacement(r CAReplacement) (*x509.Certificate, error) {
 	pair, err := tls.X509KeyPair([]byte(r.Cert), []byte(r.Key))
 	if err != nil {
 		return nil, err
@@ -82,48 +82,49 @@ func (d Dir) CheckReplacement(r Replacement) (*x509.Certificate, error) {
 	return cas[0], pair.Leaf.CheckSignatureFrom(cas[0])
 }
 
-// Trust adds the new CA to those that the member trusts.
-func (d Dir) Trust(r Replacement) error {
-	trusted, err := os.ReadFile(d.CACert())
+// TrustNewCA adds the new CA to those that the member trusts.
+func (d Dir) TrustNewCA(r CAReplacement) error {
+	trusted, err := os.ReadFile(d.CACertPath())
 	if err != nil || bytes.Contains(trusted, []byte(r.CACert)) {
 		return err
 	}
 	return d.SaveCACert(slices.Concat(bytes.TrimSpace(trusted), []byte("\n"+r.CACert)))
 }
 
-// Switch replaces the member's key and certificate, and the CA's key. It does nothing if they are from the new CA
+// SwitchToNewCA replaces the member's key and certificate, and the CA's key. It does nothing if they are from the new CA
 // already, because the certificate may have been renewed since.
-func (d Dir) Switch(r Replacement) error {
+func (d Dir) SwitchToNewCA(r CAReplacement) error {
 	cas, err := ParseCertificates([]byte(r.CACert))
 	if err != nil {
 		return err
 	}
-	if pair, err := tls.LoadX509KeyPair(d.Cert(), d.Key()); err == nil && pair.Leaf.CheckSignatureFrom(cas[0]) == nil {
+	if pair, err := tls.LoadX509KeyPair(d.CertPath(), d.KeyPath()); err == nil && pair.Leaf.CheckSignatureFrom(cas[0]) == nil {
 		return nil
 	}
 	if err := d.verifyKeyPair([]byte(r.Cert), []byte(r.Key)); err != nil {
 		return fmt.Errorf("the new certificate is unusable: %w", err)
 	}
-	// The member's key is written first, so that HasKeyOf detects any interruption.
-	if err := d.write(d.Key(), []byte(r.Key)); err != nil {
+	// The member's key is written first, so that HasBegunSwitchTo detects any interruption.
+	if err := d.write(d.KeyPath(), []byte(r.Key)); err != nil {
 		return err
 	}
 	if r.CAKey != "" {
-		if err := d.write(d.CAKey(), []byte(r.CAKey)); err != nil {
+		if err := d.write(d.CAKeyPath(), []byte(r.CAKey)); err != nil {
 			return err
 		}
 	}
-	return d.write(d.Cert(), []byte(r.Cert))
+	return d.write(d.CertPath(), []byte(r.Cert))
 }
 
-// HasKeyOf reports whether Switch has begun. Until it has finished, the member's key does not match its certificate.
-func (d Dir) HasKeyOf(r Replacement) bool {
-	key, err := os.ReadFile(d.Key())
+// HasBegunSwitchTo reports whether SwitchToNewCA has begun. Until it has finished, the member's key does not match its
+// certificate.
+func (d Dir) HasBegunSwitchTo(r CAReplacement) bool {
+	key, err := os.ReadFile(d.KeyPath())
 	return err == nil && string(key) == r.Key
 }
 
-// Retire makes the new CA the only one that the member trusts.
-func (d Dir) Retire(r Replacement) error { return d.SaveCACert([]byte(r.CACert)) }
+// DistrustOldCAs makes the new CA the only one that the member trusts.
+func (d Dir) DistrustOldCAs(r CAReplacement) error { return d.SaveCACert([]byte(r.CACert)) }
 
 // ErrReplacing reports that a member trusts more than one CA.
 var ErrReplacing = errors.New("the cluster's certificate authority is being replaced; finish that with pgregent ca retire")

@@ -50,7 +50,7 @@ func (d Dir) LoadSecrets() (Secrets, error) {
 	}
 	s := Secrets{CACert: string(cert), CAKey: string(key), Passwords: map[string]string{}}
 	for _, account := range accounts {
-		password, err := os.ReadFile(d.Password(account))
+		password, err := os.ReadFile(d.PasswordPath(account))
 		if err != nil {
 			return Secrets{}, err
 		}
@@ -69,13 +69,13 @@ func (d Dir) SaveSecrets(s Secrets) error {
 			return fmt.Errorf("the password of the account %s is missing", account)
 		}
 	}
-	if err := d.write(d.CACert(), []byte(s.CACert)); err != nil {
+	if err := d.write(d.CACertPath(), []byte(s.CACert)); err != nil {
 		return err
 	}
 	for _, account := range accounts {
-		if err := d.write(d.Password(account), []byte(s.Passwords[account]+"\n")); err != nil {
+		if err := d.write(d.PasswordPath(account), []byte(s.Passwords[account]+"\n")); err != nil {
 			return err
 		}
 	}
-	return d.write(d.CAKey(), []byte(s.CAKey))
+	return d.write(d.CAKeyPath(), []byte(s.CAKey))
 }

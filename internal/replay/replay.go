@@ -35,8 +35,9 @@ func Parse(response []byte) ([]Record, error) {
 	return slices.DeleteFunc(records, func(r Record) bool { return r.View == nil }), nil
 }
 
-// Merge sorts records by time, in place. It removes duplicates, which occur if several responses come from one member.
-func Merge(records []Record) []Record {
+// SortAndDeduplicate sorts records by time, in place. It removes duplicates, which occur if several responses come from
+// one member.
+func SortAndDeduplicate(records []Record) []Record {
 	compare := func(a, b Record) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Member(), b.Member())) }
 	slices.SortStableFunc(records, compare)
 	return slices.CompactFunc(records, func(a, b Record) bool { return compare(a, b) == 0 })
@@ -53,9 +54,9 @@ type Difference struct {
 	index int // of the record
 }
 
-// Compare reruns the policy on each record and returns the decisions that differ. It compares reasons and actions but
-// not the detail text, which may have been reworded.
-func Compare(records []Record) []Difference {
+// FindDifferences reruns the policy on each record and returns the decisions that differ. It compares reasons and
+// actions but not the detail text, which may have been reworded.
+func FindDifferences(records []Record) []Difference {
 	differences := []Difference{}
 	for i, r := range records {
 		now := r.input().Decide()
@@ -73,9 +74,9 @@ func Compare(records []Record) []Difference {
 	return differences
 }
 
-// Incident selects the records for a scenario: the range of the differences that Compare has found in them or, if there
-// are none, the last operation of any member. The preceding record is included for context.
-func Incident(records []Record, differences []Difference) []Record {
+// SelectIncident selects the records for a scenario: the range of the differences that FindDifferences has found in
+// them or, if there are none, the last operation of any member. The preceding record is included for context.
+func SelectIncident(records []Record, differences []Difference) []Record {
 	if len(differences) > 0 {
 		return records[max(differences[0].index-1, 0) : differences[len(differences)-1].index+1]
 	}
@@ -88,8 +89,8 @@ func Incident(records []Record, differences []Difference) []Record {
 	return records
 }
 
-// Scenario returns the records as the steps of a policy test scenario that expects this version's decisions.
-func Scenario(records []Record) (string, error) {
+// FormatScenario returns the records as the steps of a policy test scenario that expects this version's decisions.
+func FormatScenario(records []Record) (string, error) {
 	var text strings.Builder
 	last := map[string]policy.Input{}
 	for _, r := range records {

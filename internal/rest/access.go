@@ -84,7 +84,7 @@ func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
 		return &textResponse{http.StatusForbidden, "client certificate required"}
 	}
-	return s.authorize(x, a.login(x), x.endpoint.Role)
+	return s.authorize(x, a.authenticateThrottled(x), x.endpoint.Role)
 }
 
 // certificateRole returns the role of a verified client certificate's common name.

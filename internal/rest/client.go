@@ -169,7 +169,7 @@ func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text 
 func (c *Client) newRequest(ctx context.Context, method, url string, body []byte) (req *http.Request, withheld bool, err error) {
 	req, err = http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return nil, false, fmt.Errorf("rest: api_url %q: %w", url, err)
+		return nil, false, fmt.Errorf("rest: invalid api_url %q: %w", url, err)
 	}
 	withheld = c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
 	if c.options.Username != "" && !withheld {
@@ -204,7 +204,7 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	defer func() { _ = res.Body.Close() }()
 	b, err := io.ReadAll(io.LimitReader(res.Body, limit))
 	if err != nil {
-		return "", 0, fmt.Errorf("rest: %s: %w", url, err)
+		return "", 0, fmt.Errorf("rest: read the response from %s: %w", url, err)
 	}
 	if withheld && res.StatusCode == http.StatusUnauthorized {
 		return "the password was not sent because the member does not use TLS; set restapi.certfile on it", res.StatusCode, nil

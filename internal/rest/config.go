@@ -18,7 +18,7 @@ func (a *API) getConfig(x *exchange) *textResponse {
 	if !c.Present || c.Err != nil {
 		return &textResponse{http.StatusBadGateway, "the dynamic configuration is unavailable"}
 	}
-	return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
+	return x.writeResponse(http.StatusOK, "application/json", x.configVisibleToCaller(c.Raw))
 }
 
 // patchConfig handles PATCH /config.
@@ -42,7 +42,7 @@ func (a *API) putConfig(x *exchange) *textResponse {
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
 func (a *API) changeConfig(x *exchange, failed int, change ops.ConfigChange) *textResponse {
-	change.Author = x.author()
+	change.Author = x.describeCaller()
 	change.Check = func(before, after map[string]any) error {
 		if rejection := x.authorizeConfigChange(before, after); rejection != nil {
 			return rejection
@@ -54,7 +54,7 @@ func (a *API) changeConfig(x *exchange, failed int, change ops.ConfigChange) *te
 	code := failed
 	switch {
 	case err == nil:
-		return x.writeResponse(http.StatusOK, "application/json", x.visibleConfig(config))
+		return x.writeResponse(http.StatusOK, "application/json", x.configVisibleToCaller(config))
 	case errors.As(err, &rejection):
 		return rejection
 	case errors.Is(err, ops.ErrUnsupportedSetting):
@@ -74,7 +74,7 @@ func (a *API) changeConfig(x *exchange, failed int, change ops.ConfigChange) *te
 func (x *exchange) authorizeConfigChange(old, next map[string]any) *textResponse {
 	changes := diffConfigs(old, next)
 	x.auditDetails = configAuditDetails(changes)
-	return x.checkPrivileges(old, next, changes)
+	return x.checkConfigPrivileges(old, next, changes)
 }
 
 // configDiff is a changed setting. Mappings are compared recursively, other values as a whole.

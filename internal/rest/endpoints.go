@@ -39,7 +39,7 @@ type Endpoint struct {
 	Result any
 	// Codes describes the status codes, except those of access control (401, 403, 429) and body validation (400, 411,
 	// 413).
-	Codes Codes
+	Codes StatusCodeDescriptions
 
 	// isPeerTraffic marks the routine requests of members. They are exempt from Options.AllowMembers, which depends on the
 	// DCS, and are audited only if they are rejected or need RoleAdmin.
@@ -56,8 +56,8 @@ type Parameter struct {
 	Description string
 }
 
-// Codes maps HTTP status codes to their meaning.
-type Codes map[int]string
+// StatusCodeDescriptions maps HTTP status codes to their meaning.
+type StatusCodeDescriptions map[int]string
 
 // MediaTypes lists the possible content types of a response that is not JSON. It is empty if there is no body.
 type MediaTypes []string
@@ -74,7 +74,7 @@ const (
 // Endpoints returns all endpoints in documentation order. Any other path is treated as a health check for GET, HEAD and
 // OPTIONS, and returns 501 for other methods.
 func Endpoints() []Endpoint {
-	return slices.Concat(healthEndpoints(), readEndpoints(), changeEndpoints(), memberEndpoints())
+	return slices.Concat(healthEndpoints(), readEndpoints(), writeEndpoints(), memberToMemberEndpoints())
 }
 
 // healthEndpoints returns the health checks. Those without a serve function are evaluated by healthCheckStatus.
@@ -84,7 +84,7 @@ func healthEndpoints() []Endpoint {
 	tags := Parameter{"tag_", map[string]string{}, "Each tag_NAME=VALUE must match one of the member's published tags."}
 	check := func(path, id, description string, query ...Parameter) Endpoint {
 		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, ID: id, Description: description, IsHealthCheck: true,
-			Query: query, Result: statusJSON{}, Codes: Codes{200: "The check passed.", 503: "The check failed."}}
+			Query: query, Result: statusJSON{}, Codes: StatusCodeDescriptions{200: "The check passed.", 503: "The check failed."}}
 	}
 	liveness := check("/liveness", "checkLiveness",
 		"200 if the last HA cycle started within ttl (2 * ttl on a replica), or the cluster is paused.")
@@ -121,44 +121,44 @@ func readEndpoints() []Endpoint {
 		Method: "GET", Path: "/patroni", ID: "getStatus", serve: (*API).getStatus,
 		Description: "This member's status. Health checks return the same body.",
 		Result:      statusJSON{},
-		Codes:       Codes{200: "The status as of the latest HA cycle."},
+		Codes:       StatusCodeDescriptions{200: "The status as of the latest HA cycle."},
 	}, {
 		Method: "GET", Path: "/cluster", ID: "getCluster", serve: (*API).getCluster,
 		Description: "All members, read directly from the DCS.",
 		Result:      ClusterView{},
-		Codes:       Codes{200: "The members, sorted by name.", 502: dcsReadFailed},
+		Codes:       StatusCodeDescriptions{200: "The members, sorted by name.", 502: dcsReadFailed},
 	}, {
 		Method: "GET", Path: "/history", ID: "getHistory", serve: (*API).getHistory,
 		Description: "The timeline history.",
 		Result:      [][]any{},
-		Codes: Codes{200: "One array for each timeline that has ended: its ID, its last LSN as a number, the reason and, " +
+		Codes: StatusCodeDescriptions{200: "One array for each timeline that has ended: its ID, its last LSN as a number, the reason and, " +
 			"if they are known, the time and the new leader."},
 	}, {
 		Method: "GET", Path: "/config", ID: "getConfig", serve: (*API).getConfig,
 		Description: "The dynamic configuration. Commands and passwords are redacted except for the admin role.",
 		Result:      dynamicConfig{},
-		Codes:       Codes{200: "The configuration as this member last read it.", 502: "The configuration is missing or malformed."},
+		Codes:       StatusCodeDescriptions{200: "The configuration as this member last read it.", 502: "The configuration is missing or malformed."},
 	}, {
 		Method: "GET", Path: "/failsafe", ID: "getFailsafe", serve: (*API).getFailsafe,
 		Description: "The failsafe list.",
 		Result:      map[string]string{},
-		Codes:       Codes{200: "The members' API URLs by name.", 502: "Failsafe mode is off."},
+		Codes:       StatusCodeDescriptions{200: "The members' API URLs by name.", 502: "Failsafe mode is off."},
 	}, {
 		Method: "GET", Path: "/metrics", ID: "getMetrics", serve: (*API).getMetrics,
 		Description: "Prometheus metrics.",
 		Result:      MediaTypes{"text/plain"},
-		Codes:       Codes{200: "The metrics in Prometheus's text format; see docs/reference/metrics.md."},
+		Codes:       StatusCodeDescriptions{200: "The metrics in Prometheus's text format; see docs/reference/metrics.md."},
 	}, {
 		Method: "GET", Path: "/overview", ID: "getOverview", Extension: true, serve: (*API).getOverview,
 		Description: "Cluster summary: health, members, failover forecast and outage history.",
 		Result:      Overview{},
-		Codes:       Codes{200: "The summary, which is computed at most once per second.", 502: "The summary could not be computed."},
+		Codes:       StatusCodeDescriptions{200: "The summary, which is computed at most once per second.", 502: "The summary could not be computed."},
 	}, {
 		Method: "GET", Path: "/store", ID: "getDCSSnapshot", Extension: true, serve: serveSnapshot,
 		Description: "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
 		Query:       []Parameter{{"fresh", true, "Reads the DCS instead of returning the last snapshot."}},
 		Result:      DCSSnapshot{},
-		Codes: Codes{200: "The snapshot. Secrets are redacted except for the admin role.",
+		Codes: StatusCodeDescriptions{200: "The snapshot. Secrets are redacted except for the admin role.",
 			503: "The member has no snapshot yet, or the fresh read failed."},
 	}, {
 		Method: "GET", Path: "/events", ID: "getEvents", Extension: true, serve: (*API).getEvents,
@@ -168,17 +168,17 @@ func readEndpoints() []Endpoint {
 			{"newest", 0, "Returns only this many of the latest events."},
 		},
 		Result: []events.Event{},
-		Codes:  Codes{200: "The events, oldest first.", 400: "A parameter is invalid.", 503: "Other requests for events are in progress."},
+		Codes:  StatusCodeDescriptions{200: "The events, oldest first.", 400: "A parameter is invalid.", 503: "Other requests for events are in progress."},
 	}, {
 		Method: "GET", Path: "/decisions", ID: "getDecisions", Extension: true, serve: (*API).getDecisions,
 		Description: "Recent HA decisions with their inputs.",
 		Result:      []DecisionRecord{},
-		Codes:       Codes{200: "The decisions, oldest first."},
+		Codes:       StatusCodeDescriptions{200: "The decisions, oldest first."},
 	}, {
 		Method: "GET", Path: "/operations", ID: "getOperations", Extension: true, serve: (*API).getOperations,
 		Description: "This member's recent state changes and their phases.",
 		Result:      []Operation{},
-		Codes:       Codes{200: "The state changes, oldest first."},
+		Codes:       StatusCodeDescriptions{200: "The state changes, oldest first."},
 	}, {
 		Method: "GET", Path: api.ProbesPath, ID: "getProbes", Role: RoleRead, Extension: true, serve: (*API).getProbes,
 		Description: "Tests a commit, logins, the state directory and the connections to other members.",
@@ -187,42 +187,42 @@ func readEndpoints() []Endpoint {
 			{"replication", true, "Tests only the replication connections."},
 		},
 		Result: api.Probes{},
-		Codes:  Codes{200: "The results, including those of failed probes."},
+		Codes:  StatusCodeDescriptions{200: "The results, including those of failed probes."},
 	}, {
 		Method: "GET", Path: "/diagnostics", ID: "getDiagnostics", Role: RoleRead, Extension: true, serve: (*API).getDiagnostics,
 		Description: "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
 		Query:       []Parameter{{"observed", true, "Returns only the facts that need no query."}},
 		Result:      Diagnostics{},
-		Codes:       Codes{200: "The facts."},
+		Codes:       StatusCodeDescriptions{200: "The facts."},
 	}, {
 		Method: "GET", Path: api.ComparisonPath, ID: "getComparison", Role: RoleRead, Extension: true, serve: (*API).getComparison,
 		Description: "Compares the member's settings, libraries and locales with the leader's.",
 		Result:      api.Comparison{},
-		Codes:       Codes{200: "The differences."},
+		Codes:       StatusCodeDescriptions{200: "The differences."},
 	}, {
 		Method: "GET", Path: RollingRestartPath, ID: "getRollingRestart", Extension: true, serve: (*API).getRollingRestart,
 		Description: "The progress of the current rolling restart, or the outcome of the last one.",
 		Result:      api.RollingRestartStatus{},
-		Codes:       Codes{200: "The rolling restart.", 404: "No rolling restart has been requested.", 502: dcsReadFailed},
+		Codes:       StatusCodeDescriptions{200: "The rolling restart.", 404: "No rolling restart has been requested.", 502: dcsReadFailed},
 	}, {
 		Method: "GET", Path: "/upgrade", ID: "getUpgrade", Role: RoleRead, Extension: true, serve: (*API).getUpgrade,
 		Description: "The latest major upgrade, and each member's progress in it.",
 		Result:      upgradeView{},
-		Codes:       Codes{200: "The upgrade.", 404: "No upgrade has been requested.", 502: dcsReadFailed},
+		Codes:       StatusCodeDescriptions{200: "The upgrade.", 404: "No upgrade has been requested.", 502: dcsReadFailed},
 	}, {
 		Method: "GET", Path: "/ui", ID: "getStatusPage", Extension: true, serve: (*API).getUI,
 		Description: "The status page, or its live data with Accept: " + eventStreamContentType + ".",
 		Result:      MediaTypes{"text/html", eventStreamContentType},
-		Codes:       Codes{200: "The page or the stream.", 503: "Too many streams are open."},
+		Codes:       StatusCodeDescriptions{200: "The page or the stream.", 503: "Too many streams are open."},
 	}, {
 		Method: "GET", Path: heartbeatPath, ID: "getHeartbeat", Extension: true, MemberToMember: true, serve: (*API).getHeartbeat,
 		Description: "With Accept: " + eventStreamContentType + ", five heartbeats per second for a minute. Used by synchronous standbys.",
 		Result:      MediaTypes{eventStreamContentType},
-		Codes:       Codes{200: "The stream, or no body without that header.", 503: "Too many streams are open."},
+		Codes:       StatusCodeDescriptions{200: "The stream, or no body without that header.", 503: "Too many streams are open."},
 	}}
 }
 
-func changeEndpoints() []Endpoint {
+func writeEndpoints() []Endpoint {
 	const (
 		privileged  = " Settings that run commands require the admin role."
 		unsupported = "A setting is valid, but this version or this member's controller does not support it."
@@ -233,104 +233,104 @@ func changeEndpoints() []Endpoint {
 			privileged,
 		Body:   dynamicConfig{},
 		Result: dynamicConfig{},
-		Codes: Codes{200: "The new configuration.", 409: concurrentWrite, 422: unsupported,
+		Codes: StatusCodeDescriptions{200: "The new configuration.", 409: concurrentWrite, 422: unsupported,
 			503: "The cluster has no configuration yet, or the DCS is unavailable."},
 	}, {
 		Method: "PUT", Path: "/config", ID: "replaceConfig", Role: RoleOperator, serve: (*API).putConfig,
 		Description: "Replaces the entire dynamic configuration." + privileged,
 		Body:        dynamicConfig{},
 		Result:      dynamicConfig{},
-		Codes:       Codes{200: "The new configuration.", 409: concurrentWrite, 422: unsupported, 502: dcsUnavailable},
+		Codes:       StatusCodeDescriptions{200: "The new configuration.", 409: concurrentWrite, 422: unsupported, 502: dcsUnavailable},
 	}, {
 		Method: "POST", Path: "/switchover", ID: "switchover", Role: RoleOperator,
 		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Switchover) },
 		Description: "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
 		Body:        switchoverBody{},
-		Codes: Codes{200: "The new leader accepts writes. The text names it, because it may not be the candidate.",
+		Codes: StatusCodeDescriptions{200: "The new leader accepts writes. The text names it, because it may not be the candidate.",
 			202: "The switchover is scheduled.", 412: "The state of the cluster does not allow the switchover.",
 			422: invalidSchedule, 503: outcomeNotKnown},
 	}, {
 		Method: "DELETE", Path: "/switchover", ID: "cancelSwitchover", Role: RoleOperator, serve: (*API).deleteSwitchover,
 		Description: "Cancels the scheduled switchover or, on the leader, one that is being prepared.",
-		Codes:       Codes{200: "The switchover was canceled.", 404: "No switchover is scheduled.", 409: concurrentWrite, 503: dcsUnavailable},
+		Codes:       StatusCodeDescriptions{200: "The switchover was canceled.", 404: "No switchover is scheduled.", 409: concurrentWrite, 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: "/failover", ID: "failover", Role: RoleOperator,
 		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Failover) },
 		Description: "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
 		Body:        failoverBody{},
-		Codes: Codes{200: "The new leader accepts writes.", 412: "The state of the cluster does not allow the failover.",
+		Codes: StatusCodeDescriptions{200: "The new leader accepts writes.", 412: "The state of the cluster does not allow the failover.",
 			503: outcomeNotKnown},
 	}, {
 		Method: "POST", Path: "/restart", ID: "restart", Role: RoleOperator, serve: (*API).postRestart,
 		Description: "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
 		Body:        restartBody{}, BodyOptional: true,
-		Codes: Codes{200: "PostgreSQL was restarted.", 202: "The restart is scheduled.", 409: "Another restart is scheduled.",
+		Codes: StatusCodeDescriptions{200: "PostgreSQL was restarted.", 202: "The restart is scheduled.", 409: "Another restart is scheduled.",
 			422: invalidSchedule, 500: "A restart cannot be scheduled while the cluster is paused.",
 			503: "A condition does not hold, the member is busy, or the restart failed."},
 	}, {
 		Method: "DELETE", Path: "/restart", ID: "cancelRestart", Role: RoleOperator, serve: (*API).deleteRestart,
 		Description: "Cancels the scheduled restart, and one that is being prepared.",
-		Codes:       Codes{200: "The restart was canceled.", 404: "No restart is scheduled."},
+		Codes:       StatusCodeDescriptions{200: "The restart was canceled.", 404: "No restart is scheduled."},
 	}, {
 		Method: "POST", Path: RollingRestartPath, ID: "startRollingRestart", Role: RoleOperator, Extension: true,
 		serve:       (*API).postRollingRestart,
 		Description: "Starts or schedules a restart of all members, one at a time, and returns its steps without waiting for them.",
 		Body:        rollingRestartBody{}, BodyOptional: true,
 		Result: api.RollingRestartStatus{},
-		Codes: Codes{200: "The plan of a dry run.", 202: "The rolling restart was started or scheduled.",
+		Codes: StatusCodeDescriptions{200: "The plan of a dry run.", 202: "The rolling restart was started or scheduled.",
 			409: "Another operation is in progress.", 412: "The state of the cluster does not allow a rolling restart.",
 			422: invalidSchedule, 503: dcsUnavailable},
 	}, {
 		Method: "DELETE", Path: RollingRestartPath, ID: "cancelRollingRestart", Role: RoleOperator, Extension: true,
 		serve:       (*API).deleteRollingRestart,
 		Description: "Cancels the rolling restart, or dismisses a failed one.",
-		Codes:       Codes{200: "The rolling restart was canceled.", 404: "There is none to cancel.", 503: dcsUnavailable},
+		Codes:       StatusCodeDescriptions{200: "The rolling restart was canceled.", 404: "There is none to cancel.", 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: "/reinitialize", ID: "reinitialize", Role: RoleOperator, serve: (*API).postReinitialize,
 		Description: "Clones the replica again from another member and preserves its old data directory.",
 		Body:        reinitializeBody{}, BodyOptional: true,
-		Codes: Codes{200: "The reinitialization has started.", 503: "The member is the leader or is busy, or the cluster has no leader."},
+		Codes: StatusCodeDescriptions{200: "The reinitialization has started.", 503: "The member is the leader or is busy, or the cluster has no leader."},
 	}, {
 		Method: "DELETE", Path: "/reinitialize", ID: "cancelReinitialize", Role: RoleOperator, Extension: true,
 		serve:       (*API).cancelReinitialize,
 		Description: "Cancels a running or pending reinitialization.",
-		Codes:       Codes{200: "The reinitialization was canceled.", 404: "There is none to cancel."},
+		Codes:       StatusCodeDescriptions{200: "The reinitialization was canceled.", 404: "There is none to cancel."},
 	}, {
 		// It needs the admin role because it runs the programs in bin_dir, and cannot be undone.
 		Method: "POST", Path: "/upgrade", ID: "upgrade", Role: RoleAdmin, Extension: true, serve: (*API).postUpgrade,
 		Description: "Begins a major upgrade of the cluster, removes the old version's files, or returns to the old version.",
 		Body:        api.UpgradeRequest{},
 		Result:      cluster.Upgrade{},
-		Codes: Codes{202: "The request is in the DCS. GET /upgrade shows its progress.",
+		Codes: StatusCodeDescriptions{202: "The request is in the DCS. GET /upgrade shows its progress.",
 			412: "The state of the cluster does not allow the request.", 503: dcsUnavailable},
 	}, {
 		Method: "DELETE", Path: "/upgrade", ID: "cancelUpgrade", Role: RoleOperator, Extension: true, serve: (*API).deleteUpgrade,
 		Description: "Cancels a major upgrade that has not been committed.",
 		Result:      cluster.Upgrade{},
-		Codes:       Codes{202: "The request is in the DCS.", 412: "No upgrade can be canceled.", 503: dcsUnavailable},
+		Codes:       StatusCodeDescriptions{202: "The request is in the DCS.", 412: "No upgrade can be canceled.", 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: verifyPath, ID: "verify", Role: RoleOperator, Extension: true, serve: (*API).postVerify,
 		Description: "Verifies this member's data files for `pgregent check --deep`, and returns the result. Disconnecting cancels it.",
 		Body:        VerifyRequest{},
 		Result:      postgres.Verification{},
-		Codes:       Codes{200: "The result, which may report damage or be incomplete.", 501: "This member cannot verify its data."},
+		Codes:       StatusCodeDescriptions{200: "The result, which may report damage or be incomplete.", 501: "This member cannot verify its data."},
 	}, {
 		Method: "POST", Path: "/reload", ID: "reload", Role: RoleOperator, serve: (*API).postReload,
 		Description: "Reloads the local configuration, like SIGHUP.",
-		Codes: Codes{202: "The file was accepted. Lines after the first list the changes that have not taken effect.",
+		Codes: StatusCodeDescriptions{202: "The file was accepted. Lines after the first list the changes that have not taken effect.",
 			422: "The file is invalid, and nothing was applied."},
 	}, {
 		Method: "POST", Path: "/sigterm", ID: "sigterm", Role: RoleOperator, serve: ignoreSigterm,
 		Description: "Returns Patroni's response but has no effect.",
-		Codes:       Codes{202: "Nothing was changed."},
+		Codes:       StatusCodeDescriptions{202: "Nothing was changed."},
 	}, {
 		Method: "POST", Path: "/citus", ID: "citus", Role: RoleOperator, serve: rejectCitusRequest,
 		Description: "Citus is not supported.",
-		Codes:       Codes{501: "Citus is not supported."},
+		Codes:       StatusCodeDescriptions{501: "Citus is not supported."},
 	}, {
 		Method: "POST", Path: "/mpp", ID: "mpp", Role: RoleOperator, serve: rejectCitusRequest,
 		Description: "Citus is not supported. Unlike in Patroni, access control applies.",
-		Codes:       Codes{501: "Citus is not supported."},
+		Codes:       StatusCodeDescriptions{501: "Citus is not supported."},
 	}}
 }
 
@@ -342,14 +342,14 @@ func rejectCitusRequest(*API, *exchange) *textResponse {
 	return &textResponse{http.StatusNotImplemented, "Citus is not supported"}
 }
 
-func memberEndpoints() []Endpoint {
-	failsafeCodes := Codes{200: "The member's response, which may be a refusal.", 409: "The request is addressed to another member."}
+func memberToMemberEndpoints() []Endpoint {
+	failsafeCodes := StatusCodeDescriptions{200: "The member's response, which may be a refusal.", 409: "The request is addressed to another member."}
 	list := []Endpoint{{
 		Method: "POST", Path: "/failsafe", ID: "acceptPatroniLeader", Role: RoleOperator, isPeerTraffic: true,
 		serve:       (*API).postFailsafe,
 		Description: "Used by a Patroni leader to remain the primary during a DCS outage.",
 		Body:        failsaferpc.PatroniLeader{},
-		Codes: Codes{200: "The member accepts the leader. The header lsn has its WAL position, if that is known.",
+		Codes: StatusCodeDescriptions{200: "The member accepts the leader. The header lsn has its WAL position, if that is known.",
 			500: "The member does not accept the leader.", 502: "Failsafe mode is off."},
 	}, {
 		Method: "POST", Path: "/pgregent/grant", ID: "requestGrant", Role: RoleOperator, Extension: true, isPeerTraffic: true,
@@ -371,14 +371,14 @@ func memberEndpoints() []Endpoint {
 		Description: "Used by the leader to have a standby load the primary's hot pages.",
 		Body:        api.PrewarmRequest{},
 		Result:      postgres.Warmth{},
-		Codes:       Codes{200: "The pages that were loaded.", 503: "The member is busy, refuses the request, or failed to load the pages."},
+		Codes:       StatusCodeDescriptions{200: "The pages that were loaded.", 503: "The member is busy, refuses the request, or failed to load the pages."},
 	}, {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,
 		serve:       (*API).postWAL,
 		Description: "Used by members to give a standby the WAL that the failed primary has not sent it.",
 		Body:        api.WALTransfer{},
-		Codes:       Codes{200: "The standby's position includes the WAL.", 503: "The member is busy, refuses the WAL, or failed to write it."},
+		Codes:       StatusCodeDescriptions{200: "The standby's position includes the WAL.", 503: "The member is busy, refuses the WAL, or failed to write it."},
 	}, {
 		// The catalogs include password hashes, so all of access control applies, and every transfer is audited.
 		Method: "POST", Path: api.UpgradeStreamPath, ID: "streamUpgrade", Role: RoleAdmin, Extension: true,
@@ -386,7 +386,7 @@ func memberEndpoints() []Endpoint {
 		Description: "Used by a standby to fetch the catalogs of the upgraded primary.",
 		Body:        api.UpgradeStreamRequest{},
 		Result:      MediaTypes{"application/octet-stream", "application/json"},
-		Codes: Codes{200: "The catalogs, or an empty JSON object if id is empty.", 404: "This member does not have the catalogs.",
+		Codes: StatusCodeDescriptions{200: "The catalogs, or an empty JSON object if id is empty.", 404: "This member does not have the catalogs.",
 			403: "Access control refuses the caller, or there is none and the caller's address is not a member's.",
 			503: "The catalogs could not be read."},
 	}}

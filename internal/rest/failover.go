@@ -12,7 +12,7 @@ import (
 )
 
 // postFailover handles POST /switchover and POST /failover.
-func (a *API) postFailover(x *exchange, kind ops.ChangeKind) *textResponse {
+func (a *API) postFailover(x *exchange, kind ops.LeaderChangeKind) *textResponse {
 	m, rejection := x.readJSONObject(false)
 	if rejection != nil {
 		return rejection
@@ -56,7 +56,7 @@ func failoverAuditDetails(f cluster.Failover) map[string]string {
 }
 
 // parseFailover parses the request and validates it in the same order as Patroni.
-func parseFailover(m map[string]any, r *Report, kind ops.ChangeKind, now time.Time) (f cluster.Failover, rejection *textResponse) {
+func parseFailover(m map[string]any, r *Report, kind ops.LeaderChangeKind, now time.Time) (f cluster.Failover, rejection *textResponse) {
 	in := fieldReader{values: m}
 	f.Leader, f.Candidate = in.firstString("leader"), in.firstString("candidate", "member")
 	if f.Candidate == "" {
@@ -67,7 +67,7 @@ func parseFailover(m map[string]any, r *Report, kind ops.ChangeKind, now time.Ti
 	if in.rejection != nil {
 		return f, in.rejection
 	}
-	if err := ops.ValidateKind(kind, f, at != "", r.Paused); err != nil {
+	if err := ops.ValidateRequiredFields(kind, f, at != "", r.Paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
 	if at != "" {

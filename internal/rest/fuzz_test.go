@@ -43,7 +43,7 @@ func refusedChangesNothing(t *testing.T, o Options, req *http.Request) {
 	}
 }
 
-func changing() []Endpoint { return append(changeEndpoints(), memberEndpoints()...) }
+func changing() []Endpoint { return append(writeEndpoints(), memberToMemberEndpoints()...) }
 
 // FuzzBody sends bodies to every state-changing endpoint as an operator.
 func FuzzBody(f *testing.F) {

@@ -151,7 +151,7 @@ func (a *API) serveRead(x *exchange) {
 	}
 	login := loginAccepted
 	if x.settings.ProtectReads || !x.endpoint.IsHealthCheck { // public health checks never look at credentials
-		login = a.login(x)
+		login = a.authenticateThrottled(x)
 	}
 	protected := x.settings.ProtectReads || x.endpoint.Role != RoleNone
 	if protected && !a.authorizeRead(x, login) {

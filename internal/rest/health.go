@@ -70,7 +70,7 @@ type roleCheckResults struct{ leader, primary, standbyLeader, replica, sync, quo
 func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCheckResults {
 	var j roleCheckResults
 	s := r.Server
-	j.sync, j.quorum = syncRole(r)
+	j.sync, j.quorum = isSyncOrQuorumStandby(r)
 	standby := r.Cluster.Config.StandbyCluster
 	isLeader := r.IsLeader && now.Before(r.LeaderUntil)
 	isPrimary := s.RunsAsPrimary()

@@ -93,7 +93,7 @@ func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfte
 	defer overdue.Stop()
 	for buffer := make([]byte, 256); ; {
 		if _, err := res.Body.Read(buffer); err != nil {
-			return fmt.Errorf("rest: %s: %w", u, err)
+			return fmt.Errorf("rest: read heartbeats from %s: %w", u, err)
 		}
 		state.markOnTime()
 		overdue.Reset(overdueAfter)

@@ -37,11 +37,11 @@ func patroniMetrics() []Metric {
 		boolGauge("patroni_replica", "Value is 1 if this node is a replica, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && !isStandbyLeader(r) }),
 		boolGauge("patroni_sync_standby", "Value is 1 if this node is a sync standby, 0 otherwise.", func(r *Report) bool {
-			sync, _ := syncRole(r)
+			sync, _ := isSyncOrQuorumStandby(r)
 			return sync && isReplica(r)
 		}),
 		boolGauge("patroni_quorum_standby", "Value is 1 if this node is a quorum standby, 0 otherwise.", func(r *Report) bool {
-			_, quorum := syncRole(r)
+			_, quorum := isSyncOrQuorumStandby(r)
 			return quorum && isReplica(r)
 		}),
 	}, append(patroniReplicationMetrics(), patroniClusterMetrics()...)...)

@@ -14,10 +14,10 @@ import (
 func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
 	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonStarting}}}
-	require.False(t, started.Peer(member).Reachable)
+	require.False(t, started.PolicyPeer(member).Reachable)
 	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
 		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}
-	require.True(t, cannot.Peer(member).Reachable)
-	require.False(t, cannot.Peer(member).Ineligible)
-	require.True(t, PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.Peer(cluster.Member{Name: "p"}).Ineligible)
+	require.True(t, cannot.PolicyPeer(member).Reachable)
+	require.False(t, cannot.PolicyPeer(member).Ineligible)
+	require.True(t, PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.PolicyPeer(cluster.Member{Name: "p"}).Ineligible)
 }

@@ -40,7 +40,7 @@ func pgregentMetrics() []Metric {
 			func(r *Report) float64 { return r.Warmth.Ratio() }).onlyWhen(func(r *Report) bool { return r.Warmth != nil }),
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
-	}, verdictMetrics(), fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(),
+	}, verdictMetrics(), fenceMetrics(), durabilityMetrics(), diskMetrics(), certificateMetrics(),
 		counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
@@ -64,8 +64,8 @@ func fenceMetrics() []Metric {
 	}
 }
 
-// commitMetrics returns the metrics on potential data loss and failover eligibility.
-func commitMetrics() []Metric {
+// durabilityMetrics returns the metrics on potential data loss and failover eligibility.
+func durabilityMetrics() []Metric {
 	return []Metric{
 		gauge("pgregent_lag_bytes",
 			"Replication lag in bytes, as used in leader elections. Absent if unknown.",

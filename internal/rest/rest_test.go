@@ -60,10 +60,10 @@ func (n *fakeNode) did(format string, args ...any) error {
 }
 
 func (n *fakeNode) Restart(_ context.Context, r RestartRequest) error {
-	return n.did("restart %+v", r.Published())
+	return n.did("restart %+v", r.PatroniFields())
 }
 func (n *fakeNode) ScheduleRestart(r RestartRequest) error {
-	return n.did("schedule %+v", r.Published())
+	return n.did("schedule %+v", r.PatroniFields())
 }
 func (n *fakeNode) Reinitialize(r ReinitializeRequest) error { return n.did("reinitialize %+v", r) }
 func (n *fakeNode) CancelRestart() bool                      { return n.had && n.did("cancel restart") == nil }

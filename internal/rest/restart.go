@@ -27,7 +27,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 	if rejection != nil {
 		return rejection
 	}
-	x.auditDetails = r.Published()
+	x.auditDetails = r.PatroniFields()
 	x.suspendWriteDeadline()
 	err := ops.Restart(x.req.Context(), a.node, r)
 	x.extendWriteDeadline()
@@ -64,12 +64,12 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection 
 			return r, rejection
 		}
 	}
-	if m["role"] != nil && !ops.IsRestartRole(r.Role) {
+	if m["role"] != nil && !ops.IsValidRestartRole(r.Role) {
 		return r, badRequest("PostgreSQL role should be either primary, standby_leader, or replica")
 	}
 	if m["postgres_version"] != nil {
 		var err error
-		if r.Below, err = ops.ParseVersion(version); err != nil {
+		if r.Below, err = ops.ParsePostgresVersion(version); err != nil {
 			return r, badRequest("%v", err)
 		}
 	}

@@ -37,7 +37,7 @@ func (a *API) postRollingRestart(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = m
-	q.Author = x.author()
+	q.Author = x.describeCaller()
 	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
 	defer cancel()
 	status, err := a.node.StartRollingRestart(ctx, q)

@@ -13,16 +13,16 @@ import (
 // everybody as one, but shows no secrets.
 func (x *exchange) maySeeSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
 
-// visibleConfig encodes the dynamic configuration as the caller may see it.
-func (x *exchange) visibleConfig(raw map[string]any) []byte {
+// configVisibleToCaller encodes the dynamic configuration as the caller may see it.
+func (x *exchange) configVisibleToCaller(raw map[string]any) []byte {
 	if !x.maySeeSecrets() {
 		raw = dynconfig.Redact(raw)
 	}
 	return cluster.EncodeConfig(raw)
 }
 
-// checkPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
-func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDiff) *textResponse {
+// checkConfigPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
+func (x *exchange) checkConfigPrivileges(old, next map[string]any, changes []configDiff) *textResponse {
 	if x.caller.role >= RoleAdmin {
 		return nil
 	}
@@ -49,8 +49,8 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []configDif
 	return nil
 }
 
-// author describes the caller for the record of a configuration change or an operation.
-func (x *exchange) author() string {
+// describeCaller describes the caller for the record of a configuration change or an operation.
+func (x *exchange) describeCaller() string {
 	user := "anonymous"
 	if x.caller.name != "" {
 		user = x.caller.name

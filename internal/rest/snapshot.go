@@ -74,7 +74,7 @@ func serveSnapshot(a *API, x *exchange) *textResponse {
 		case it.Key == cluster.KeyConfig:
 			value = []byte(redact.Placeholder) // secrets cannot be located in invalid JSON
 			if raw, err := parseObject(it.Value); err == nil {
-				value = x.visibleConfig(raw)
+				value = x.configVisibleToCaller(raw)
 			}
 		default:
 			value = []byte(redact.URLs(string(withoutAuthor(value))))
@@ -113,8 +113,8 @@ func redactNonce(record []byte) []byte {
 	return nil
 }
 
-// DCSSnapshot fetches a member's last snapshot of the DCS.
-func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (DCSSnapshot, error) {
+// CachedDCSSnapshot fetches a member's last snapshot of the DCS.
+func (c *Client) CachedDCSSnapshot(ctx context.Context, apiURL string) (DCSSnapshot, error) {
 	return c.fetchSnapshot(ctx, apiURL, "")
 }
 

@@ -23,7 +23,7 @@ func TestDCSSnapshot(t *testing.T) {
 	n.report.ClusterFresh, n.report.StoreError = false, "it is forbidden"
 	s := httptest.NewServer(NewHandler(n, Options{}))
 	defer s.Close()
-	got, err := NewClient(ClientOptions{}).DCSSnapshot(t.Context(), s.URL+"/patroni")
+	got, err := NewClient(ClientOptions{}).CachedDCSSnapshot(t.Context(), s.URL+"/patroni")
 	require.NoError(t, err)
 	require.True(t, got.Stale)
 	require.Equal(t, "it is forbidden", got.Error)

@@ -69,8 +69,10 @@ type patroniJSON struct {
 	Name    string `json:"name"`
 }
 
-// pythonTime formats t as Patroni does, as in 2026-11-22 19:55:24.909680+00:00. A zero fraction is omitted.
-func pythonTime(t time.Time) string { return strings.Replace(cluster.ISOFormat(t.UTC()), "T", " ", 1) }
+// formatPythonTime formats t as Patroni does, as in 2026-11-22 19:55:24.909680+00:00. A zero fraction is omitted.
+func formatPythonTime(t time.Time) string {
+	return strings.Replace(cluster.ISOFormat(t.UTC()), "T", " ", 1)
+}
 
 // newStatusJSON builds the status body from a report.
 func newStatusJSON(r *Report, now time.Time) statusJSON {
@@ -87,22 +89,22 @@ func newStatusJSON(r *Report, now time.Time) statusJSON {
 		Pgregent:       p.Pgregent,
 	}
 	if r.ScheduledRestart != nil {
-		b.ScheduledRestart = r.ScheduledRestart.Published()
+		b.ScheduledRestart = r.ScheduledRestart.PatroniFields()
 	}
 	if !s.Responding {
 		return b
 	}
-	b.PostmasterStart = pythonTime(s.PostmasterStart)
+	b.PostmasterStart = formatPythonTime(s.PostmasterStart)
 	switch s.Role {
 	case postgres.RolePrimary:
 		b.XLog = PrimaryXLog{uint64(p.Location)}
 	case postgres.RoleReplica:
 		x := ReplicaXLog{ReceivedLSN: uint64(p.Received), ReplayedLSN: uint64(p.Replayed), Paused: s.ReplayPaused}
 		if !s.ReplayedAt.IsZero() {
-			x.ReplayedTimestamp = new(pythonTime(s.ReplayedAt))
+			x.ReplayedTimestamp = new(formatPythonTime(s.ReplayedAt))
 		}
 		b.XLog = x
-		b.SyncStandby, b.QuorumStandby = syncRole(r)
+		b.SyncStandby, b.QuorumStandby = isSyncOrQuorumStandby(r)
 	}
 	for _, w := range s.Walsenders {
 		row := replicationJSON{User: w.User, ApplicationName: w.ApplicationName, State: w.State, SyncState: w.SyncState,
@@ -115,8 +117,8 @@ func newStatusJSON(r *Report, now time.Time) statusJSON {
 	return b
 }
 
-// syncRole reports whether the `sync` key lists this node as a synchronous or a quorum standby.
-func syncRole(r *Report) (sync, quorum bool) {
+// isSyncOrQuorumStandby reports whether the `sync` key lists this node as a synchronous or a quorum standby.
+func isSyncOrQuorumStandby(r *Report) (sync, quorum bool) {
 	k := r.Cluster.Sync
 	if k.Leader == "" || r.Cluster.Config.SynchronousMode == "" || !k.IsVoter(r.Name) {
 		return false, false

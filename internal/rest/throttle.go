@@ -103,8 +103,8 @@ func (t *loginThrottle) trackClient(network netip.Prefix, now time.Time) *loginF
 	return f
 }
 
-// addPeer records that a request between members was authenticated.
-func (t *loginThrottle) addPeer(p peerLogin) {
+// recordPeerLogin records that a request between members was authenticated.
+func (t *loginThrottle) recordPeerLogin(p peerLogin) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.authenticatedPeers == nil || len(t.authenticatedPeers) >= maxTrackedClients {
@@ -128,13 +128,13 @@ const (
 	loginThrottled                    // the outcome is withheld
 )
 
-// login sets x.caller to the sender of the request. Every decision that depends on a password goes through it, so that
-// no endpoint can be used to guess passwords faster than the throttle allows.
+// authenticateThrottled sets x.caller to the sender of the request. Every decision that depends on a password goes
+// through it, so that no endpoint can be used to guess passwords faster than the throttle allows.
 //
 // Requests between members (status polls, failsafe requests and votes) are exempt if they come from a member's address,
 // or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An
 // attacker who shares that address can therefore not disable failover.
-func (a *API) login(x *exchange) loginResult {
+func (a *API) authenticateThrottled(x *exchange) loginResult {
 	principal, valid := x.settings.authenticate(x.req)
 	result := loginAccepted
 	if !valid {
@@ -163,7 +163,7 @@ func (a *API) login(x *exchange) loginResult {
 		}
 	}
 	if betweenMembers && valid && principal.role >= RoleOperator {
-		a.loginThrottle.addPeer(peer)
+		a.loginThrottle.recordPeerLogin(peer)
 	}
 	return result
 }

@@ -31,7 +31,7 @@ func (a *API) getUpgrade(x *exchange) *textResponse {
 	if c.Upgrade.State == "" {
 		return &textResponse{http.StatusNotFound, "no upgrade has been requested"}
 	}
-	v := upgradeView{Upgrade: x.visibleUpgrade(c.Upgrade), Progress: map[string]cluster.MemberUpgradeState{}}
+	v := upgradeView{Upgrade: x.upgradeVisibleToCaller(c.Upgrade), Progress: map[string]cluster.MemberUpgradeState{}}
 	for _, m := range c.Members {
 		if m.Upgrade.ID == c.Upgrade.ID {
 			v.Progress[m.Name] = m.Upgrade.State
@@ -57,15 +57,15 @@ func (a *API) deleteUpgrade(x *exchange) *textResponse {
 func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
 	defer cancel()
-	u, err := ops.RequestUpgrade(ctx, a.node, r, x.author(), time.Now)
+	u, err := ops.RequestUpgrade(ctx, a.node, r, x.describeCaller(), time.Now)
 	if err != nil {
 		return failoverErrorResponse(err)
 	}
-	return x.writeJSONWithCode(http.StatusAccepted, x.visibleUpgrade(u))
+	return x.writeJSONWithCode(http.StatusAccepted, x.upgradeVisibleToCaller(u))
 }
 
-// visibleUpgrade returns the record as the caller may see it. The author names a user of the API.
-func (x *exchange) visibleUpgrade(u cluster.Upgrade) cluster.Upgrade {
+// upgradeVisibleToCaller returns the record as the caller may see it. The author names a user of the API.
+func (x *exchange) upgradeVisibleToCaller(u cluster.Upgrade) cluster.Upgrade {
 	if !x.maySeeSecrets() {
 		u.Author = ""
 	}
@@ -150,7 +150,7 @@ func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.R
 		cancel(nil)
 		return nil, fmt.Errorf("rest: %w", err)
 	}
-	stream := &watchedStream{body: res.Body, stalled: stalled, cancel: cancel}
+	stream := &stallDetectingBody{body: res.Body, stalled: stalled, cancel: cancel}
 	if res.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(stream, maxRequestSize))
 		_ = stream.Close()
@@ -159,20 +159,20 @@ func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.R
 	return stream, nil
 }
 
-// watchedStream is a response body whose request is canceled if a read stalls.
-type watchedStream struct {
+// stallDetectingBody is a response body whose request is canceled if a read stalls.
+type stallDetectingBody struct {
 	body    io.ReadCloser
 	stalled *time.Timer
 	cancel  context.CancelCauseFunc
 }
 
-func (s *watchedStream) Read(p []byte) (int, error) {
+func (s *stallDetectingBody) Read(p []byte) (int, error) {
 	s.stalled.Reset(upgradeStreamStallTimeout)
 	defer s.stalled.Stop()
 	return s.body.Read(p)
 }
 
-func (s *watchedStream) Close() error {
+func (s *stallDetectingBody) Close() error {
 	defer s.cancel(nil)
 	return s.body.Close()
 }

@@ -17,15 +17,15 @@ func verdictMetrics() []Metric {
 			Kind:    "gauge",
 			Help:    "Number of findings behind the verdict, by the codes of pgregent check. The member is empty for the whole cluster.",
 			Labels:  []string{"code", "severity", "member"},
-			collect: countFindings,
+			collect: findingCountSamples,
 		}.onlyWhen(hasVerdict),
 		boolGauge("pgregent_failover_possible", "Whether a member would take over if the leader failed now. Absent if unknown.",
 			func(r *Report) bool { return *r.Verdict.FailoverPossible }).onlyWhen(hasForecast),
 	}
 }
 
-// countFindings merges findings with the same labels, such as those for two slots, because series must be unique.
-func countFindings(r *Report, _ time.Time) (samples []Sample) {
+// findingCountSamples merges findings with the same labels, such as those for two slots, because series must be unique.
+func findingCountSamples(r *Report, _ time.Time) (samples []Sample) {
 	for _, f := range r.Verdict.Findings {
 		labels := []string{string(f.Code), string(f.Severity), f.Member}
 		if i := slices.IndexFunc(samples, func(s Sample) bool { return slices.Equal(s.Labels, labels) }); i >= 0 {

@@ -15,8 +15,8 @@ func (g *generator) sometimesInjectFault() {
 // witnessHost is the host name of the witness.
 const witnessHost = "w"
 
-// disturbWitness makes the witness fail, or cuts it off from a member or from everything.
-func (g *generator) disturbWitness(member string) {
+// injectWitnessFault makes the witness fail, or cuts it off from a member or from everything.
+func (g *generator) injectWitnessFault(member string) {
 	switch how := pickRandom(g.rng, "kill", "stop", "cut", "cut-pair", "freeze-node"); how {
 	case "cut-pair":
 		g.runCommand("cut %s %s", witnessHost, member)
@@ -45,8 +45,8 @@ func (g *generator) freezeReceiver(to string) {
 	}
 }
 
-// slowCheckpoint makes a planned stop meet a slow checkpoint. Later faults hit its preparation or its shutdown.
-func (g *generator) slowCheckpoint(host string) {
+// injectSlowCheckpoint makes a planned stop meet a slow checkpoint. Later faults hit its preparation or its shutdown.
+func (g *generator) injectSlowCheckpoint(host string) {
 	r := g.rng
 	if p := g.primaryHost(); p != "" && r.IntN(4) > 0 {
 		host = p

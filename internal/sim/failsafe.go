@@ -53,7 +53,7 @@ func (g *generator) injectFailsafeFault(kind string, n *simcluster.Node) bool {
 		g.runCommand("run %v", randomDuration(r, 0, ttl/4))
 		g.runCommand("restart %s", q)
 	case "voter-flip": // the holder gets grants from one set of members, then from another
-		g.flipGrantQuorum(p)
+		g.isolateToMinimalGrantQuorum(p)
 	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseFailsafeListReply(p, q, s, ttl)
 	default:
@@ -80,9 +80,9 @@ func (g *generator) loseFailsafeListReply(p, q, s string, ttl time.Duration) {
 	g.runCommand("run %v", randomDuration(g.rng, ttl, 3*ttl))
 }
 
-// flipGrantQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum.
-// It then cuts one of those links and heals another.
-func (g *generator) flipGrantQuorum(p string) {
+// isolateToMinimalGrantQuorum cuts the primary off from the DCS and leaves it connected to just enough members for a
+// grant quorum. It then cuts one of those links and heals another.
+func (g *generator) isolateToMinimalGrantQuorum(p string) {
 	ttl := time.Duration(g.profile.ttl) * time.Second
 	others := g.otherHosts(p)
 	most := (len(others)+1)/2 - 1 // links that stay up

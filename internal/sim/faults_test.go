@@ -185,7 +185,7 @@ func codeBugs() []codeBug {
 			scenario("dcs_emptied_pause_without_restore.txt")},
 		{"a record that was written back needs no confirmation", "internal/policy/confirmation.go",
 			"case doubt.StateLost && !forced:", "case false:", scenario("dcs_emptied_successor_down.txt")},
-		{"a DCS move does not mark the previous DCS", "internal/ops/dcsmove.go", "return m.markMoved(ctx, from)", "return nil",
+		{"a DCS move does not mark the previous DCS", "internal/ops/dcsmove.go", "return m.markSourceMoved(ctx, from)", "return nil",
 			scenario("move_member_left_behind.txt")},
 		{"a DCS move does not wait for the pause", "internal/ops/dcsmove.go", "case !isLeasePaused || hasUnpausedMember:",
 			"case false && (!isLeasePaused || hasUnpausedMember):", scenario("move_member_left_behind.txt")},

@@ -79,9 +79,9 @@ func parseKnownFailure(name, text string) (KnownFailure, error) {
 	return k, nil
 }
 
-// Explains reports whether a run fails in the way that k describes. Unless the run is minimized, the commands that k
+// Matches reports whether a run fails in the way that k describes. Unless the run is minimized, the commands that k
 // needs may be there by coincidence.
-func (k KnownFailure) Explains(r Result) bool {
+func (k KnownFailure) Matches(r Result) bool {
 	if len(r.Violations) == 0 || !k.violates.MatchString(r.Violations[0].ID+" "+r.Violations[0].What) {
 		return false
 	}
@@ -89,18 +89,19 @@ func (k KnownFailure) Explains(r Result) bool {
 	return !slices.ContainsFunc(k.needs, isMissing)
 }
 
-// IsClearlyKnown reports whether a known failure explains a partly minimized run, and so few kinds of faults are left
-// that this is unlikely to be a coincidence.
-func IsClearlyKnown(known []KnownFailure, r Result) bool {
+// ClearlyMatchesKnownFailure reports whether a known failure explains a partly minimized run, and so few kinds of
+// faults are left that this is unlikely to be a coincidence.
+func ClearlyMatchesKnownFailure(known []KnownFailure, r Result) bool {
 	const fewKinds = 4
-	return len(Faults(r.Commands)) <= fewKinds && Explain(known, r) != ""
+	return len(FaultCommandNames(r.Commands)) <= fewKinds && MatchKnownFailure(known, r) != ""
 }
 
-// Explain returns the name of the known failure that describes a minimized run most specifically, or "" if none does.
-func Explain(known []KnownFailure, r Result) string {
+// MatchKnownFailure returns the name of the known failure that describes a minimized run most specifically, or "" if
+// none does.
+func MatchKnownFailure(known []KnownFailure, r Result) string {
 	var best KnownFailure
 	for _, k := range known {
-		if len(k.needs) > len(best.needs) && k.Explains(r) {
+		if len(k.needs) > len(best.needs) && k.Matches(r) {
 			best = k
 		}
 	}

@@ -14,20 +14,20 @@ import (
 // stops there if isEnough is not nil and returns true.
 func Minimize(r Result, isEnough func(Result) bool) Result {
 	m := &minimizer{best: r, rejected: map[string]bool{}}
-	m.try(modelCommand, modelCommand+1, withoutRandomness(r.Commands[modelCommand]))
-	m.dropKinds()
-	m.dropWords(clusterCommand)
+	m.tryReplace(modelCommand, modelCommand+1, withoutRandomness(r.Commands[modelCommand]))
+	m.dropCommandsByName()
+	m.dropArguments(clusterCommand)
 	if isEnough == nil || !isEnough(m.best) {
 		for size := 0; size != m.size(); {
 			size = m.size()
-			m.mergeRuns()
+			m.mergeRunCommands()
 			m.dropCommands()
-			m.dropWords(modelCommand)
-			m.dropWords(clusterCommand)
+			m.dropArguments(modelCommand)
+			m.dropArguments(clusterCommand)
 		}
 		// The kinds of faults decide which known failure explains the run, so they are tried again even beyond maxRejected.
 		clear(m.rejected)
-		m.dropKinds()
+		m.dropCommandsByName()
 	}
 	m.best.Seed = r.Seed
 	return m.best
@@ -50,23 +50,23 @@ type minimizer struct {
 
 func (m *minimizer) size() int { return len(strings.Fields(strings.Join(m.best.Commands, " "))) }
 
-// try replaces the commands from i up to j, if the schedule then fails in the same way.
-func (m *minimizer) try(i, j int, replacement ...string) bool {
-	return m.adopt(slices.Replace(slices.Clone(m.best.Commands), i, j, replacement...))
+// tryReplace replaces the commands from i up to j, if the schedule then fails in the same way.
+func (m *minimizer) tryReplace(i, j int, replacement ...string) bool {
+	return m.adoptIfSameFailure(slices.Replace(slices.Clone(m.best.Commands), i, j, replacement...))
 }
 
-// adopt makes commands the best schedule if they fail in the same way.
-func (m *minimizer) adopt(commands []string) bool {
+// adoptIfSameFailure makes commands the best schedule if they fail in the same way.
+func (m *minimizer) adoptIfSameFailure(commands []string) bool {
 	key := strings.Join(commands, "\n")
 	if m.rejected[key] || len(m.rejected) >= maxRejected {
 		return false
 	}
 	// Recovery is promised only after the faults have ended.
-	if settle := slices.IndexFunc(commands, isSettle); settle > 0 && commands[settle-1] != "end-faults" {
+	if settle := slices.IndexFunc(commands, isSettleCommand); settle > 0 && commands[settle-1] != "end-faults" {
 		return false
 	}
 	// Reports are complete only some time after the recovery, so the commands from there on must stay.
-	settle := slices.IndexFunc(m.best.Commands, isSettle)
+	settle := slices.IndexFunc(m.best.Commands, isSettleCommand)
 	checksReports := settle > 0 && slices.Contains(commands, "check-reports")
 	if checksReports && !strings.HasSuffix(key, strings.Join(m.best.Commands[settle:], "\n")) {
 		return false
@@ -80,7 +80,7 @@ func (m *minimizer) adopt(commands []string) bool {
 	return true
 }
 
-func isSettle(command string) bool { return strings.HasPrefix(command, "settle ") }
+func isSettleCommand(command string) bool { return strings.HasPrefix(command, "settle ") }
 
 // The positions of the commands that create the world, and their number.
 const (
@@ -89,17 +89,17 @@ const (
 	setupCommands
 )
 
-// dropKinds drops all commands of one name at a time. Most faults of a schedule are irrelevant, and this removes them
-// with few replays.
-func (m *minimizer) dropKinds() {
-	for _, name := range Faults(m.best.Commands) {
+// dropCommandsByName drops all commands of one name at a time. Most faults of a schedule are irrelevant, and this
+// removes them with few replays.
+func (m *minimizer) dropCommandsByName() {
+	for _, name := range FaultCommandNames(m.best.Commands) {
 		isOfKind := func(command string) bool { return strings.Fields(command)[0] == name }
-		m.adopt(slices.DeleteFunc(slices.Clone(m.best.Commands), isOfKind))
+		m.adoptIfSameFailure(slices.DeleteFunc(slices.Clone(m.best.Commands), isOfKind))
 	}
 }
 
-// Faults returns the sorted, distinct names of the commands that inject faults.
-func Faults(commands []string) []string {
+// FaultCommandNames returns the sorted, distinct names of the commands that inject faults.
+func FaultCommandNames(commands []string) []string {
 	names := map[string]bool{}
 	for _, c := range commands {
 		switch name, _, _ := strings.Cut(c, " "); name {
@@ -111,21 +111,21 @@ func Faults(commands []string) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// dropWords drops arguments of the command at i, and replaces Patroni members with pgregent.
-func (m *minimizer) dropWords(i int) {
+// dropArguments drops arguments of the command at i, and replaces Patroni members with pgregent.
+func (m *minimizer) dropArguments(i int) {
 	for w := 1; w < len(strings.Fields(m.best.Commands[i])); {
 		words := strings.Fields(m.best.Commands[i])
 		// Without credentials, a duplicate causes failures of its own, which would hide the one that was found.
-		if words[w] == "pki" && slices.Contains(Faults(m.best.Commands), "duplicate") {
+		if words[w] == "pki" && slices.Contains(FaultCommandNames(m.best.Commands), "duplicate") {
 			w++
 			continue
 		}
-		if m.try(i, i+1, strings.Join(slices.Delete(slices.Clone(words), w, w+1), " ")) {
+		if m.tryReplace(i, i+1, strings.Join(slices.Delete(slices.Clone(words), w, w+1), " ")) {
 			continue
 		}
 		if name, isPatroni := strings.CutSuffix(words[w], ":patroni"); isPatroni {
 			words[w] = name
-			m.try(i, i+1, strings.Join(words, " "))
+			m.tryReplace(i, i+1, strings.Join(words, " "))
 		}
 		w++
 	}
@@ -135,19 +135,19 @@ func (m *minimizer) dropWords(i int) {
 func (m *minimizer) dropCommands() {
 	for size := max(1, (len(m.best.Commands)-setupCommands)/2); size >= 1; size /= 2 {
 		for i := setupCommands; i+size <= len(m.best.Commands); {
-			if !m.try(i, i+size) {
+			if !m.tryReplace(i, i+size) {
 				i += size
 			}
 		}
 	}
 }
 
-// mergeRuns joins consecutive run commands.
-func (m *minimizer) mergeRuns() {
+// mergeRunCommands joins consecutive run commands.
+func (m *minimizer) mergeRunCommands() {
 	for i := setupCommands; i+1 < len(m.best.Commands); {
 		a, errA := time.ParseDuration(strings.TrimPrefix(m.best.Commands[i], "run "))
 		b, errB := time.ParseDuration(strings.TrimPrefix(m.best.Commands[i+1], "run "))
-		if errA != nil || errB != nil || !m.try(i, i+2, "run "+(a+b).String()) {
+		if errA != nil || errB != nil || !m.tryReplace(i, i+2, "run "+(a+b).String()) {
 			i++
 		}
 	}

@@ -8,20 +8,20 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// player runs scenario commands until the first failure.
-type player struct {
+// scenarioRunner runs scenario commands until the first failure.
+type scenarioRunner struct {
 	scenario *simcluster.Scenario
 	commands []string
 	err      error // a command was invalid
 	panicked any   // the value of a panic in the model or in the code under test
 }
 
-func newPlayer() *player {
-	return &player{scenario: simcluster.NewScenario(simcluster.Options{}, true)}
+func newScenarioRunner() *scenarioRunner {
+	return &scenarioRunner{scenario: simcluster.NewScenario(simcluster.Options{}, true)}
 }
 
 // do runs and records a command, unless the run has already failed.
-func (p *player) do(command string) {
+func (p *scenarioRunner) do(command string) {
 	if p.hasFailed() {
 		return
 	}
@@ -31,13 +31,13 @@ func (p *player) do(command string) {
 }
 
 // hasFailed reports whether a command was invalid or has panicked, or an invariant has been violated.
-func (p *player) hasFailed() bool {
+func (p *scenarioRunner) hasFailed() bool {
 	w := p.scenario.World()
 	return p.err != nil || p.panicked != nil || w != nil && len(w.Violations()) > 0
 }
 
 // finish ends the run. A panic is reported as a violation, so that it is minimized and recorded like one.
-func (p *player) finish() Result {
+func (p *scenarioRunner) finish() Result {
 	r := Result{Commands: p.commands, Err: p.err}
 	w := p.scenario.World()
 	if w == nil {
@@ -58,7 +58,7 @@ func (p *player) finish() Result {
 
 // Replay runs a schedule up to the command during which the first invariant is violated.
 func Replay(commands []string) Result {
-	p := newPlayer()
+	p := newScenarioRunner()
 	for _, c := range commands {
 		p.do(c)
 	}

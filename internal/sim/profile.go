@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// profile holds the parameters that a seed determines before the run starts.
-type profile struct {
+// seedProfile holds the parameters that a seed determines before the run starts.
+type seedProfile struct {
 	modelCommand     string   // the model command
 	clusterCommand   string   // the cluster command
 	faultKinds       []string // the kinds of faults to inject, repeated according to their weights
@@ -61,7 +61,7 @@ func allFaultKinds() []faultKind {
 }
 
 // isPossible reports whether the cluster has what a kind of fault acts on.
-func (p *profile) isPossible(kind string, o Options) bool {
+func (p *seedProfile) isPossible(kind string, o Options) bool {
 	switch kind {
 	case "witness":
 		return p.hasWitness
@@ -82,8 +82,8 @@ func randomDuration(r *rand.Rand, lo, hi time.Duration) time.Duration {
 func pickRandom[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
 // drawProfile generates a random profile that includes the kinds in Options.Focus.
-func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
-	p := profile{faultDuration: randomDuration(r, 40*time.Second, 100*time.Second),
+func drawProfile(r *rand.Rand, seed uint64, o Options) seedProfile {
+	p := seedProfile{faultDuration: randomDuration(r, 40*time.Second, 100*time.Second),
 		maxFaultInterval: randomDuration(r, time.Second, 12*time.Second)}
 	if o.Init {
 		p.drawInitCluster(r)
@@ -104,7 +104,7 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) profile {
 
 // drawFaultKinds selects a random subset of the kinds. Small subsets repeat the same few faults often, and large ones
 // combine many.
-func (p *profile) drawFaultKinds(r *rand.Rand, o Options) {
+func (p *seedProfile) drawFaultKinds(r *rand.Rand, o Options) {
 	oneIn := pickRandom(r, 3, 5, 10)
 	for _, k := range allFaultKinds() {
 		drawn := r.IntN(oneIn) == 0 && !o.Only
@@ -163,7 +163,7 @@ func drawModelCommand(r *rand.Rand, seed uint64, ttl int, o Options) string {
 }
 
 // drawInitCluster draws one of the two clusters that "pgregent init" and "pgregent join" create on three machines.
-func (p *profile) drawInitCluster(r *rand.Rand) {
+func (p *seedProfile) drawInitCluster(r *rand.Rand) {
 	members := "a b c"
 	p.nodeNames = []string{"a", "b", "c"}
 	if p.hasWitness = r.IntN(3) == 0; p.hasWitness {
@@ -174,7 +174,7 @@ func (p *profile) drawInitCluster(r *rand.Rand) {
 }
 
 // drawCluster draws a cluster of two to five members with an external DCS.
-func (p *profile) drawCluster(r *rand.Rand, o Options) {
+func (p *seedProfile) drawCluster(r *rand.Rand, o Options) {
 	p.ttl = pickRandom(r, 4, 8, 8, 8, 10, 20)
 	p.hasFailsafe = o.Failsafe || r.IntN(3) == 0 && !o.NoFailsafe
 	n := pickRandom(r, 2, 3, 3, 3, 3, 4)

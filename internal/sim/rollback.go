@@ -9,7 +9,7 @@ import (
 // rollBackDisk rolls the disk of one node back, to a new snapshot or to one from before earlier faults.
 func (g *generator) rollBackDisk(n *simcluster.Node) {
 	r, host := g.rng, n.Host()
-	if !n.HasSnapshot() || r.IntN(3) > 0 {
+	if !n.HasDiskSnapshot() || r.IntN(3) > 0 {
 		g.runCommand("snapshot %s", host)
 		g.runCommand("run %v", randomDuration(r, 0, pickRandom(r, time.Second, 10*time.Second)))
 	}

@@ -52,10 +52,10 @@ func TestKnownFailures(t *testing.T) {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			if strings.Contains(string(text), "\n----\n") {
-				simcluster.Compare(t, file)
+				simcluster.RunForViolations(t, file)
 			}
 			require.NoError(t, sim.Replay(k.Commands).Err)
-			if _, fails := firstFailure(k.Commands, 1000, k.Explains); !fails {
+			if _, fails := firstFailure(k.Commands, 1000, k.Matches); !fails {
 				t.Errorf("%s no longer fails as it says; if the defect is fixed, move the file to testdata/regressions "+
 					"and update docs/safety.md", file)
 			}
@@ -74,7 +74,7 @@ func TestExplain(t *testing.T) {
 	known, err := sim.LoadKnownFailures(dir)
 	require.NoError(t, err)
 	explain := func(id string, commands ...string) string {
-		return sim.Explain(known, sim.Result{Commands: commands, Violations: []simcluster.Violation{{ID: id, What: "a and b both"}}})
+		return sim.MatchKnownFailure(known, sim.Result{Commands: commands, Violations: []simcluster.Violation{{ID: id, What: "a and b both"}}})
 	}
 	require.Equal(t, "general", explain("I1", "cut a", "run 1s"))
 	require.Equal(t, "specific", explain("I1", "cut a", "wipe b"))

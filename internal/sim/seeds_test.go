@@ -66,12 +66,12 @@ func runFixedSeed(t *testing.T, c sim.Configuration, seed uint64, known []sim.Kn
 	}
 	prefix := fmt.Sprintf("%s %d %s ", c.Name, seed, r.Violations[0].ID)
 	for _, k := range known {
-		if line := prefix + k.Name; !*rewrite && slices.Contains(recorded, line) && k.Explains(r) {
+		if line := prefix + k.Name; !*rewrite && slices.Contains(recorded, line) && k.Matches(r) {
 			return line
 		}
 	}
-	r = sim.Minimize(r, func(r sim.Result) bool { return sim.IsClearlyKnown(known, r) })
-	name := sim.Explain(known, r)
+	r = sim.Minimize(r, func(r sim.Result) bool { return sim.ClearlyMatchesKnownFailure(known, r) })
+	name := sim.MatchKnownFailure(known, r)
 	if name == "" {
 		t.Errorf("seed %d: no known failure explains this scenario:\n# %s\n%s", seed, r.Violations[0],
 			strings.Join(r.Commands, "\n"))

@@ -64,7 +64,7 @@ const baseRecoveryTimeout = 60 * time.Second
 func Run(seed uint64, o Options) Result {
 	r := rand.New(rand.NewPCG(seed, scheduleStream))
 	p := drawProfile(r, seed, o)
-	g := &generator{rng: r, profile: p, player: newPlayer()}
+	g := &generator{rng: r, profile: p, scenarioRunner: newScenarioRunner()}
 	g.runCommand("%s", p.modelCommand)
 	g.runCommand("%s", strings.TrimSpace(p.clusterCommand+" "+o.Synchronous))
 	if o.Prewarm {
@@ -81,7 +81,7 @@ func Run(seed uint64, o Options) Result {
 	}
 	var wrong []string
 	if o.Tamper != nil && !g.hasFailed() {
-		wrong, _ = g.scenario.World().CheckReports(o.Tamper)
+		wrong, _ = g.scenario.World().CheckIncidentReports(o.Tamper)
 	}
 	result := g.finish()
 	result.Seed, result.ReportErrors = seed, wrong
@@ -90,9 +90,9 @@ func Run(seed uint64, o Options) Result {
 
 // generator generates random commands and runs them.
 type generator struct {
-	*player
+	*scenarioRunner
 	rng     *rand.Rand
-	profile profile
+	profile seedProfile
 }
 
 func (g *generator) runCommand(format string, args ...any) { g.do(fmt.Sprintf(format, args...)) }
@@ -173,7 +173,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 		}
 		g.runCommand("drift %s %.3f", a, rate)
 	case "swap":
-		g.swapDaemon(n)
+		g.swapPatroniAndPgregent(n)
 	case "roll-back":
 		g.rollBackDisk(n)
 	case "lose-state", "lose-voter-state":
@@ -184,7 +184,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 			g.runCommand("%s %s", pickRandom(r, "block-replay", "slow-replay", "hang-replay"), a)
 		}
 	case "witness":
-		g.disturbWitness(a)
+		g.injectWitnessFault(a)
 	case "duplicate":
 		g.duplicateMember(a)
 	case "fail":
@@ -231,7 +231,7 @@ func (g *generator) runOperatorAction(kind, a, b string) {
 	case "freeze-receiver":
 		g.freezeReceiver(b)
 	case "slow-checkpoint":
-		g.slowCheckpoint(a)
+		g.injectSlowCheckpoint(a)
 	case "standby-cluster":
 		g.followRemoteCluster()
 	case "schedule-restart":
@@ -258,7 +258,7 @@ func (g *generator) runOperatorAction(kind, a, b string) {
 			g.runCommand("cut %s dcs", p)
 		}
 	case "kill-new": // a primary dies right after its promotion
-		g.killSuccessor()
+		g.killPrimaryThenSuccessor()
 	case "delete-leader", "delete-lease", "delete-initialize":
 		g.runCommand("delete %s", strings.TrimPrefix(kind, "delete-"))
 	case "empty-dcs":
@@ -289,8 +289,8 @@ func (g *generator) loseTTLChangeReply() {
 	g.runCommand("run %v", randomDuration(g.rng, 5*time.Second, 20*time.Second))
 }
 
-// killSuccessor kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
-func (g *generator) killSuccessor() {
+// killPrimaryThenSuccessor kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
+func (g *generator) killPrimaryThenSuccessor() {
 	before := g.primaryHost()
 	if before != "" {
 		g.runCommand("kill %s", before)
@@ -312,8 +312,8 @@ func (g *generator) primaryHost() string {
 	return ""
 }
 
-// swapDaemon replaces pgregent with Patroni on a node, or the reverse.
-func (g *generator) swapDaemon(n *simcluster.Node) {
+// swapPatroniAndPgregent replaces pgregent with Patroni on a node, or the reverse.
+func (g *generator) swapPatroniAndPgregent(n *simcluster.Node) {
 	if n.RunsPatroni() {
 		g.runCommand("swap %s pgregent", n.Host())
 		return

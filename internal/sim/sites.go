@@ -7,7 +7,7 @@ import (
 )
 
 // drawSites spreads the members over two or three sites.
-func (p *profile) drawSites(r *rand.Rand, o Options) {
+func (p *seedProfile) drawSites(r *rand.Rand, o Options) {
 	sites := []string{"east", "west", "north"}[:2+r.IntN(2)]
 	words := strings.Fields(p.clusterCommand)
 	for i, word := range words {

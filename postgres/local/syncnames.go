@@ -36,7 +36,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if names != "" {
 		content += "synchronous_standby_names = '" + pgconf.Escape(names) + "'\n"
 	}
-	if _, err := atomicfile.Update(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
 		return 0, err
 	}
 	pid, err := s.dir.PostmasterPID()

@@ -36,7 +36,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			before := c.requireLeader()
 			request := cluster.Failover{Leader: before.agent().Report().Name}
-			require.NoError(c.t, ops.WriteFailover(c.t.Context(), before.agent(), request, nil))
+			require.NoError(c.t, ops.WriteFailoverKey(c.t.Context(), before.agent(), request, nil))
 			c.advance(5 * time.Minute)
 			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},

@@ -50,7 +50,7 @@ func TestDashboard(t *testing.T) {
 	seen := run(t, nil, func(c *testCluster) {
 		c.advance(5 * time.Minute)
 		request := cluster.Failover{Leader: c.requireLeader().agent().Report().Name}
-		require.NoError(t, ops.WriteFailover(c.t.Context(), c.requireLeader().agent(), request, nil))
+		require.NoError(t, ops.WriteFailoverKey(c.t.Context(), c.requireLeader().agent(), request, nil))
 		c.advance(5 * time.Minute)
 		c.lose(c.requireLeader())
 		c.advance(5 * time.Minute)

@@ -144,7 +144,7 @@ func collectVersions(in Input) map[string]any {
 func (b *bundle) addMember(m admin.MemberDiagnostics) {
 	// The name comes from the DCS and must not lead out of the directory.
 	dir := "members/" + strings.ReplaceAll(url.PathEscape(m.Name), "..", "%2E%2E") + "/"
-	add := func(name string, d admin.Document, filter func(any) any) {
+	add := func(name string, d admin.RawResponse, filter func(any) any) {
 		switch {
 		case d.Err != nil:
 			b.recordMissingPart(dir+name, d.Err)

@@ -118,10 +118,10 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	write("pgregent.log", leak)
 	write("data.pgregent/guard.log", leak)
 	write("data.pgregent/postgresql.log", serverLog+"FATAL:  "+known+"\n")
-	document := func(body any) admin.Document {
+	document := func(body any) admin.RawResponse {
 		encoded, err := json.Marshal(body)
 		require.NoError(t, err)
-		return admin.Document{JSON: encoded}
+		return admin.RawResponse{JSON: encoded}
 	}
 	status := document(map[string]any{"detail": leak, "pending_restart_reason": map[string]any{
 		"ext.secret": map[string]any{"old_value": "canary-old"}}})
@@ -134,7 +134,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 			{Name: "pg1", Status: status, Diagnostics: document(map[string]any{"inspection_error": leak}), Decisions: records,
 				Events: records},
 			{Name: "../pg2", Status: status},
-			{Name: "pg3", Status: admin.Document{Err: errors.New(known)}},
+			{Name: "pg3", Status: admin.RawResponse{Err: errors.New(known)}},
 		},
 	}
 	for _, key := range slices.Sorted(maps.Keys(dcsKeys)) {

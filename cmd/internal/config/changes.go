@@ -20,7 +20,7 @@ func Compare(running, next *Config) Changes {
 	out := Changes{}
 	for _, path := range slices.Sorted(maps.Keys(configfile.Schema())) {
 		a, b := running.Settings.Value(path), next.Settings.Value(path)
-		if isMapping(a) && isMapping(b) && configfile.HasChildren(path) {
+		if isMapping(a) && isMapping(b) && configfile.HasNestedSettings(path) {
 			continue // its nested settings are compared individually
 		}
 		if !equal(a, b) {

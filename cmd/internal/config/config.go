@@ -78,7 +78,7 @@ func ReadTree(path string, text []byte, environ []string, custom ...configfile.C
 func readFile(path string, text []byte, environ []string, all bool,
 	custom []configfile.CustomSection) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := configfile.LoadTree(path, text, environ, custom)
-	errs = append(errs, configfile.ReadSecretFiles(tree, false)...)
+	errs = append(errs, configfile.ResolveSecretFiles(tree, false)...)
 	if len(errs) == 0 {
 		c, errs = buildConfig(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
@@ -109,12 +109,12 @@ func readFile(path string, text []byte, environ []string, all bool,
 func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Config, []error) {
 	r := &configfile.Reader{Section: tree}
 	c := &Config{
-		File: configfile.ReadFile(r, custom), Site: r.Text("site"),
+		File: configfile.DecodeFile(r, custom), Site: r.Text("site"),
 		Tags: cluster.Tags(r.Mapping("tags")), ProxyAddress: r.Text("postgresql.proxy_address"),
 		BootstrapDCS: r.Mapping("bootstrap.dcs"), HasBootstrap: r.Mapping("bootstrap") != nil,
 		GuardProgram: r.Text("pgregent.guard"), Log: logConfig(r),
 	}
-	c.Embedded = etcdsection.Embedded(r, &c.File)
+	c.Embedded = etcdsection.ParseEmbedded(r, &c.File)
 	c.RestAPI = buildRestAPI(r, &c.File)
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
 	r.Errs = append(r.Errs, c.checkMembersCanCallEachOther()) // errors.Join drops nil errors

@@ -41,9 +41,9 @@ func redactSetting(path string, value any) any {
 	switch {
 	case isTable && path == "bootstrap.dcs":
 		return dynconfig.Redact(table)
-	case isTable && configfile.HasChildren(path):
+	case isTable && configfile.HasNestedSettings(path):
 		return redactSection(path+".", table)
-	case !known, slices.Contains(configfile.SecretSettings(), path), strings.HasPrefix(path, "postgresql.callbacks."):
+	case !known, slices.Contains(configfile.SecretSettingPaths(), path), strings.HasPrefix(path, "postgresql.callbacks."):
 		return redactAll(value)
 	case isTable && !canRedactByKeyName(path):
 		return redactAll(value)

@@ -88,7 +88,7 @@ func (c *Config) findInsecureSettings(path string) (found []insecureSetting) {
 // settingsWithPlaceholderPassword returns the settings whose password comes from a sample configuration or equals the
 // user name.
 func (c *Config) settingsWithPlaceholderPassword() (names []string) {
-	for _, path := range configfile.SecretSettings() {
+	for _, path := range configfile.SecretSettingPaths() {
 		user := ""
 		if section, ok := strings.CutSuffix(path, ".password"); ok {
 			user = c.Settings.Text(section + ".username")
@@ -118,7 +118,7 @@ func isPlaceholderPassword(password, user string) bool {
 // filesWithSecrets returns the configuration files at path that contain a secret, and the password and key files that
 // the configuration names.
 func (c *Config) filesWithSecrets(path string) (files []string) {
-	for _, file := range configfile.Files(path) {
+	for _, file := range configfile.ListFiles(path) {
 		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
 			continue
 		}
@@ -126,7 +126,7 @@ func (c *Config) filesWithSecrets(path string) (files []string) {
 			files = append(files, file)
 		}
 	}
-	for _, setting := range configfile.SecretSettings() {
+	for _, setting := range configfile.SecretSettingPaths() {
 		files = append(files, c.Settings.Text(setting+configfile.SecretFileSuffix))
 	}
 	credentials, _ := c.Settings.Value("restapi.access.credentials").([]any)
@@ -146,7 +146,7 @@ func (c *Config) filesWithSecrets(path string) (files []string) {
 
 // containsSecret reports whether the contents of one configuration file include a password, token or key.
 func containsSecret(tree configfile.Section) bool {
-	for _, path := range append(configfile.SecretSettings(), "dns.key", "zookeeper.auth_data") {
+	for _, path := range append(configfile.SecretSettingPaths(), "dns.key", "zookeeper.auth_data") {
 		if tree.Text(path) != "" {
 			return true
 		}

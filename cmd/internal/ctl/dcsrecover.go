@@ -29,7 +29,7 @@ does not start again until it has run pgregent member rejoin.`,
 	o.addFlags(a, c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		err := a.recoverDCS(c.Context(), lost, o)
-		if unconfirmed := (*embeddeddcs.UnconfirmedError)(nil); errors.As(err, &unconfirmed) {
+		if unconfirmed := (*embeddeddcs.UnconfirmedLossError)(nil); errors.As(err, &unconfirmed) {
 			return usageError{err}
 		}
 		return err

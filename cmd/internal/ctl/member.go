@@ -144,7 +144,7 @@ run pgregent join instead.`,
 			return err
 		}
 		if !force {
-			plan, err := m.PlanClaim(c.Context())
+			plan, err := m.PlanBindToMachine(c.Context())
 			if err != nil {
 				return err
 			}
@@ -153,7 +153,7 @@ run pgregent join instead.`,
 				return err
 			}
 		}
-		if err := m.Claim(c.Context()); err != nil {
+		if err := m.BindToMachine(c.Context()); err != nil {
 			return err
 		}
 		a.printAndRecordOutcome("Success: %s is bound to this machine; start it now", m.Name())

@@ -27,13 +27,13 @@ func (a *app) replayCommand() *cobra.Command {
 		if records, err = recordsBetween(records, from, to); err != nil {
 			return err
 		}
-		differences := replay.Compare(records)
+		differences := replay.FindDifferences(records)
 		a.printReplayDifferences(records, differences)
 		if scenario == "" {
 			return nil
 		}
 		if from == "" && to == "" {
-			records = replay.Incident(records, differences)
+			records = replay.SelectIncident(records, differences)
 		}
 		return a.writePolicyTestScenario(scenario, records)
 	}
@@ -66,7 +66,7 @@ func (a *app) readDecisionRecords(files []string) (all []replay.Record, err erro
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no decision records with inputs were found in %s", strings.Join(files, ", "))
 	}
-	return replay.Merge(all), nil
+	return replay.SortAndDeduplicate(all), nil
 }
 
 // recordsBetween returns the records between from and to, inclusive. An empty bound is open.
@@ -127,7 +127,7 @@ func (a *app) printReplayDifferences(records []replay.Record, differences []repl
 
 // writePolicyTestScenario writes the records as a policy test scenario that expects this version's decisions.
 func (a *app) writePolicyTestScenario(file string, records []replay.Record) error {
-	steps, err := replay.Scenario(records)
+	steps, err := replay.FormatScenario(records)
 	if err != nil {
 		return err
 	}

@@ -138,7 +138,7 @@ func (s *session) printRestartStatusNotes() {
 		if len(remaining) > 0 {
 			progress += "; remaining: " + strings.Join(remaining, ", ")
 		}
-		a.printTableFootnote(" ", fmt.Sprintf("Rolling restart: %s (%s)", r.Activity(), progress))
+		a.printTableFootnote(" ", fmt.Sprintf("Rolling restart: %s (%s)", r.DescribeActivity(), progress))
 	case admin.RollingRestartScheduled:
 		a.printTableFootnote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
 	case admin.RollingRestartFailed:

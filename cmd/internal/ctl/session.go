@@ -89,7 +89,7 @@ func (s *session) refresh(ctx context.Context) error {
 		return s.readCluster(ctx)
 	}
 	status, err := s.admin.LastKnownStatus(ctx)
-	var outage *admin.OutageError
+	var outage *admin.DCSOutageError
 	switch {
 	case errors.As(err, &outage):
 		return s.explainDCSOutage(outage)
@@ -103,7 +103,7 @@ func (s *session) refresh(ctx context.Context) error {
 	return nil
 }
 
-func (s *session) warnOfCachedCopy(cached admin.CachedCopy) {
+func (s *session) warnOfCachedCopy(cached admin.CachedDCSInfo) {
 	fmt.Fprintf(s.app.Err, "warning: the DCS is unreachable; showing the state that %s read from it at %s\n", cached.Member,
 		formatTime(cached.ReadAt))
 	if cached.Error != "" {
@@ -115,7 +115,7 @@ func (s *session) warnOfCachedCopy(cached admin.CachedCopy) {
 }
 
 // explainDCSOutage adds advice to the error of an unreachable DCS of which no member has provided a copy.
-func (s *session) explainDCSOutage(outage *admin.OutageError) error {
+func (s *session) explainDCSOutage(outage *admin.DCSOutageError) error {
 	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
 	if outage.Remedy != "" {
 		hint += "\nIf the majority is lost, " + outage.Remedy + "."

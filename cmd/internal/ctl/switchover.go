@@ -128,7 +128,7 @@ func (s *session) promptForMissingFlags(m *leaderChangeFlags) (err error) {
 			return err
 		}
 		return m.check(s.status)
-	case ask && s.status.IsAsynchronous(m.candidate):
+	case ask && s.status.IsNonSyncStandby(m.candidate):
 		return a.confirmOrAbort(fmt.Sprintf("Are you sure you want to failover to the asynchronous node %s?", m.candidate),
 			"Aborting failover")
 	}

@@ -39,7 +39,7 @@ func startWriter(ctx context.Context, members []*member) (*writer, error) {
 	}
 	config, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%s user=postgres dbname=postgres sslmode=verify-full "+
 		"sslrootcert='%s' target_session_attrs=read-write connect_timeout=1",
-		strings.Join(hosts, ","), strings.Join(ports, ","), members[0].pkiDir().CACert()))
+		strings.Join(hosts, ","), strings.Join(ports, ","), members[0].pkiDir().CACertPath()))
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func startWriter(ctx context.Context, members []*member) (*writer, error) {
 func (m *member) pkiDir() pki.Dir { return pki.Dir(m.dir + "/pki") }
 
 func (m *member) password(user string) (string, error) {
-	text, err := os.ReadFile(m.pkiDir().Password(user))
+	text, err := os.ReadFile(m.pkiDir().PasswordPath(user))
 	return strings.TrimSpace(string(text)), err
 }
 

@@ -85,7 +85,7 @@ func printResultIfReady(ctx context.Context, env Env, store dcs.Store, c *config
 	ready := fmt.Sprintf("%s is ready as %s of cluster %s.\n", c.Name, role, c.Scope)
 	if a != AnnounceInit {
 		if !c.IsWitness() { // A witness cannot write. Its reservation expires, or ends with its removal.
-			if err := join.ReleaseName(ctx, store, c.Name); err != nil {
+			if err := join.ReleaseNameReservation(ctx, store, c.Name); err != nil {
 				return err
 			}
 		}
@@ -106,7 +106,7 @@ To add a member, run this on its machine within an hour. The token gives full ac
 
     pgregent join %s
 
-`, ready, c.PostgreSQL.Superuser.Username, dir.Password(pki.Superuser), token.Encode())
+`, ready, c.PostgreSQL.Superuser.Username, dir.PasswordPath(pki.Superuser), token.Encode())
 	return nil
 }
 

@@ -13,7 +13,7 @@ import (
 // configFile holds the values of a member's configuration file.
 type configFile struct {
 	join.Candidate
-	Cluster join.Cluster
+	Cluster join.ClusterInfo
 
 	PKI                        pki.Dir
 	EtcdDir, StateDir, DataDir string
@@ -25,7 +25,7 @@ type configFile struct {
 }
 
 // newConfigFile returns the configuration of a member with a new data directory.
-func (m *machine) newConfigFile(c join.Candidate, cluster join.Cluster, pg installation) (configFile, error) {
+func (m *machine) newConfigFile(c join.Candidate, cluster join.ClusterInfo, pg installation) (configFile, error) {
 	memory, err := availableMemory(m.options.Memory)
 	if err != nil {
 		return configFile{}, err

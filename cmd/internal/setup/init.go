@@ -116,7 +116,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	if err := applySetFlags(file.Bootstrap, o.Set); err != nil {
 		return err
 	}
-	if err := join.CheckPorts(self, services); err != nil {
+	if err := join.CheckPortsAvailable(self, services); err != nil {
 		return err
 	}
 	if err := m.checkDCSUnused(ctx, cl, self); err != nil {
@@ -130,12 +130,12 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 			return err
 		}
 		return server.prepareForAdoption(ctx, secrets)
-	}, embedded.Bootstrap)
+	}, embedded.PrepareBootstrap)
 }
 
 // newCluster returns the properties of a new cluster.
-func newCluster(o InitOptions) (c join.Cluster, err error) {
-	c = join.Cluster{
+func newCluster(o InitOptions) (c join.ClusterInfo, err error) {
+	c = join.ClusterInfo{
 		Scope:     cmp.Or(o.Cluster, DefaultClusterName),
 		Namespace: "service",
 		Users:     map[string]string{pki.Superuser: "postgres", pki.Replication: "replicator", pki.Rewind: "rewinder"},
@@ -197,7 +197,7 @@ func readDCSFile(name string) (map[string]any, error) {
 }
 
 // checkDCSUnused returns an error unless the DCS can hold the new cluster.
-func (m *machine) checkDCSUnused(ctx context.Context, cl join.Cluster, self join.Candidate) error {
+func (m *machine) checkDCSUnused(ctx context.Context, cl join.ClusterInfo, self join.Candidate) error {
 	if cl.HasEmbeddedDCS() {
 		if err := m.checkEmbeddedDCSCanStart(); err != nil {
 			return err
@@ -256,7 +256,7 @@ func applySetFlags(dynamic map[string]any, settings []string) error {
 }
 
 // createSecrets creates the cluster's secrets and the first member's certificate.
-func createSecrets(dir pki.Dir, id pki.Identity, cl join.Cluster) (pki.Secrets, error) {
+func createSecrets(dir pki.Dir, id pki.Identity, cl join.ClusterInfo) (pki.Secrets, error) {
 	secrets, err := pki.NewSecrets(cl.Scope)
 	if err != nil {
 		return secrets, err
@@ -268,5 +268,5 @@ func createSecrets(dir pki.Dir, id pki.Identity, cl join.Cluster) (pki.Secrets, 
 	if err := dir.SaveSecrets(secrets); err != nil {
 		return secrets, err
 	}
-	return secrets, dir.Reissue(ca, id, cl.CertificateLifetime)
+	return secrets, dir.ReissueCertificate(ca, id, cl.CertificateLifetime)
 }

@@ -35,7 +35,7 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(cas, o.Token.Pins) {
+	if !slices.ContainsFunc(cas, o.Token.MatchesCA) {
 		return fmt.Errorf("%s belongs to a member with another certificate authority than the token; for another "+
 			"cluster, choose another --name; if the member has missed a replacement of the authority, move that file and "+
 			"the directories %s* away", m.configFile, m.etcdDir())
@@ -85,7 +85,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
-	credentials, err := client.Admit(ctx, self, cl, key.Public())
+	credentials, err := client.RequestAdmission(ctx, self, cl, key.Public())
 	if err != nil {
 		return err
 	}
@@ -97,11 +97,11 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 	}
 	return m.installMemberFiles(file,
 		func(dir pki.Dir) error { return saveCredentials(dir, key, credentials, o.Witness) },
-		func(e embedded.Config) error { return embedded.Join(e, seeds) })
+		func(e embedded.Config) error { return embedded.PrepareJoin(e, seeds) })
 }
 
 // checkDataDir accepts an empty data directory, or one of the same cluster, which the agent rewinds if necessary.
-func (m *machine) checkDataDir(cl join.Cluster) error {
+func (m *machine) checkDataDir(cl join.ClusterInfo) error {
 	if empty, err := isEmptyDir(m.dataDir); err != nil || empty {
 		return err
 	}

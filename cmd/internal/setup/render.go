@@ -46,7 +46,7 @@ ctl:
   cacert: %s
   certfile: %s
   keyfile: %s
-`, f.PKI.CACert(), f.PKI.Cert(), f.PKI.Key())
+`, f.PKI.CACertPath(), f.PKI.CertPath(), f.PKI.KeyPath())
 	if !f.Witness {
 		f.writeAgent(&w)
 		f.writePostgreSQL(&w)
@@ -110,7 +110,7 @@ embedded_etcd:
   cert: %s
   key: %s
 `, f.EtcdDir, f.ListenAddress(join.EtcdClient), f.Address(join.EtcdClient), f.ListenAddress(join.EtcdPeer),
-		f.Address(join.EtcdPeer), f.PKI.CACert(), f.PKI.Cert(), f.PKI.Key())
+		f.Address(join.EtcdPeer), f.PKI.CACertPath(), f.PKI.CertPath(), f.PKI.KeyPath())
 	if hosts := f.etcdHosts(); len(hosts) > 0 {
 		w.write("  # Other members, in case the saved list of members is lost.\n  hosts:\n")
 		w.block(2, hosts)
@@ -138,8 +138,8 @@ restapi:
     - name: monitor
       role: read
       password_file: %s
-`, f.ListenAddress(join.RestAPI), f.Address(join.RestAPI), f.PKI.CACert(), f.PKI.Cert(), f.PKI.Key(),
-		f.PKI.Password("monitor"))
+`, f.ListenAddress(join.RestAPI), f.Address(join.RestAPI), f.PKI.CACertPath(), f.PKI.CertPath(), f.PKI.KeyPath(),
+		f.PKI.PasswordPath("monitor"))
 	w.write(`
 pgregent:
   state_dir: %s
@@ -160,7 +160,7 @@ postgresql:
     ssl: "on"
     ssl_cert_file: %s
     ssl_key_file: %s
-`, f.PostgreSQLListen, f.Address(join.PostgreSQL), f.DataDir, f.BinDir, f.PKI.Cert(), f.PKI.Key())
+`, f.PostgreSQLListen, f.Address(join.PostgreSQL), f.DataDir, f.BinDir, f.PKI.CertPath(), f.PKI.KeyPath())
 	if len(f.Parameters) > 0 {
 		w.block(4, f.Parameters)
 	}
@@ -172,7 +172,7 @@ postgresql:
       sslmode: verify-full
       sslrootcert: %s
       channel_binding: require
-`, account, f.Cluster.Users[account], f.PKI.Password(account), f.PKI.CACert())
+`, account, f.Cluster.Users[account], f.PKI.PasswordPath(account), f.PKI.CACertPath())
 	}
 	w.write("  # The contents of pg_hba.conf. Keep them the same on all members; a joining member copies them.\n  pg_hba:\n")
 	w.block(2, f.Cluster.HBA)

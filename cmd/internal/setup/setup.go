@@ -172,7 +172,7 @@ func (m *machine) checkEmbeddedDCSCanStart() error {
 }
 
 // readExternalDCS connects to a cluster's external DCS and returns the cluster's keys.
-func (m *machine) readExternalDCS(ctx context.Context, cluster join.Cluster) (snap dcs.Snapshot, err error) {
+func (m *machine) readExternalDCS(ctx context.Context, cluster join.ClusterInfo) (snap dcs.Snapshot, err error) {
 	document := map[string]any{"scope": cluster.Scope, "namespace": cluster.Namespace}
 	for name, section := range cluster.ExternalDCS {
 		document[name] = section
@@ -235,7 +235,7 @@ func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) err
 		if err != nil {
 			return err
 		}
-		if err := m.pkiDir().Bind(c.Name, c.PostgreSQL.DataDir); err != nil || c.Embedded == nil {
+		if err := m.pkiDir().BindToMachine(c.Name, c.PostgreSQL.DataDir); err != nil || c.Embedded == nil {
 			return err
 		}
 		return prepareDCS(*c.Embedded)

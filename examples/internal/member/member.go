@@ -36,7 +36,7 @@ func Run(change func(*ha.Config)) {
 	if ended, ok := fence.ClosedEpochFromEnv(); ok { // started by the guard after this program was killed
 		control, err := local.ReadControl(data)
 		Must(err)
-		Must(ha.Release(ctx, store, control, ended))
+		Must(ha.ReleaseLease(ctx, store, control, ended))
 		return
 	}
 	self, err := fence.Self()

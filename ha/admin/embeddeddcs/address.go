@@ -43,11 +43,11 @@ func (m *Member) SetAddress(ctx context.Context, host string) (previous string, 
 	if err != nil || previous == host {
 		return previous, err
 	}
-	err = fileowner.Run(m.file.PKI.Dir, func() error { return m.reissueCertificate(append(m.configuredHosts(), host)) })
+	err = fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.reissueCertificate(append(m.configuredHosts(), host)) })
 	if err == nil {
-		err = fileowner.Replace(m.path, m.path+".old", changed)
+		err = fileowner.ReplaceWithBackup(m.path, m.path+".old", changed)
 	}
-	return previous, classify(admin.ErrFailed, err)
+	return previous, withErrorClass(admin.ErrFailed, err)
 }
 
 // prepareAddressChange returns the member's current host and, unless that is host, the new text of its configuration file.
@@ -66,14 +66,14 @@ func (m *Member) prepareAddressChange(ctx context.Context, host string) (previou
 		return "", nil, newError(admin.ErrInvalid, "%q is not an IP address or a host name; give it without a port", host)
 	}
 	if previous, _, err = net.SplitHostPort(m.file.APIAddress); err != nil || previous == host {
-		return previous, nil, classify(admin.ErrInvalid, err)
+		return previous, nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	text, err := os.ReadFile(m.path)
 	if err != nil {
-		return "", nil, classify(admin.ErrInvalid, err)
+		return "", nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	if changed, err = replaceHost(text, previous, host); err != nil {
-		return "", nil, newError(admin.ErrInvalid, "%s: %w", m.path, err)
+		return "", nil, newError(admin.ErrInvalid, "change the address in %s: %w", m.path, err)
 	}
 	return previous, changed, nil
 }
@@ -133,5 +133,5 @@ func (m *Member) reissueCertificate(hosts []string) error {
 	}
 	current, _ := dir.Identity()
 	id := pki.Identity{Name: m.Name(), ID: cmp.Or(current.ID, rand.Text()), Hosts: slices.Concat(current.Hosts, hosts)}
-	return dir.Reissue(ca, id, m.file.PKI.CertificateLifetime)
+	return dir.ReissueCertificate(ca, id, m.file.PKI.CertificateLifetime)
 }

@@ -35,6 +35,6 @@ func Backend() admin.Backend {
 // client needs only some.
 func embeddedConfig(settings map[string]any) *embedded.Config {
 	r := &configfile.Reader{Section: settings}
-	f := configfile.ReadFile(r, nil)
-	return etcdsection.Embedded(r, &f)
+	f := configfile.DecodeFile(r, nil)
+	return etcdsection.ParseEmbedded(r, &f)
 }

@@ -64,14 +64,14 @@ func (m *Member) Backup(ctx context.Context) (*Backup, error) {
 	if m.file.PKI.Dir != "" {
 		secrets, err := m.pkiDir().LoadSecrets()
 		if err != nil {
-			return nil, classify(admin.ErrRejected, err)
+			return nil, withErrorClass(admin.ErrRejected, err)
 		}
 		b.Secrets = &secrets
 	}
 	if m.etcd != nil {
 		var err error
 		if b.Snapshot, err = takeSnapshot(ctx, *m.etcd); err != nil {
-			return nil, classify(admin.ErrUnavailable, err)
+			return nil, withErrorClass(admin.ErrUnavailable, err)
 		}
 	}
 	return &Backup{b}, nil
@@ -116,7 +116,7 @@ func (b *Backup) Write(file string) error {
 func ReadBackup(file string) (*Backup, error) {
 	contents, err := readBackupFile(file)
 	if err != nil {
-		return nil, classify(admin.ErrInvalid, err)
+		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	return &Backup{contents}, nil
 }
@@ -138,7 +138,7 @@ func readBackupFile(file string) (b backupFile, err error) {
 	}
 	switch {
 	case errors.Is(err, versioned.ErrUnsupported):
-		return b, fmt.Errorf("%s: %w", file, err)
+		return b, fmt.Errorf("read the backup %s: %w", file, err)
 	case err != nil:
 		return b, fmt.Errorf("%s is damaged, or is neither a file from pgregent dcs backup nor an etcd snapshot: %w", file, err)
 	}

@@ -23,7 +23,7 @@ func (m *Member) PlanCreateCA(ctx context.Context, dir string) (admin.Plan, erro
 	}
 	plan := admin.Plan{Steps: []string{"create a new CA"}}
 	for _, name := range distinctNames(identities) {
-		plan.Steps = append(plan.Steps, "write "+replacementFile(dir, name))
+		plan.Steps = append(plan.Steps, "write "+caReplacementPath(dir, name))
 	}
 	return plan, nil
 }
@@ -39,21 +39,21 @@ func (m *Member) CreateCA(ctx context.Context, dir string) (files []string, err 
 	if err != nil {
 		return nil, err
 	}
-	replacements, err := pki.NewReplacements(m.Cluster(), identities, m.file.PKI.CertificateLifetime)
+	replacements, err := pki.NewCAReplacements(m.Cluster(), identities, m.file.PKI.CertificateLifetime)
 	if err != nil {
-		return nil, classify(admin.ErrFailed, err)
+		return nil, withErrorClass(admin.ErrFailed, err)
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, newError(admin.ErrInvalid, "%w; name a new directory", err)
 	}
 	for _, name := range distinctNames(identities) {
-		file := replacementFile(dir, name)
+		file := caReplacementPath(dir, name)
 		text, err := json.Marshal(replacements[name])
 		if err == nil {
 			err = atomicfile.Write(file, text, 0o600)
 		}
 		if err != nil {
-			return files, classify(admin.ErrFailed, err)
+			return files, withErrorClass(admin.ErrFailed, err)
 		}
 		files = append(files, file)
 	}
@@ -75,7 +75,7 @@ func (m *Member) identitiesToCertify(ctx context.Context, dir string) (identitie
 	if _, err := os.Lstat(dir); err == nil {
 		return nil, newError(admin.ErrInvalid, "%s exists; name a new directory", dir)
 	}
-	servers, err := m.runningServers(ctx)
+	servers, err := m.inspectTLSServersWithRetry(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -99,4 +99,4 @@ func distinctNames(identities []pki.Identity) (names []string) {
 	return slices.Compact(names)
 }
 
-func replacementFile(dir, member string) string { return filepath.Join(dir, member+".json") }
+func caReplacementPath(dir, member string) string { return filepath.Join(dir, member+".json") }

@@ -45,22 +45,22 @@ type CAStepOptions struct {
 type caStep struct {
 	name   CAStep
 	effect string // completes "make the member"
-	apply  func(pki.Dir, pki.Replacement) error
+	apply  func(pki.Dir, pki.CAReplacement) error
 	// isDone reports whether the step is in effect on a server.
 	isDone func(server tlsServer, ca *x509.Certificate) bool
 }
 
 var caSteps = []caStep{
-	{name: CATrust, effect: "trust the new CA as well", apply: pki.Dir.Trust, isDone: tlsServer.accepts},
-	{name: CASwitch, effect: "use its new key and certificate", apply: pki.Dir.Switch, isDone: tlsServer.isCertifiedBy},
-	{name: CARetire, effect: "reject the old CA", apply: pki.Dir.Retire, isDone: tlsServer.acceptsOnly},
+	{name: CATrust, effect: "trust the new CA as well", apply: pki.Dir.TrustNewCA, isDone: tlsServer.acceptsClientCA},
+	{name: CASwitch, effect: "use its new key and certificate", apply: pki.Dir.SwitchToNewCA, isDone: tlsServer.isCertifiedBy},
+	{name: CARetire, effect: "reject the old CA", apply: pki.Dir.DistrustOldCAs, isDone: tlsServer.acceptsOnlyClientCA},
 }
 
 // caChange is a step together with the member's file from CreateCA.
 type caChange struct {
 	caStep
 	earlier     []caStep
-	replacement pki.Replacement
+	replacement pki.CAReplacement
 	ca          *x509.Certificate // the new one
 }
 
@@ -90,12 +90,12 @@ func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CA
 	if err != nil {
 		return err
 	}
-	apply := func(f func(pki.Dir, pki.Replacement) error) error {
-		err := fileowner.Run(m.file.PKI.Dir, func() error { return f(m.pkiDir(), change.replacement) })
-		return classify(admin.ErrFailed, err)
+	apply := func(f func(pki.Dir, pki.CAReplacement) error) error {
+		err := fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return f(m.pkiDir(), change.replacement) })
+		return withErrorClass(admin.ErrFailed, err)
 	}
-	if m.pkiDir().HasKeyOf(change.replacement) { // After an interrupted switch, the member cannot connect to anything.
-		if err := apply(pki.Dir.Switch); err != nil {
+	if m.pkiDir().HasBegunSwitchTo(change.replacement) { // After an interrupted switch, the member cannot connect to anything.
+		if err := apply(pki.Dir.SwitchToNewCA); err != nil {
 			return err
 		}
 	}
@@ -141,14 +141,14 @@ func (m *Member) readCAChange(step CAStep, file string) (caChange, error) {
 
 // checkCAChange returns an error unless all members are running and have completed the earlier steps.
 func (m *Member) checkCAChange(ctx context.Context, change caChange) error {
-	if m.etcd != nil && !embedded.Supervised(*m.etcd) { // Nothing would restart its etcd.
+	if m.etcd != nil && !embedded.IsSupervised(*m.etcd) { // Nothing would restart its etcd.
 		return newError(admin.ErrRejected, "the agent of %s is not running; start it first", m.Name())
 	}
 	// The first step needs no check. A member that has missed it could not even verify those that have switched.
 	if len(change.earlier) == 0 {
 		return nil
 	}
-	servers, err := m.runningServers(ctx)
+	servers, err := m.inspectTLSServersWithRetry(ctx)
 	if err != nil {
 		return fmt.Errorf("cannot run ca %s: %w", change.name, err)
 	}
@@ -170,14 +170,14 @@ func (m *Member) activateCAChange(ctx context.Context, change caChange, progress
 		return err
 	}
 	defer c.close()
-	if m.agentListens(ctx) {
+	if m.isAgentListening(ctx) {
 		if err := m.reloadAgent(ctx, c); err != nil {
 			return fmt.Errorf("reload %s: %w", m.Name(), err)
 		}
 	}
 	restarted := false
 	return ops.Retry(ctx, ops.SystemHost{}, caStepTimeout, func() error {
-		servers, err := m.inspectServers(ctx, c.state)
+		servers, err := m.inspectTLSServers(ctx, c.state)
 		if err != nil {
 			return err
 		}
@@ -188,8 +188,8 @@ func (m *Member) activateCAChange(ctx context.Context, change caChange, progress
 			// etcd reads its CAs only when it starts. All other voters are healthy, and the agent restarts it.
 			if server.service == join.EtcdClient && !restarted {
 				restarted = true
-				m.report(progress, "Restarting the embedded etcd of %s", m.Name())
-				err = embedded.Stop(ctx, *m.etcd)
+				m.reportProgress(progress, "Restarting the embedded etcd of %s", m.Name())
+				err = embedded.StopServer(ctx, *m.etcd)
 			}
 			return errors.Join(fmt.Errorf("%v has not loaded the changed certificates", server), err)
 		}
@@ -199,7 +199,7 @@ func (m *Member) activateCAChange(ctx context.Context, change caChange, progress
 
 // reloadAgent asks the member's agent to read its files again. It uses the address in the configuration file, because the
 // member may be missing from the DCS.
-func (m *Member) reloadAgent(ctx context.Context, c *connection) error {
+func (m *Member) reloadAgent(ctx context.Context, c *clusterConnection) error {
 	url, err := api.EndpointURL(m.file.APIURL(), "")
 	if err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/internal/fileowner"
 )
 
-// PlanClaim returns the plan of [Member.Claim].
-func (m *Member) PlanClaim(ctx context.Context) (admin.Plan, error) {
+// PlanBindToMachine returns the plan of [Member.BindToMachine].
+func (m *Member) PlanBindToMachine(ctx context.Context) (admin.Plan, error) {
 	if m.file.PKI.Dir == "" {
 		return admin.Plan{}, ErrNoPKI
 	}
@@ -25,14 +25,14 @@ func (m *Member) PlanClaim(ctx context.Context) (admin.Plan, error) {
 	}, nil
 }
 
-// Claim binds the stopped member's credential to this machine and to the configured data directory. A member refuses to
-// start anywhere else, because a copy would vote and acknowledge commits under its name.
+// BindToMachine binds the stopped member's credential to this machine and to the configured data directory. A member
+// refuses to start anywhere else, because a copy would vote and acknowledge commits under its name.
 //
 // The caller must make sure that the files are the member's latest, and that the original never starts again.
-func (m *Member) Claim(ctx context.Context) error {
-	if _, err := m.PlanClaim(ctx); err != nil {
+func (m *Member) BindToMachine(ctx context.Context) error {
+	if _, err := m.PlanBindToMachine(ctx); err != nil {
 		return err
 	}
-	err := fileowner.Run(m.file.PKI.Dir, func() error { return m.pkiDir().Bind(m.Name(), m.file.DataDir) })
-	return classify(admin.ErrFailed, err)
+	err := fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.pkiDir().BindToMachine(m.Name(), m.file.DataDir) })
+	return withErrorClass(admin.ErrFailed, err)
 }

@@ -17,9 +17,9 @@ import (
 // memberTimeout limits a request that a member serves at once.
 const memberTimeout = 10 * time.Second
 
-// connection is one operation's access to the DCS and to the members' REST APIs. It implements ops.Cluster, but is not
-// safe for concurrent use.
-type connection struct {
+// clusterConnection is one operation's access to the DCS and to the members' REST APIs. It implements ops.Cluster, but
+// is not safe for concurrent use.
+type clusterConnection struct {
 	openDCS func(context.Context) (dcs.Store, error)
 	store   dcs.Store // nil until the DCS has been opened
 	rest    *rest.Client
@@ -28,7 +28,7 @@ type connection struct {
 
 // newConnection returns a connection with the passwords and certificates that the member has now. It opens the DCS when
 // that is first used.
-func (m *Member) newConnection() (*connection, error) {
+func (m *Member) newConnection() (*clusterConnection, error) {
 	config, err := admin.LoadConfig(m.path, m.options)
 	if err != nil {
 		return nil, err
@@ -37,18 +37,18 @@ func (m *Member) newConnection() (*connection, error) {
 		return nil, newError(admin.ErrNoDCS, "this operation needs the DCS; add a backend for the %s section to "+
 			"LoadOptions.Backends", m.file.DCSSectionName())
 	}
-	return &connection{openDCS: config.OpenDCS, rest: rest.NewClient(rest.ClientOptions{Username: config.Username,
+	return &clusterConnection{openDCS: config.OpenDCS, rest: rest.NewClient(rest.ClientOptions{Username: config.Username,
 		Password: config.Password, TLS: config.TLS, RequireTLS: config.RequireTLS})}, nil
 }
 
 // connect opens and reads the DCS. It refuses a DCS that the cluster has left.
-func (m *Member) connect(ctx context.Context) (*connection, error) {
+func (m *Member) connect(ctx context.Context) (*clusterConnection, error) {
 	c, err := m.newConnection()
 	if err != nil {
 		return nil, err
 	}
 	if err := c.open(ctx); err != nil {
-		return nil, classify(admin.ErrUnavailable, err)
+		return nil, withErrorClass(admin.ErrUnavailable, err)
 	}
 	reading, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
@@ -66,7 +66,7 @@ func (m *Member) connect(ctx context.Context) (*connection, error) {
 }
 
 // open opens the DCS unless it is open.
-func (c *connection) open(ctx context.Context) error {
+func (c *clusterConnection) open(ctx context.Context) error {
 	if c.store != nil {
 		return nil
 	}
@@ -80,7 +80,7 @@ func (c *connection) open(ctx context.Context) error {
 }
 
 // ReadSnapshot implements ops.Cluster.
-func (c *connection) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+func (c *clusterConnection) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
 	if err := c.open(ctx); err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -88,7 +88,7 @@ func (c *connection) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
 }
 
 // Commit implements ops.Cluster.
-func (c *connection) Commit(ctx context.Context, txn dcs.Txn) error {
+func (c *clusterConnection) Commit(ctx context.Context, txn dcs.Txn) error {
 	if err := c.open(ctx); err != nil {
 		return err
 	}
@@ -99,11 +99,11 @@ func (c *connection) Commit(ctx context.Context, txn dcs.Txn) error {
 }
 
 // Ask implements ops.Cluster.
-func (c *connection) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+func (c *clusterConnection) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
 	return c.rest.Poll(ctx, members)
 }
 
-func (c *connection) close() {
+func (c *clusterConnection) close() {
 	c.rest.CloseIdleConnections()
 	if c.store != nil {
 		_ = c.store.Close()

@@ -23,11 +23,11 @@ var (
 
 // newError returns an error of the given class. The class does not appear in the message. The format may use %w.
 func newError(class error, format string, args ...any) error {
-	return classify(class, fmt.Errorf(format, args...))
+	return withErrorClass(class, fmt.Errorf(format, args...))
 }
 
-// classify adds a class to err, and keeps its message. It returns nil if err is nil.
-func classify(class, err error) error {
+// withErrorClass adds a class to err, and keeps its message. It returns nil if err is nil.
+func withErrorClass(class, err error) error {
 	if err == nil {
 		return nil
 	}

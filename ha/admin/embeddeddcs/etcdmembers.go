@@ -45,7 +45,7 @@ func (m *Member) Membership(ctx context.Context) (Membership, error) {
 	}
 	members, err := embedded.ListMembers(ctx, *m.etcd)
 	if err != nil {
-		return Membership{}, classify(admin.ErrUnavailable, err)
+		return Membership{}, withErrorClass(admin.ErrUnavailable, err)
 	}
 	voters := len(members.Voters())
 	result := Membership{Voters: voters, Quorum: voters/2 + 1}
@@ -77,7 +77,7 @@ func toOpsMembers(members embedded.Members) (converted []ops.EtcdMember) {
 // localEtcd is the member's embedded DCS. It implements ops.Membership and ops.SurvivingMachine.
 type localEtcd struct {
 	member     *Member
-	connection *connection
+	connection *clusterConnection
 }
 
 // EtcdMembers implements ops.Membership and ops.SurvivingMachine.

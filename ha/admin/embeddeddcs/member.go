@@ -42,7 +42,7 @@ func Open(path string, o admin.LoadOptions) (*Member, error) {
 		err = f.CheckOneDCS()
 	}
 	if err != nil {
-		return nil, classify(admin.ErrInvalid, err)
+		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	return &Member{path: path, options: o, file: f, etcd: embeddedConfig(f.Settings)}, nil
 }
@@ -95,16 +95,16 @@ func (m *Member) checkStopped(ctx context.Context) error {
 	if err := m.checkIsMemberConfig(); err != nil {
 		return err
 	}
-	etcdRuns := m.etcd != nil && embedded.Running(*m.etcd)
-	if etcdRuns || m.agentListens(ctx) {
+	etcdRuns := m.etcd != nil && embedded.IsServerRunning(*m.etcd)
+	if etcdRuns || m.isAgentListening(ctx) {
 		return newError(admin.ErrRejected, "%s is running; stop it first, for example with systemctl stop pgregent@%[1]s "+
 			"pgregent-dcs@%[1]s", m.Name())
 	}
 	// A canceled attempt to connect does not show that nothing listens.
-	return classify(admin.ErrUnavailable, ctx.Err())
+	return withErrorClass(admin.ErrUnavailable, ctx.Err())
 }
 
-// agentListens reports whether the member's REST API accepts connections. A witness has none.
-func (m *Member) agentListens(ctx context.Context) bool {
+// isAgentListening reports whether the member's REST API accepts connections. A witness has none.
+func (m *Member) isAgentListening(ctx context.Context) bool {
 	return !m.file.IsWitness() && ops.SystemHost{}.IsListening(ctx, m.file.APIURL())
 }

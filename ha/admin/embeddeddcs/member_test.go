@@ -47,15 +47,15 @@ restapi:
 postgresql: {data_dir: %s/data}
 pki: {dir: %s}
 memory: {}
-`, m.pki.Password("superuser"), dir, m.pki), 0o600))
+`, m.pki.PasswordPath("superuser"), dir, m.pki), 0o600))
 
 	secrets, err := pki.NewSecrets("demo")
 	require.NoError(t, err)
 	ca, err := secrets.Authority()
 	require.NoError(t, err)
-	require.NoError(t, fileowner.Run(dir, func() error {
+	require.NoError(t, fileowner.RunAsOwner(dir, func() error {
 		id := pki.Identity{Name: "pg1", ID: "first", Hosts: []string{"127.0.0.3"}}
-		return errors.Join(m.pki.SaveSecrets(secrets), m.pki.Reissue(ca, id, pki.DefaultLifetime))
+		return errors.Join(m.pki.SaveSecrets(secrets), m.pki.ReissueCertificate(ca, id, pki.DefaultLifetime))
 	}))
 
 	server := memory.NewServer(dcs.ProcessClock())
@@ -127,7 +127,7 @@ func TestRestoreLostSecrets(t *testing.T) {
 	after, err := m.pki.LoadSecrets()
 	require.NoError(t, err)
 	require.Equal(t, secrets, after)
-	require.FileExists(t, m.pki.Cert())
+	require.FileExists(t, m.pki.CertPath())
 }
 
 func TestSetAddress(t *testing.T) {
@@ -155,17 +155,17 @@ func TestClaimRequiresStoppedMember(t *testing.T) {
 	defer agent.Close()
 	m.options.Environ = []string{"PATRONI_RESTAPI_CONNECT_ADDRESS=" + agent.Listener.Addr().String()}
 	member := m.open()
-	require.ErrorIs(t, member.Claim(t.Context()), admin.ErrRejected)
+	require.ErrorIs(t, member.BindToMachine(t.Context()), admin.ErrRejected)
 
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.ErrorIs(t, member.Claim(canceled), context.Canceled, "a canceled probe does not show that the member is stopped")
+	require.ErrorIs(t, member.BindToMachine(canceled), context.Canceled, "a canceled probe does not show that the member is stopped")
 
 	agent.Close()
-	plan, err := member.PlanClaim(t.Context())
+	plan, err := member.PlanBindToMachine(t.Context())
 	require.NoError(t, err)
 	require.NotEmpty(t, plan.Warnings)
-	require.NoError(t, member.Claim(t.Context()))
+	require.NoError(t, member.BindToMachine(t.Context()))
 }
 
 func TestUnsuitableConfiguration(t *testing.T) {
@@ -180,7 +180,7 @@ func TestUnsuitableConfiguration(t *testing.T) {
 	require.ErrorIs(t, err, admin.ErrInvalid)
 
 	m.options.DCSURL = "etcd3://elsewhere"
-	require.ErrorIs(t, m.open().Claim(ctx), admin.ErrInvalid)
+	require.ErrorIs(t, m.open().BindToMachine(ctx), admin.ErrInvalid)
 	_, _, err = m.open().CreateToken(ctx, embeddeddcs.TokenOptions{})
 	require.ErrorIs(t, err, admin.ErrNoDCS)
 }

@@ -63,7 +63,7 @@ func (m *Member) Move(ctx context.Context, o MoveOptions) error {
 }
 
 func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
-	machine, err := m.loadMove(o)
+	machine, err := m.loadMoveConfigs(o)
 	if err != nil {
 		return ops.DCSMove{}, nil, err
 	}
@@ -71,10 +71,10 @@ func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
 		return ops.DCSMove{}, nil, err
 	}
 	if machine.destination, err = machine.to.newConnection(); err != nil {
-		return ops.DCSMove{}, nil, fmt.Errorf("%s: %w", o.To, err)
+		return ops.DCSMove{}, nil, fmt.Errorf("use the new configuration %s: %w", o.To, err)
 	}
 	move := ops.DCSMove{
-		Operator:     m.operator(o.Progress),
+		Operator:     m.newOperator(o.Progress),
 		Machine:      machine,
 		Member:       m.Name(),
 		APIURL:       machine.to.file.APIURL(),
@@ -90,8 +90,8 @@ func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
 	return move, machine, nil
 }
 
-// loadMove reads the configuration files from before and after the move.
-func (m *Member) loadMove(o MoveOptions) (*movingMachine, error) {
+// loadMoveConfigs reads the configuration files from before and after the move.
+func (m *Member) loadMoveConfigs(o MoveOptions) (*movingMachine, error) {
 	if err := m.checkIsMemberConfig(); err != nil {
 		return nil, err
 	}
@@ -101,11 +101,11 @@ func (m *Member) loadMove(o MoveOptions) (*movingMachine, error) {
 	current, currentErr := os.ReadFile(m.path)
 	next, nextErr := os.ReadFile(o.To)
 	if err := errors.Join(currentErr, nextErr); err != nil {
-		return nil, classify(admin.ErrInvalid, err)
+		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	to, err := Open(o.To, m.options)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", o.To, err)
+		return nil, fmt.Errorf("load the new configuration %s: %w", o.To, err)
 	}
 	machine := &movingMachine{path: m.path, next: next, from: m, to: to, progress: o.Progress, isReplaced: bytes.Equal(current, next)}
 	if machine.isReplaced {
@@ -114,7 +114,7 @@ func (m *Member) loadMove(o MoveOptions) (*movingMachine, error) {
 		}
 	}
 	if err := checkSameMember(machine.from, to); err != nil {
-		return nil, newError(admin.ErrInvalid, "%s: %w", o.To, err)
+		return nil, newError(admin.ErrInvalid, "cannot move to the configuration %s: %w", o.To, err)
 	}
 	return machine, nil
 }
@@ -160,10 +160,10 @@ func (m *Member) AbortMove(ctx context.Context) error {
 	return abort.Run(ctx)
 }
 
-func (m *Member) newMoveAbort() (ops.DCSMoveAbort, *connection, error) {
+func (m *Member) newMoveAbort() (ops.DCSMoveAbort, *clusterConnection, error) {
 	if err := m.checkIsMemberConfig(); err != nil {
 		return ops.DCSMoveAbort{}, nil, err
 	}
 	c, err := m.newConnection()
-	return ops.DCSMoveAbort{Operator: m.operator(nil), From: c}, c, err
+	return ops.DCSMoveAbort{Operator: m.newOperator(nil), From: c}, c, err
 }

@@ -22,7 +22,7 @@ type movingMachine struct {
 	isReplaced bool
 
 	from, to            *Member // the member according to the previous and the new file
-	source, destination *connection
+	source, destination *clusterConnection
 	progress            admin.ProgressFunc
 }
 
@@ -61,7 +61,7 @@ func (m *movingMachine) JoinEtcd(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = embedded.Rejoin(e, members.Voters().ClientURLs())
+	_, err = embedded.PrepareRejoin(e, members.Voters().ClientURLs())
 	return err
 }
 
@@ -69,25 +69,25 @@ func (m *movingMachine) IsConfigReplaced() bool { return m.isReplaced }
 
 func (m *movingMachine) ReplaceConfig() error {
 	previous := m.path + previousConfigSuffix
-	if err := fileowner.Replace(m.path, previous, m.next); err != nil {
+	if err := fileowner.ReplaceWithBackup(m.path, previous, m.next); err != nil {
 		return err
 	}
-	m.to.report(m.progress, "Replaced %s; the previous file is %s", m.path, previous)
+	m.to.reportProgress(m.progress, "Replaced %s; the previous file is %s", m.path, previous)
 	return nil
 }
 
 func (m *movingMachine) DetachAgent(ctx context.Context) error {
-	_, err := detach.Agent(ctx, m.from.file.StateDir())
+	_, err := detach.StopAgent(ctx, m.from.file.StateDir())
 	return err
 }
 
 func (m *movingMachine) LeaveEtcd(ctx context.Context) error {
 	e := *m.from.etcd
-	return fileowner.Run(e.DataDir, func() error {
-		if err := embedded.Stop(ctx, e); err != nil {
+	return fileowner.RunAsOwner(e.DataDir, func() error {
+		if err := embedded.StopServer(ctx, e); err != nil {
 			return err
 		}
-		_, err := embedded.PreserveData(e)
+		_, err := embedded.MoveDataAside(e)
 		return errors.Join(err, embedded.SaveMembers(e, nil))
 	})
 }
@@ -95,7 +95,7 @@ func (m *movingMachine) LeaveEtcd(ctx context.Context) error {
 // embeddedDestination is the connection to the embedded DCS to which a member moves. The member is admitted to it only
 // once the move has been checked, so the checks read it by the authority of the CA's key.
 type embeddedDestination struct {
-	*connection
+	*clusterConnection
 	member *Member
 }
 

@@ -31,18 +31,18 @@ type RecoverResult struct {
 	CommitsWait bool
 }
 
-// UnconfirmedError reports that [RecoverOptions.Lost] does not name all other members. It wraps [admin.ErrInvalid].
-type UnconfirmedError struct {
+// UnconfirmedLossError reports that [RecoverOptions.Lost] does not name all other members. It wraps [admin.ErrInvalid].
+type UnconfirmedLossError struct {
 	Members []string // all names that are required, sorted
 
 	err error
 }
 
 // Error returns a message that names the members.
-func (e *UnconfirmedError) Error() string { return e.err.Error() }
+func (e *UnconfirmedLossError) Error() string { return e.err.Error() }
 
 // Unwrap returns [admin.ErrInvalid].
-func (e *UnconfirmedError) Unwrap() error { return admin.ErrInvalid }
+func (e *UnconfirmedLossError) Unwrap() error { return admin.ErrInvalid }
 
 // PlanRecover returns the plan of [Member.Recover]. Its warnings name the lost members that could not be checked.
 func (m *Member) PlanRecover(ctx context.Context, o RecoverOptions) (admin.Plan, error) {
@@ -74,7 +74,7 @@ func (m *Member) Recover(ctx context.Context, o RecoverOptions) (RecoverResult, 
 	return RecoverResult(result), publicRecoveryError(err)
 }
 
-func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *connection, error) {
+func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *clusterConnection, error) {
 	if err := m.checkIsMemberConfig(); err != nil {
 		return ops.DCSRecovery{}, nil, err
 	}
@@ -82,7 +82,7 @@ func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *connection, er
 		return ops.DCSRecovery{}, nil, fmt.Errorf("cannot recover on %s: %w", m.Name(), err)
 	}
 	c, err := m.newConnection()
-	return ops.DCSRecovery{Operator: m.operator(o.Progress), Cluster: c, Machine: localEtcd{m, c}, Member: m.Name(),
+	return ops.DCSRecovery{Operator: m.newOperator(o.Progress), Cluster: c, Machine: localEtcd{m, c}, Member: m.Name(),
 		APIURL: m.file.APIURL(), Lost: o.Lost}, c, err
 }
 
@@ -92,16 +92,16 @@ func (m *Member) checkCanBeSoleSurvivor() error {
 		return ErrExternalDCS
 	case m.file.IsWitness():
 		return newError(admin.ErrRejected, "a witness has no data; use a member with PostgreSQL, or restore a backup")
-	case embedded.Removed(*m.etcd):
+	case embedded.IsMarkedRemoved(*m.etcd):
 		return newError(admin.ErrRejected, "%w, which continues elsewhere; run pgregent member rejoin", embedded.ErrRemoved)
 	}
 	return nil
 }
 
 func publicRecoveryError(err error) error {
-	var unconfirmed *ops.UnconfirmedError
+	var unconfirmed *ops.UnconfirmedLossError
 	if errors.As(err, &unconfirmed) {
-		return &UnconfirmedError{Members: unconfirmed.Members, err: err}
+		return &UnconfirmedLossError{Members: unconfirmed.Members, err: err}
 	}
 	return err
 }
@@ -119,18 +119,18 @@ func (l localEtcd) HasQuorum(ctx context.Context) bool {
 func (l localEtcd) LastKnownKeys(ctx context.Context) dcs.Snapshot {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	cached, _ := l.connection.rest.DCSSnapshot(ctx, l.member.file.APIURL())
+	cached, _ := l.connection.rest.CachedDCSSnapshot(ctx, l.member.file.APIURL())
 	if snapshot := cached.Snapshot(); len(snapshot.Items) > 0 {
 		return snapshot
 	}
 	saved, _ := os.ReadFile(filepath.Join(l.member.file.StateDir(), knownstate.File))
-	return knownstate.SavedSnapshot(saved)
+	return knownstate.ParseSnapshot(saved)
 }
 
 // RestartAsOnlyVoter implements ops.SurvivingMachine.
 func (l localEtcd) RestartAsOnlyVoter(ctx context.Context) error {
 	e := *l.member.etcd
-	return withEtcdLogHint(e, fileowner.Run(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
+	return withEtcdLogHint(e, fileowner.RunAsOwner(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
 }
 
 // CheckOnlyVoter implements ops.SurvivingMachine.

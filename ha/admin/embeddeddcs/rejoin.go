@@ -24,12 +24,12 @@ func (m *Member) PlanRejoin(ctx context.Context, server string) (admin.Plan, err
 	client, err := embedded.DialAsAdministrator(ctx, *m.etcd, m.pkiDir(), []string{embedded.URL(server)})
 	switch {
 	case errors.Is(err, embedded.ErrCannotAdmit):
-		return admin.Plan{}, classify(admin.ErrRejected, err)
+		return admin.Plan{}, withErrorClass(admin.ErrRejected, err)
 	case err != nil:
-		return admin.Plan{}, classify(admin.ErrUnavailable, err)
+		return admin.Plan{}, withErrorClass(admin.ErrUnavailable, err)
 	}
 	defer func() { _ = client.Close() }()
-	if _, err := m.votersToJoin(ctx, client); err != nil {
+	if _, err := m.voterURLsToJoin(ctx, client); err != nil {
 		return admin.Plan{}, err
 	}
 	var plan admin.Plan
@@ -51,30 +51,30 @@ func (m *Member) Rejoin(ctx context.Context, server string) (preserved string, e
 	}
 	serverURL := embedded.URL(server)
 	if err := embedded.AdmitSelf(ctx, *m.etcd, m.pkiDir(), []string{serverURL}); err != nil {
-		return "", classify(admin.ErrFailed, err)
+		return "", withErrorClass(admin.ErrFailed, err)
 	}
 	// The member will join with its own certificate, so that must work before its data is moved.
 	client, err := embedded.DialURLs(ctx, *m.etcd, []string{serverURL})
 	if err != nil {
-		return "", classify(admin.ErrFailed, err)
+		return "", withErrorClass(admin.ErrFailed, err)
 	}
 	defer func() { _ = client.Close() }()
-	urls, err := m.votersToJoin(ctx, client)
+	urls, err := m.voterURLsToJoin(ctx, client)
 	if err != nil {
 		return "", newError(admin.ErrFailed, "%v", err) // The class of err would claim that nothing was changed.
 	}
 	if !slices.Contains(urls, serverURL) {
 		urls = append(urls, serverURL)
 	}
-	preserved, err = embedded.Rejoin(*m.etcd, urls)
-	return preserved, classify(admin.ErrFailed, err)
+	preserved, err = embedded.PrepareRejoin(*m.etcd, urls)
+	return preserved, withErrorClass(admin.ErrFailed, err)
 }
 
-// votersToJoin returns the client URLs of the voters of a DCS, unless it already has a member with this member's name.
-func (m *Member) votersToJoin(ctx context.Context, client *embedded.Client) ([]string, error) {
+// voterURLsToJoin returns the client URLs of the voters of a DCS, unless it already has a member with this member's name.
+func (m *Member) voterURLsToJoin(ctx context.Context, client *embedded.Client) ([]string, error) {
 	members, err := client.Members(ctx)
 	if err != nil {
-		return nil, classify(admin.ErrUnavailable, err)
+		return nil, withErrorClass(admin.ErrUnavailable, err)
 	}
 	if listed, ok := members.Find(m.Name()); ok {
 		return nil, newError(admin.ErrRejected, "the DCS still has a member %s at %s; if that is this member, just start it, "+

@@ -50,7 +50,7 @@ func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMe
 	return admin.RemoveMemberResult(result), err
 }
 
-func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *connection, error) {
+func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *clusterConnection, error) {
 	switch {
 	case m.etcd == nil:
 		return ops.MemberRemoval{}, nil, ErrExternalDCS
@@ -58,7 +58,7 @@ func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.Remo
 		return ops.MemberRemoval{}, nil, newError(admin.ErrInvalid, "the name of the member to remove is empty")
 	}
 	c, err := m.connect(ctx)
-	return ops.MemberRemoval{Operator: m.operator(o.Progress), Cluster: c, Etcd: localEtcd{m, c}, Member: name,
+	return ops.MemberRemoval{Operator: m.newOperator(o.Progress), Cluster: c, Etcd: localEtcd{m, c}, Member: name,
 		Confirmed: o.ConfirmedSteps}, c, err
 }
 
@@ -81,7 +81,7 @@ func (l localEtcd) RemoveMember(ctx context.Context, name string, check func() e
 		return err
 	}
 	defer func() { _ = client.Close() }()
-	return client.RemoveIf(ctx, name, check)
+	return client.RemoveMemberIf(ctx, name, check)
 }
 
 // IsAdmitted implements ops.Membership.
@@ -93,8 +93,8 @@ func (l localEtcd) IsAdmitted(ctx context.Context, name string) (bool, error) {
 func (l localEtcd) RevokeAdmission(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
-	if err := join.ReleaseName(ctx, l.connection.store, name); err != nil {
+	if err := join.ReleaseNameReservation(ctx, l.connection.store, name); err != nil {
 		return err
 	}
-	return embedded.Revoke(ctx, *l.member.etcd, name)
+	return embedded.RevokeAdmission(ctx, *l.member.etcd, name)
 }

@@ -59,15 +59,15 @@ func (m *Member) Restore(ctx context.Context, b *Backup, o RestoreOptions) (Rest
 		return RestoreResult{}, err
 	}
 	if parts.Secrets {
-		if err := fileowner.Run(m.file.PKI.Dir, func() error { return m.restoreSecrets(*b.contents.Secrets) }); err != nil {
-			return RestoreResult{}, classify(admin.ErrFailed, err)
+		if err := fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.restoreSecrets(*b.contents.Secrets) }); err != nil {
+			return RestoreResult{}, withErrorClass(admin.ErrFailed, err)
 		}
-		m.report(o.Progress, "Restored the CA, the passwords and the member's certificate in %s", m.file.PKI.Dir)
+		m.reportProgress(o.Progress, "Restored the CA, the passwords and the member's certificate in %s", m.file.PKI.Dir)
 	}
 	if parts.DCS {
-		err := fileowner.Run(m.etcd.DataDir, func() error { return embedded.RestoreData(*m.etcd, b.contents.Snapshot) })
+		err := fileowner.RunAsOwner(m.etcd.DataDir, func() error { return embedded.PrepareRestore(*m.etcd, b.contents.Snapshot) })
 		if err != nil {
-			return RestoreResult{Secrets: parts.Secrets}, classify(admin.ErrFailed, err)
+			return RestoreResult{Secrets: parts.Secrets}, withErrorClass(admin.ErrFailed, err)
 		}
 	}
 	return parts, nil
@@ -75,20 +75,20 @@ func (m *Member) Restore(ctx context.Context, b *Backup, o RestoreOptions) (Rest
 
 // partsToRestore checks that the backup can be restored now, and returns the parts that the member needs.
 func (m *Member) partsToRestore(ctx context.Context, b backupFile) (parts RestoreResult, err error) {
-	if err := errors.Join(classify(admin.ErrRejected, m.checkBackup(b)), m.checkStopped(ctx)); err != nil {
+	if err := errors.Join(withErrorClass(admin.ErrRejected, m.checkBackup(b)), m.checkStopped(ctx)); err != nil {
 		return parts, err
 	}
 	parts.DCS = m.etcd != nil && len(b.Snapshot) > 0
 	if parts.DCS {
 		others, _ := embedded.KnownMembers(*m.etcd) // The list may be lost along with the data.
-		if err := ops.CheckEtcdOff(ctx, ops.SystemHost{}, toOpsMembers(others)); err != nil {
+		if err := ops.CheckEtcdNotListening(ctx, ops.SystemHost{}, toOpsMembers(others)); err != nil {
 			return parts, err
 		}
 	}
 	if b.Secrets != nil && m.file.PKI.Dir != "" {
 		_, err := m.pkiDir().LoadSecrets()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return parts, classify(admin.ErrRejected, err)
+			return parts, withErrorClass(admin.ErrRejected, err)
 		}
 		parts.Secrets = err != nil || !m.hasCertificate()
 	}
@@ -109,7 +109,7 @@ func (m *Member) checkBackup(b backupFile) error {
 	case b.Secrets == nil || m.file.PKI.Dir == "":
 		return nil
 	}
-	ca, err := os.ReadFile(m.pkiDir().CACert())
+	ca, err := os.ReadFile(m.pkiDir().CACertPath())
 	if err == nil && string(ca) != b.Secrets.CACert {
 		return fmt.Errorf("the backup has another CA than %s; it is of another cluster with the same name, or older "+
 			"than a replacement of the CA", m.file.PKI.Dir)
@@ -131,12 +131,12 @@ func (m *Member) restoreSecrets(secrets pki.Secrets) error {
 	if err := m.reissueCertificate(m.configuredHosts()); err != nil {
 		return err
 	}
-	return dir.Bind(m.Name(), m.file.DataDir)
+	return dir.BindToMachine(m.Name(), m.file.DataDir)
 }
 
 // hasCertificate reports whether the member has its certificate and its key.
 func (m *Member) hasCertificate() bool {
 	_, certErr := m.pkiDir().LoadCertificate()
-	_, keyErr := os.Stat(m.pkiDir().Key())
+	_, keyErr := os.Stat(m.pkiDir().KeyPath())
 	return certErr == nil && keyErr == nil
 }

@@ -40,21 +40,21 @@ func (t tlsServer) isCertifiedBy(ca *x509.Certificate) bool {
 	return t.certificate.CheckSignatureFrom(ca) == nil
 }
 
-func (t tlsServer) accepts(ca *x509.Certificate) bool {
+func (t tlsServer) acceptsClientCA(ca *x509.Certificate) bool {
 	return len(t.clientCAs) == 0 || slices.ContainsFunc(t.clientCAs, func(s []byte) bool { return bytes.Equal(s, ca.RawSubject) })
 }
 
-// acceptsOnly reports whether the server accepts ca and no other CA that pgregent has created. The operator may have
+// acceptsOnlyClientCA reports whether the server accepts ca and no other CA that pgregent has created. The operator may have
 // configured others.
-func (t tlsServer) acceptsOnly(ca *x509.Certificate) bool {
-	return t.accepts(ca) && !slices.ContainsFunc(t.clientCAs, func(s []byte) bool {
+func (t tlsServer) acceptsOnlyClientCA(ca *x509.Certificate) bool {
+	return t.acceptsClientCA(ca) && !slices.ContainsFunc(t.clientCAs, func(s []byte) bool {
 		return bytes.Contains(s, []byte(pki.AuthorityCommonName)) && !bytes.Equal(s, ca.RawSubject)
 	})
 }
 
-// inspectServers returns the servers of all members, sorted by member. It fails unless every member of the embedded DCS
+// inspectTLSServers returns the servers of all members, sorted by member. It fails unless every member of the embedded DCS
 // is healthy, and every server has a certificate from a CA that this member trusts.
-func (m *Member) inspectServers(ctx context.Context, state ops.State) (servers []tlsServer, err error) {
+func (m *Member) inspectTLSServers(ctx context.Context, state ops.State) (servers []tlsServer, err error) {
 	if m.etcd != nil {
 		members, err := embedded.ListMembers(ctx, *m.etcd)
 		if err != nil {
@@ -81,10 +81,10 @@ func (m *Member) inspectServers(ctx context.Context, state ops.State) (servers [
 		return nil, err
 	}
 	for i := range servers {
-		err := servers[i].handshake(ctx, pki.Pool(cas...))
+		err := servers[i].inspectByHandshake(ctx, pki.NewCertPool(cas...))
 		// A stopped PostgreSQL reads the files when it starts.
 		if stopped := servers[i].service == join.PostgreSQL && errors.Is(err, syscall.ECONNREFUSED); err != nil && !stopped {
-			return nil, fmt.Errorf("%v: %w", servers[i], err)
+			return nil, fmt.Errorf("TLS handshake with %v: %w", servers[i], err)
 		}
 	}
 	servers = slices.DeleteFunc(servers, func(t tlsServer) bool { return t.certificate == nil })
@@ -92,26 +92,27 @@ func (m *Member) inspectServers(ctx context.Context, state ops.State) (servers [
 	return servers, nil
 }
 
-// runningServers reads the DCS and calls inspectServers, for long enough to outlast an election in the embedded DCS.
-func (m *Member) runningServers(ctx context.Context) (servers []tlsServer, err error) {
+// inspectTLSServersWithRetry reads the DCS and calls inspectTLSServers, for long enough to outlast an election in the
+// embedded DCS.
+func (m *Member) inspectTLSServersWithRetry(ctx context.Context) (servers []tlsServer, err error) {
 	c, err := m.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer c.close()
 	err = ops.Retry(ctx, ops.SystemHost{}, ops.DCSTimeout, func() (err error) {
-		servers, err = m.inspectServers(ctx, c.state)
+		servers, err = m.inspectTLSServers(ctx, c.state)
 		return err
 	})
-	return servers, classify(admin.ErrUnavailable, err)
+	return servers, withErrorClass(admin.ErrUnavailable, err)
 }
 
 // sslRequest is the message with which a client asks PostgreSQL to start TLS.
 const sslRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
 
-// handshake sets the server's certificate and clientCAs. It presents no certificate; in TLS 1.3, the client's handshake
-// completes before the server can reject that.
-func (t *tlsServer) handshake(ctx context.Context, roots *x509.CertPool) error {
+// inspectByHandshake sets the server's certificate and clientCAs. It presents no certificate; in TLS 1.3, the client's
+// handshake completes before the server can reject that.
+func (t *tlsServer) inspectByHandshake(ctx context.Context, roots *x509.CertPool) error {
 	u, err := url.Parse(t.url)
 	if err != nil {
 		return err

@@ -56,13 +56,13 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 	defer cancel()
 	created, err := join.CreateToken(ctx, c.store, ca, m.file.APIAddress, cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
 	if err != nil {
-		return "", "", classify(ops.ClassifyWriteError(err), err)
+		return "", "", withErrorClass(ops.ClassifyWriteError(err), err)
 	}
 	return created.ID, created.Encode(), nil
 }
 
 // prepareTokenCreation checks the options, loads the CA and connects to the DCS.
-func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki.Authority, *connection, error) {
+func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki.Authority, *clusterConnection, error) {
 	switch {
 	case o.TTL != 0 && o.TTL < time.Second:
 		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)
@@ -75,7 +75,7 @@ func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki
 			"data member", err)
 	}
 	if err != nil {
-		return nil, nil, classify(admin.ErrRejected, err)
+		return nil, nil, withErrorClass(admin.ErrRejected, err)
 	}
 	c, err := m.connect(ctx)
 	return ca, c, err

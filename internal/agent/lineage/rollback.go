@@ -435,7 +435,7 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 	}
 	agents := map[string]policy.Peer{}
 	for i, result := range r.peers.Poll(ctx, members) {
-		agents[result.Member] = result.Peer(members[i])
+		agents[result.Member] = result.PolicyPeer(members[i])
 	}
 	r.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
 

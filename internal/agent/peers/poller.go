@@ -273,7 +273,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
-			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
+			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.PolicyPeer(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
 			one.Disconnected = one.Reachable && p.hasDisconnectedFromLeader(a)
 			one.Record = p.compareLeaseRecord(a)

@@ -45,7 +45,7 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 				goal = sender.Flushed
 				goalAt = s.host.Now()
 			}
-			if goal != 0 && api.HasReplayed(sender.Replayed, goal) {
+			if goal != 0 && api.HasReplayCaughtUp(sender.Replayed, goal) {
 				return nil
 			}
 		}

@@ -33,7 +33,7 @@ type Dir struct {
 	disk component.Disk // its Save yields the host
 
 	files    []*file
-	progress diskwait.Progress
+	progress diskwait.WriteTracker
 	probedAt time.Duration
 	closed   bool
 }
@@ -161,7 +161,7 @@ func (d *Dir) enqueue(name string, b []byte) *file {
 	}
 	f.content = b
 	f.requested++
-	d.progress.Request(d.host.Now())
+	d.progress.MarkWriteRequested(d.host.Now())
 	return f
 }
 

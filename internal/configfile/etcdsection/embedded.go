@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
-// Embedded returns the settings of the embedded DCS, or nil if it is not configured.
-func Embedded(r *configfile.Reader, f *configfile.File) *embedded.Config {
+// ParseEmbedded returns the settings of the embedded DCS, or nil if it is not configured.
+func ParseEmbedded(r *configfile.Reader, f *configfile.File) *embedded.Config {
 	if len(r.Mapping(configfile.EmbeddedSection)) == 0 {
 		return nil
 	}
@@ -27,7 +27,7 @@ func Embedded(r *configfile.Reader, f *configfile.File) *embedded.Config {
 	}
 	e := &embedded.Config{
 		Name:    f.Name,
-		Prefix:  f.Prefix(),
+		Prefix:  f.DCSPrefix(),
 		DataDir: file("data_dir"),
 		Listen:  r.RequiredString(section + "listen"),
 		Hosts:   r.List(section + "hosts"),

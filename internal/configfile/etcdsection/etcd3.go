@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// External parses the etcd3 section.
-func External(s configfile.Section) (etcd.Config, error) {
+// ParseExternal parses the etcd3 section.
+func ParseExternal(s configfile.Section) (etcd.Config, error) {
 	e := etcd.Config{
 		Host: s.Text("host"), Hosts: s.List("hosts"), URL: s.Text("url"), Proxy: s.Text("proxy"), SRV: s.Text("srv"),
 		SRVSuffix: s.Text("srv_suffix"),
@@ -34,7 +34,7 @@ func External(s configfile.Section) (etcd.Config, error) {
 
 // OpenExternal opens the keys under prefix in the etcd that an etcd3 section describes.
 func OpenExternal(ctx context.Context, s configfile.Section, prefix string, log *slog.Logger) (dcs.Store, error) {
-	e, err := External(s)
+	e, err := ParseExternal(s)
 	if err != nil {
 		return nil, err
 	}

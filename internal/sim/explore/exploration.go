@@ -29,12 +29,12 @@ type exploration struct {
 	seeds      map[string]uint64 // seeds started, by configuration
 	failures   map[string]int    // by configuration
 	exemptions map[simcluster.Exemption]int
-	groups     []*group
+	groups     []*failureGroup
 	err        error
 }
 
-// group is a set of failures that appear to have one cause.
-type group struct {
+// failureGroup is a set of failures that appear to have one cause.
+type failureGroup struct {
 	name  string // that of the known failure, if there is one
 	isNew bool
 	count int
@@ -55,14 +55,14 @@ func (e *exploration) run(ctx context.Context, configurations []sim.Configuratio
 	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				c, n, ok := e.next(configurations, limit)
+				c, n, ok := e.nextConfiguration(configurations, limit)
 				if !ok {
 					return
 				}
 				r := c.Run(first + n)
 				exemptions := r.Exemptions
 				if len(r.Violations) > 0 {
-					r = sim.Minimize(r, e.isFamiliar)
+					r = sim.Minimize(r, e.hasEnoughExamplesOf)
 				}
 				e.record(c.Name, r, exemptions)
 			}
@@ -72,8 +72,9 @@ func (e *exploration) run(ctx context.Context, configurations []sim.Configuratio
 	return e.err
 }
 
-// next returns the configuration that is furthest behind its share of the seeds, and the number of seeds that it has had.
-func (e *exploration) next(configurations []sim.Configuration, limit uint64) (c sim.Configuration, n uint64, ok bool) {
+// nextConfiguration returns the configuration that is furthest behind its share of the seeds, and the number of seeds
+// that it has had.
+func (e *exploration) nextConfiguration(configurations []sim.Configuration, limit uint64) (c sim.Configuration, n uint64, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if limit > 0 && e.totalSeeds() >= limit {
@@ -93,15 +94,15 @@ func (e *exploration) totalSeeds() (total uint64) {
 	return total
 }
 
-// isFamiliar reports whether a partly minimized failure is clearly a known one that already has several minimized
+// hasEnoughExamplesOf reports whether a partly minimized failure is clearly a known one that already has several minimized
 // examples. Finishing it would take as long as a hundred new seeds.
-func (e *exploration) isFamiliar(r sim.Result) bool {
+func (e *exploration) hasEnoughExamplesOf(r sim.Result) bool {
 	const enoughExamples = 2
-	name := sim.Explain(e.known, r)
+	name := sim.MatchKnownFailure(e.known, r)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return sim.IsClearlyKnown(e.known, r) &&
-		slices.ContainsFunc(e.groups, func(g *group) bool { return g.name == name && g.count >= enoughExamples })
+	return sim.ClearlyMatchesKnownFailure(e.known, r) &&
+		slices.ContainsFunc(e.groups, func(g *failureGroup) bool { return g.name == name && g.count >= enoughExamples })
 }
 
 // record counts a seed. If it failed, r is minimized, and is written at once so that an interruption loses nothing.
@@ -131,14 +132,14 @@ func (e *exploration) record(configuration string, r sim.Result, exemptions []si
 
 // groupOf returns the group of a minimized failure. One that is not known joins a new group in which the same check
 // fails with the same kinds of commands, or with fewer.
-func (e *exploration) groupOf(r sim.Result) *group {
-	g := &group{name: sim.Explain(e.known, r)}
-	belongs := func(other *group) bool { return other.name == g.name }
+func (e *exploration) groupOf(r sim.Result) *failureGroup {
+	g := &failureGroup{name: sim.MatchKnownFailure(e.known, r)}
+	belongs := func(other *failureGroup) bool { return other.name == g.name }
 	if g.name == "" {
-		g.isNew, g.check, g.faults = true, r.Violations[0].Check, sim.Faults(r.Commands)
+		g.isNew, g.check, g.faults = true, r.Violations[0].Check, sim.FaultCommandNames(r.Commands)
 		digest := crc32.ChecksumIEEE([]byte(g.check + strings.Join(g.faults, " ")))
 		g.name = fmt.Sprintf("new-%s-%08x", r.Violations[0].ID, digest)
-		belongs = func(other *group) bool {
+		belongs = func(other *failureGroup) bool {
 			isMissing := func(fault string) bool { return !slices.Contains(g.faults, fault) }
 			return other.check == g.check && !slices.ContainsFunc(other.faults, isMissing)
 		}
@@ -170,7 +171,7 @@ func (e *exploration) summarize() error {
 	}
 
 	fmt.Fprintln(w, "\nFAILURE\tSEEDS")
-	slices.SortFunc(e.groups, func(a, b *group) int { return cmp.Or(b.count-a.count, cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(e.groups, func(a, b *failureGroup) int { return cmp.Or(b.count-a.count, cmp.Compare(a.name, b.name)) })
 	newGroups := 0
 	for _, g := range e.groups {
 		fmt.Fprintf(w, "%s\t%d", g.name, g.count)

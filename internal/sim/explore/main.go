@@ -38,7 +38,7 @@ func main() {
 
 	var err error
 	if flag.NArg() > 0 {
-		err = play(flag.Args())
+		err = replayFiles(flag.Args())
 	} else {
 		err = explore(*budget, *first, *limit, *pattern, *known, *out)
 	}
@@ -48,7 +48,7 @@ func main() {
 	}
 }
 
-func play(files []string) error {
+func replayFiles(files []string) error {
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {

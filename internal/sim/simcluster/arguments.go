@@ -30,8 +30,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// requireUsage aborts the command unless ok is true.
-func requireUsage(ok bool) {
+// abortUnlessValidUsage aborts the command unless ok is true.
+func abortUnlessValidUsage(ok bool) {
 	if !ok {
 		panic(commandError{errUsage})
 	}
@@ -41,7 +41,7 @@ func (a *arguments) hasMore() bool { return len(a.remaining) > 0 }
 
 // next consumes the next argument.
 func (a *arguments) next() string {
-	requireUsage(a.hasMore())
+	abortUnlessValidUsage(a.hasMore())
 	next := a.remaining[0]
 	a.remaining = a.remaining[1:]
 	return next
@@ -88,7 +88,7 @@ func (a *arguments) restAsNodes() []*Node {
 // nextClockRate consumes a clock rate.
 func (a *arguments) nextClockRate() float64 {
 	rate := must(strconv.ParseFloat(a.next(), 64))
-	requireUsage(rate > 0)
+	abortUnlessValidUsage(rate > 0)
 	return rate
 }
 
@@ -114,7 +114,7 @@ func (a *arguments) restAsSettings() map[string]any {
 	all := map[string]any{}
 	for _, s := range a.takeRest() {
 		k, v, ok := strings.Cut(s, "=")
-		requireUsage(ok)
+		abortUnlessValidUsage(ok)
 		switch k {
 		case "failsafe":
 			k = "failsafe_mode"

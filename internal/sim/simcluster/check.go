@@ -92,7 +92,7 @@ type recordID struct {
 	state string
 }
 
-func identify(r lease.Record) recordID { return recordID{r.Stamp(), r.Nonce, r.State} }
+func recordIDOf(r lease.Record) recordID { return recordID{r.Stamp(), r.Nonce, r.State} }
 
 // isOlder reports whether a belongs to an earlier acquisition than b, or is an earlier write of the same one.
 func (t *oracle) isOlder(a, b lease.Record) bool {
@@ -164,7 +164,7 @@ func (w *World) checkInvariants() {
 		case n.isGuardInPauseMode():
 			w.checkPauseIsRecorded(n)
 		default:
-			w.checkRenewalCovers(n)
+			w.checkWriterHasValidLease(n)
 			w.checkPatroniLeader(n)
 		}
 	}
@@ -183,8 +183,8 @@ func (w *World) checkTwoWriters(a, b *Node) {
 // isExemptAsSecondWriter reports whether the protocol allows the node's server to run as primary next to another.
 func (n *Node) isExemptAsSecondWriter() bool {
 	w := n.w
-	return w.exempt(exemptPatroniUnfenced, n.isPatroni) || w.exempt(exemptRevoked, n.isRevoked()) ||
-		w.exempt(exemptPause, n.isGuardInPauseMode()) || n.isExemptFromFencing()
+	return w.recordExemptionIf(exemptPatroniUnfenced, n.isPatroni) || w.recordExemptionIf(exemptRevoked, n.isLeaseRevoked()) ||
+		w.recordExemptionIf(exemptPause, n.isGuardInPauseMode()) || n.isExemptFromFencing()
 }
 
 // onWriteAcknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one
@@ -195,7 +195,7 @@ func (w *World) onWriteAcknowledged(n *Node, epoch uint64) {
 	case n.isPatroni: // It has no epoch.
 	case !t.precedes(this, t.lastAcked):
 		t.lastAcked = this
-	case !w.exempt(exemptPause, n.isGuardInPauseMode()) && !n.isExemptFromFencing():
+	case !w.recordExemptionIf(exemptPause, n.isGuardInPauseMode()) && !n.isExemptFromFencing():
 		w.reportViolation("I1", "%s acknowledges a write of epoch %d after one of epoch %d was acknowledged", n.host, epoch,
 			t.lastAcked.epoch)
 	}
@@ -216,7 +216,7 @@ func (n *Node) trackUnfenceable() {
 func (n *Node) isExemptFromFencing() bool {
 	justResumed := n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
 	pauseJustEnded := n.pauseEndedAt > 0 && n.w.now-n.pauseEndedAt <= lease.FenceBound
-	return n.w.exempt(exemptUnfenceable, n.wasUnfenceable || justResumed) || n.w.exempt(exemptPause, pauseJustEnded)
+	return n.w.recordExemptionIf(exemptUnfenceable, n.wasUnfenceable || justResumed) || n.w.recordExemptionIf(exemptPause, pauseJustEnded)
 }
 
 // checkPauseIsRecorded checks the part of I2 that applies to a pause: while a guard has no deadline, the record of its
@@ -224,7 +224,7 @@ func (n *Node) isExemptFromFencing() bool {
 func (w *World) checkPauseIsRecorded(n *Node) {
 	rec, err := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value)
 	ownRecord := err == nil && rec.Nonce == n.guard.nonce && rec.Epoch == n.guard.epoch()
-	if ownRecord && !rec.Paused && !w.exempt(exemptRecordOverwritten, w.oracle.isRecordByOperator) {
+	if ownRecord && !rec.Paused && !w.recordExemptionIf(exemptRecordOverwritten, w.oracle.isRecordByOperator) {
 		w.reportViolation("I2", "the guard of %s has no deadline, although the record of epoch %d can expire", n.host, rec.Epoch)
 	}
 }
@@ -237,8 +237,8 @@ func (n *Node) isGuardInPauseMode() bool {
 		n.guard.epoch() == n.w.oracle.overriddenPause.Epoch)
 }
 
-// checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
-func (w *World) checkRenewalCovers(n *Node) {
+// checkWriterHasValidLease checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
+func (w *World) checkWriterHasValidLease(n *Node) {
 	epoch, g := n.servingEpochAndGuard()
 	covered := n.writeEntitlement.epoch == epoch && n.clock() <= n.writeEntitlement.validUntil+n.fenceBound()
 	if !covered && !n.isExemptFromFencing() {
@@ -264,10 +264,10 @@ func (n *Node) fenceBound() time.Duration {
 // checkPatroniLeader checks G2: no pgregent member accepts writes while a Patroni member holds the leader key.
 func (w *World) checkPatroniLeader(n *Node) {
 	se := n.currentStore().sessions[n.currentStore().item(lease.KeyLeader).Session]
-	if se == nil || !se.isPatroni || se.host == n || w.exempt(exemptRevoked, n.isRevoked()) || n.isExemptFromFencing() {
+	if se == nil || !se.isPatroni || se.host == n || w.recordExemptionIf(exemptRevoked, n.isLeaseRevoked()) || n.isExemptFromFencing() {
 		return
 	}
-	if !w.exempt(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)) {
+	if !w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)) {
 		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key",
 			n.host, se.host.host)
 	}
@@ -279,8 +279,8 @@ func (n *Node) hasNotRenewedSince(at time.Duration) bool {
 	return at != 0 && n.writeEntitlement.lastWriteSentAt <= at
 }
 
-// writeEntitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
-type writeEntitlement struct {
+// writePermission is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
+type writePermission struct {
 	epoch           uint64
 	validUntil      time.Duration // on the node's clock
 	lastWriteSentAt time.Duration // when the last confirmed write was sent, in simulated time
@@ -295,15 +295,15 @@ func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 			r, _ := w.parseLeaseRecord(op.Value)
 			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(),
 				simTime: w.now, record: r, observation: a.store.leaseObservation, crashedWALTip: a.crashedWALTip(),
-				isWriteBack:    r.IsRestored() && w.oracle.writeOrder[identify(r)] != 0,
+				isWriteBack:    r.IsRestored() && w.oracle.writeOrder[recordIDOf(r)] != 0,
 				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
 	return nil
 }
 
-// checkStore checks a change to the DCS.
-func (w *World) checkStore(s *store, by *Node, before []dcs.Item) {
+// checkDCSChange checks a change to the DCS.
+func (w *World) checkDCSChange(s *store, by *Node, before []dcs.Item) {
 	old := dcs.Snapshot{Items: before}
 	was, _ := old.Item(lease.KeyLease)
 	is := s.item(lease.KeyLease)
@@ -363,7 +363,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 		return
 	}
 	t.writeCount++
-	t.writeOrder[identify(rec)] = t.writeCount
+	t.writeOrder[recordIDOf(rec)] = t.writeCount
 	if known && rec.Epoch < old.Epoch {
 		w.reportViolation("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
 	}
@@ -376,7 +376,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	}
 	if rec.State == lease.StateReleased && (!known || old.State == lease.StateHeld) {
 		t.releasedNonceByEpoch[rec.Epoch] = rec.Nonce
-		w.checkPatroniTarget(s.sender, rec)
+		w.checkReleaseToPatroni(s.sender, rec)
 		w.checkCrashFailover(s, rec)
 		for _, n := range w.nodes {
 			epoch, g := n.servingEpochAndGuard()
@@ -389,17 +389,17 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	}
 }
 
-// checkPatroniTarget checks I15 for a Patroni target. It cannot read the release and acquires the leader key as soon as
+// checkReleaseToPatroni checks I15 for a Patroni target. It cannot read the release and acquires the leader key as soon as
 // that is free, so it must already have all of the WAL. There are two exceptions: the leader's agent is stopping, so
 // some member has to take over, or the target ran pgregent until recently, which the leader may not know yet.
-func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
+func (w *World) checkReleaseToPatroni(by *Node, rec lease.Record) {
 	metadata, _ := cluster.ParseLeaseMetadata(rec.Metadata)
 	to := w.nodeOf(metadata.Target)
 	if to == nil || !to.isPatroni || to.disk.walTip == nil || to.disk.walTip.lsn >= metadata.End.LSN {
 		return
 	}
 	justSwapped := to.swappedAt != 0 && w.now-to.swappedAt < time.Minute
-	if w.exempt(exemptPatroniTarget, justSwapped || by.agent == nil || by.agent.stopRequested) {
+	if w.recordExemptionIf(exemptPatroniTarget, justSwapped || by.agent == nil || by.agent.stopRequested) {
 		return
 	}
 	w.reportViolation("I15", "%s releases the lease to %s, a Patroni member at %s, although its own WAL ends at %v", by.host,
@@ -417,7 +417,7 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	if h, ok := t.holderByEpoch[rec.Epoch]; ok && h.nonce != rec.Nonce {
 		// Rule R4d promises an epoch above all that the candidate knows, and an operator may have erased this one.
 		isUnknown := t.recordOverwrittenAt >= h.since && s.observation.highestEpoch < rec.Epoch
-		if !w.exempt(exemptRecordOverwritten, isUnknown) {
+		if !w.recordExemptionIf(exemptRecordOverwritten, isUnknown) {
 			w.reportViolation("I4", "epoch %d was acquired by both %s and %s", rec.Epoch, h.nonce, rec.Nonce)
 		}
 	}
@@ -488,10 +488,10 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || last.tags.NoFailover() || overdue && cannotAct
 
 	switch {
-	case w.exempt(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
-	case w.exempt(exemptRolledBack, justRolledBack || lastLacksWAL && last.walLostAt != 0):
-	case w.exempt(exemptReleaseOutdated, superseded):
-	case w.exempt(exemptLastLeaderUnavailable, unavailable):
+	case w.recordExemptionIf(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
+	case w.recordExemptionIf(exemptRolledBack, justRolledBack || lastLacksWAL && last.walLostAt != 0):
+	case w.recordExemptionIf(exemptReleaseOutdated, superseded):
+	case w.recordExemptionIf(exemptLastLeaderUnavailable, unavailable):
 	default:
 		w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
 			formatPosition(n.disk.walTip), old.Holder, end)
@@ -523,7 +523,7 @@ func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
 	}
 	until := s.sentAt + lease.Validity(time.Duration(s.record.TTL))
 	if s.sender.writeEntitlement.epoch != s.record.Epoch {
-		s.sender.writeEntitlement = writeEntitlement{epoch: s.record.Epoch}
+		s.sender.writeEntitlement = writePermission{epoch: s.record.Epoch}
 	}
 	s.sender.writeEntitlement.validUntil = max(s.sender.writeEntitlement.validUntil, until)
 	s.sender.writeEntitlement.lastWriteSentAt, s.sender.writeEntitlement.renewalSentAt = s.simTime, s.sentAt

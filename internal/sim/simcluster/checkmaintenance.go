@@ -46,8 +46,8 @@ func (w *World) checkAbandonedStore(s *store, by *Node, before dcs.Snapshot) {
 	}
 }
 
-// checkRemoved checks L5 for the removal of a member.
-func (w *World) checkRemoved(s *store, n *Node) {
+// checkMemberRemoved checks L5 for the removal of a member.
+func (w *World) checkMemberRemoved(s *store, n *Node) {
 	c := cluster.FromSnapshot(s.snapshot())
 	_, isListed := c.Failsafe.Members[n.name]
 	switch {
@@ -62,8 +62,8 @@ func (w *World) checkRemoved(s *store, n *Node) {
 	}
 }
 
-// checkRecovered checks L5 for the recovery of the embedded DCS on n.
-func (w *World) checkRecovered(s *store, n *Node) {
+// checkDCSRecovered checks L5 for the recovery of the embedded DCS on n.
+func (w *World) checkDCSRecovered(s *store, n *Node) {
 	switch c := cluster.FromSnapshot(s.snapshot()); {
 	case w.soleLeader() != n:
 		w.reportViolation("L5", "%s has recovered the DCS, but is not the leader", n.host)

@@ -16,7 +16,7 @@ const rollingRestartTimeout = 3 * time.Minute
 // runUntilHealthy checks L1: the cluster becomes healthy within the given time, and a rolling restart ends.
 func (s *Scenario) runUntilHealthy(a *arguments) {
 	w, d := s.w, a.nextDuration()
-	w.holdHALoops(false)
+	w.setHALoopsSuspended(false)
 	if !w.RunUntil(d, w.Healthy) && len(w.violations) == 0 {
 		w.reportUnhealthy(d)
 		return
@@ -34,9 +34,9 @@ func (s *Scenario) runUntilHealthy(a *arguments) {
 func (w *World) reportUnhealthy(after time.Duration) {
 	primary := w.soleLeader()
 	switch {
-	case w.exempt(exemptLastCopyDestroyed, primary == nil && w.oracle.areCommitsDestroyed):
+	case w.recordExemptionIf(exemptLastCopyDestroyed, primary == nil && w.oracle.areCommitsDestroyed):
 		w.logf(nil, "not healthy %v after the last fault, because no member has every commit", after)
-	case w.exempt(exemptPatroniStuck, w.isOnlyPatroniStuck(primary)):
+	case w.recordExemptionIf(exemptPatroniStuck, w.isOnlyPatroniStuck(primary)):
 		w.logf(nil, "not healthy %v after the last fault, which is allowed with Patroni members", after)
 	case primary == nil:
 		w.reportViolation("L1", "no leader %v after the last fault:\n%s%s", after, w.Status(), w.lastDecisions())

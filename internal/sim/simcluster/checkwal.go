@@ -17,17 +17,17 @@ func (w *World) onPrimaryWritable(n *Node) {
 	if n.disk.hasMixedWAL && !n.isPatroni {
 		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
-	w.checkVersion(n)
+	w.checkNoOldVersionWriter(n)
 	if w.standbyClusterSince != 0 && !w.decoder.Decode(n.currentStore().snapshot()).Config.StandbyCluster {
 		w.standbyClusterSince = 0 // A restore of the DCS has removed the section, and no member has written it back.
 	}
 	this := acquisition{n, n.pg.epoch}
 	isOutdated := !n.isPatroni && (t.precedes(this, t.lastWritable) || t.lineageNode != nil && t.lineageNode.isPatroni)
 	switch {
-	case w.exempt(exemptStandbyCluster, w.standbyClusterSince != 0): // The remote cluster's WAL is authoritative.
+	case w.recordExemptionIf(exemptStandbyCluster, w.standbyClusterSince != 0): // The remote cluster's WAL is authoritative.
 	case isOutdated && w.opt.Unfenced: // recordDurable checks that it acknowledges nothing.
 	case isOutdated && n.isExemptFromFencing(): // No other node can know what it writes.
-	case w.exempt(exemptRevoked, t.revoked[this]): // It has no standbys, so it acknowledges no commit.
+	case w.recordExemptionIf(exemptRevoked, t.revoked[this]): // It has no standbys, so it acknowledges no commit.
 	default:
 		w.checkDurability(n)
 		if t.precedes(t.lastWritable, this) {
@@ -80,12 +80,12 @@ func (w *World) checkLineage(n *Node) {
 	// The timeline of a primary that was rolled back while it ran exists in two versions, and either may be continued.
 	continuesOriginal := t.lineageTipBeforeRollback != nil && !tip.hasDivergedFrom(t.lineageTipBeforeRollback)
 	switch {
-	case w.exempt(exemptRevoked, n.guard != nil && t.revoked[acquisition{n, n.guard.epoch()}]):
-	case w.exempt(exemptPromotionErased, w.continuesErasedPromotion(n)):
-	case w.exempt(exemptRolledBack, continuesOriginal):
-	case w.exempt(exemptForcedFailover, t.forcedCandidate == n):
-	case w.exempt(exemptRecordOverwritten, t.isLineageRecordLost):
-	case w.exempt(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL):
+	case w.recordExemptionIf(exemptRevoked, n.guard != nil && t.revoked[acquisition{n, n.guard.epoch()}]):
+	case w.recordExemptionIf(exemptPromotionErased, w.continuesErasedPromotion(n)):
+	case w.recordExemptionIf(exemptRolledBack, continuesOriginal):
+	case w.recordExemptionIf(exemptForcedFailover, t.forcedCandidate == n):
+	case w.recordExemptionIf(exemptRecordOverwritten, t.isLineageRecordLost):
+	case w.recordExemptionIf(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL):
 	default:
 		w.reportViolation("I12", "%s promotes at %s, which has diverged from the last primary's WAL at %s",
 			n.host, formatPosition(tip), formatPosition(t.lineageTip))
@@ -120,7 +120,7 @@ func (w *World) checkStream(n, up *Node) {
 	if up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
 		return
 	}
-	if w.exempt(exemptPatroniMixedWAL, n.isPatroni || n.disk.hasPatroniMixedWAL) {
+	if w.recordExemptionIf(exemptPatroniMixedWAL, n.isPatroni || n.disk.hasPatroniMixedWAL) {
 		n.disk.hasPatroniMixedWAL = true
 		return
 	}
@@ -132,7 +132,7 @@ func (w *World) checkStream(n, up *Node) {
 
 // checkRewind checks I11. pg_rewind trusts timeline IDs and LSNs, and corrupts the directory if they are misleading.
 func (w *World) checkRewind(n, src *Node, safe bool) {
-	if safe || w.exempt(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL || src.disk.hasPatroniMixedWAL) {
+	if safe || w.recordExemptionIf(exemptPatroniMixedWAL, n.disk.hasPatroniMixedWAL || src.disk.hasPatroniMixedWAL) {
 		return
 	}
 	w.reportViolation("I11", "%s at %s is rewound from %s at %s, which has the same timeline ID but different WAL",
@@ -152,7 +152,7 @@ func (w *World) checkDataReplacement(n, src *Node) {
 			return
 		}
 	}
-	if w.exempt(exemptPatroniMixedWAL, n.isPatroni) {
+	if w.recordExemptionIf(exemptPatroniMixedWAL, n.isPatroni) {
 		return
 	}
 	w.reportViolation("I16", "%s at %s is overwritten from %s at %s, and no other member has the last primary's WAL up to %s",
@@ -186,10 +186,10 @@ func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	guardWasFrozen := g.frozenUntil > 0 && w.now-g.frozenUntil < 10*time.Second
 	diskIsFull := n.postgresFault == faultDiskFull && !n.acceptsConnections()
 	switch {
-	case w.exempt(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
-	case w.exempt(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
-	case w.exempt(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
-	case w.exempt(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
+	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
+	case w.recordExemptionIf(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
+	case w.recordExemptionIf(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
+	case w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
 	default:
 		w.reportViolation("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
 	}

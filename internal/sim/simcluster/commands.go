@@ -16,7 +16,7 @@ import (
 // nodesCommand returns a command that applies do to one or more nodes.
 func nodesCommand(do func(*Node)) func(*arguments) {
 	return func(a *arguments) {
-		requireUsage(a.hasMore())
+		abortUnlessValidUsage(a.hasMore())
 		for _, n := range a.restAsNodes() {
 			do(n)
 		}
@@ -41,7 +41,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"restart":           nodesCommand((*Node).Start),
 		"stop":              nodesCommand((*Node).Stop),
 		"wipe":              nodesCommand((*Node).WipeDataDir),
-		"snapshot":          nodesCommand((*Node).takeSnapshot),
+		"snapshot":          nodesCommand((*Node).takeDiskSnapshot),
 		"roll-back":         rollBackCommand,
 		"restore-backup":    restoreBackup,
 		"promote-manually":  nodesCommand(promoteManually),
@@ -70,10 +70,10 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"busy":              durationCommand(s.busyCommand),
 		"start-manually":    nodesCommand(s.startByHand),
 		"drift":             func(a *arguments) { a.nextNode().setClockRate(a.nextClockRate()) },
-		"cut":               cutCommand,
+		"cut":               partitionCommand,
 		"heal":              healCommand,
 		"tag":               tagCommand,
-		"fail":              failCommand,
+		"fail":              injectFailureCommand,
 		"break":             breakServer,
 		"repair":            nodesCommand(repairPostgres),
 		"degrade":           nodesCommand(func(n *Node) { n.postgresFault = faultDegraded; n.wakeHALoop() }),
@@ -83,11 +83,11 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"unmount":           nodesCommand(func(n *Node) { n.tablespaceUnmounted = true; n.wakeHALoop() }),
 		"mount":             nodesCommand(func(n *Node) { n.tablespaceUnmounted = false; n.wakeHALoop() }),
 		"data-size":         dataSizeCommand,
-		"swap":              swapCommand,
+		"swap":              swapDaemonCommand,
 		"patroni":           func(a *arguments) { a.addNodes(true) },
 		"join":              func(a *arguments) { a.addNodes(false) },
 		"duplicate":         duplicateCommand,
-		"add-remote":        addRemote,
+		"add-remote":        addRemoteClusterServers,
 		"promote-remote":    nodesCommand(promoteRemote),
 		"demote-remote":     demoteRemote,
 		"restart-postgres":  restartPostgres,
@@ -107,7 +107,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		}),
 		"rolling-restart":   rollingRestartCommand,
 		"cancel-rolling":    nodesCommand(cancelRollingRestart),
-		"lower-limit":       func(a *arguments) { a.w.lowerLimit() },
+		"lower-limit":       func(a *arguments) { a.w.lowerMaxWALSenders() },
 		"pending-restart":   nodesCommand(func(n *Node) { n.pendingRestart = true }),
 		"wal-removed":       nodesCommand(func(n *Node) { n.walRemoved = true; n.wakeHALoop() }),
 		"parameter-too-low": nodesCommand(func(n *Node) { n.parameterTooLow = true; n.wakeHALoop() }),
@@ -137,7 +137,7 @@ func (n *Node) Stop() {
 // WipeDataDir deletes the data directory, which crashes a server that is running in it.
 func (n *Node) WipeDataDir() {
 	n.pgKillForDiskChange("crashed: the data directory was deleted")
-	n.rememberSyncNames()
+	n.rememberSyncStandbyNames()
 	n.disk = disk{dataState: postgres.DataEmpty}
 	n.onWALDestroyed()
 }
@@ -171,8 +171,8 @@ func (s *Scenario) startByHand(n *Node) {
 	}
 }
 
-// cutCommand disconnects a node from everything, or from the named targets.
-func cutCommand(a *arguments) {
+// partitionCommand disconnects a node from everything, or from the named targets.
+func partitionCommand(a *arguments) {
 	n := a.nextNode()
 	n.isolated = n.isolated || !a.hasMore()
 	for a.hasMore() {
@@ -215,7 +215,7 @@ func healCommand(a *arguments) {
 
 func tagCommand(a *arguments) {
 	n := a.nextNode()
-	requireUsage(a.hasMore())
+	abortUnlessValidUsage(a.hasMore())
 	tags := cluster.Tags{}
 	maps.Copy(tags, n.tags)
 	maps.Copy(tags, a.restAsSettings())
@@ -233,9 +233,9 @@ func dataSizeCommand(a *arguments) {
 	n.dataSizeMB = must(strconv.ParseUint(a.next(), 10, 40))
 }
 
-func failCommand(a *arguments) {
+func injectFailureCommand(a *arguments) {
 	n := a.nextNode()
-	requireUsage(a.hasMore())
+	abortUnlessValidUsage(a.hasMore())
 	n.pendingFailures = append(n.pendingFailures, a.takeRest()...)
 }
 
@@ -250,16 +250,16 @@ func breakServer(a *arguments) {
 	n := a.nextNode()
 	n.postgresFault = faultFailsToStart
 	if a.hasMore() {
-		requireUsage(a.next() == "soon")
+		abortUnlessValidUsage(a.next() == "soon")
 		n.postgresFault = faultCrashesAfterStart
 		n.exitUnexpectedly(n.pg.generation)
 	}
 }
 
-// swapCommand kills a node's pgregent or Patroni, and starts the other with the same data directory and name.
-func swapCommand(a *arguments) {
+// swapDaemonCommand kills a node's pgregent or Patroni, and starts the other with the same data directory and name.
+func swapDaemonCommand(a *arguments) {
 	n, to := a.nextNode(), a.next()
-	requireUsage(to == "patroni" || to == "pgregent")
+	abortUnlessValidUsage(to == "patroni" || to == "pgregent")
 	n.Kill()
 	n.isPatroni, n.swappedAt = to == "patroni", n.w.now
 	n.Start()

@@ -41,7 +41,7 @@ const exitCheckInterval = 50 * time.Millisecond
 
 // AwaitExit implements postgres.ExitWatcher. The simulated server has no processes, so it compares their effects.
 func (c *controller) AwaitExit(ctx context.Context, seen postgres.Status) error {
-	c.a.checkYields("Controller.AwaitExit")
+	c.a.checkHasYielded("Controller.AwaitExit")
 	n := c.n
 	isGone := func(w postgres.Walsender) bool {
 		return !slices.ContainsFunc(n.w.nodes, func(o *Node) bool {
@@ -66,12 +66,12 @@ func (c *controller) AwaitExit(ctx context.Context, seen postgres.Status) error 
 }
 
 func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
-	c.a.checkYields("Controller.ObserveCached")
+	c.a.checkHasYielded("Controller.ObserveCached")
 	return c.Observe(ctx)
 }
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
-	c.a.checkYields("Controller.Observe")
+	c.a.checkHasYielded("Controller.Observe")
 	if d := c.n.statusDelay; d > 0 {
 		_ = c.a.host.sleep(ctx, d)
 	}
@@ -174,7 +174,7 @@ func (n *Node) controlData() postgres.Control {
 	if d.hasBackupLabel {
 		c.Checkpoint = d.walTip.position()
 	}
-	c.Redo = max(c.Checkpoint.LSN, d.redo())
+	c.Redo = max(c.Checkpoint.LSN, d.redoLSN())
 	return c
 }
 
@@ -194,21 +194,21 @@ func (c *controller) sleepRandom(ctx context.Context, lo, nominal, hi time.Durat
 }
 
 func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
-	c.a.checkYields("Controller.WALEnd")
+	c.a.checkHasYielded("Controller.WALEnd")
 	if err := c.sleepRandom(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
 		return wal.Position{}, err
 	}
 	if c.n.pg.state != pgStopped || c.n.disk.dataState != postgres.DataReady {
 		return wal.Position{}, errNoData
 	}
-	if c.n.consumeFailure("wal-end") {
+	if c.n.consumeInjectedFailure("wal-end") {
 		return wal.Position{}, errInjected
 	}
 	return c.n.disk.walTip.position(), nil
 }
 
 func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
-	c.a.checkYields("Controller.FlushEnd")
+	c.a.checkHasYielded("Controller.FlushEnd")
 	return end.LSN, nil
 }
 
@@ -222,7 +222,7 @@ func (c *controller) reachableSource(from postgres.Source) (*Node, error) {
 }
 
 func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	c.a.checkYields("Controller.Identify")
+	c.a.checkHasYielded("Controller.Identify")
 	if err := c.a.host.sleep(ctx, 2*c.n.w.networkDelay()); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
@@ -238,7 +238,7 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 }
 
 func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {
-	c.a.checkYields("Controller.CheckWAL")
+	c.a.checkHasYielded("Controller.CheckWAL")
 	if c.n.walRemoved {
 		return postgres.ErrWALRemoved
 	}
@@ -246,19 +246,19 @@ func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) er
 }
 
 func (c *controller) Archive(context.Context, wal.LSN, wal.History) ([]string, error) {
-	c.a.checkYields("Controller.Archive")
+	c.a.checkHasYielded("Controller.Archive")
 	return nil, nil
 }
 
 func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
-	c.a.checkYields("Controller.CheckClone")
+	c.a.checkHasYielded("Controller.CheckClone")
 	_, err := c.reachableSource(from)
 	return err
 }
 
 func (c *controller) Configure(_ context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	c.a.checkYields("Controller.Configure")
+	c.a.checkHasYielded("Controller.Configure")
 	n := c.n
 	n.disk.syncCommit = s.Parameters["synchronous_commit"]
 	if n.disk.rejectsClients = s.RejectClients; !s.RejectClients {
@@ -282,7 +282,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 // StopReceiving waits for the WAL receiver, which Configure has already disconnected. Its last messages may still be in
 // flight.
 func (c *controller) StopReceiving(ctx context.Context) error {
-	c.a.checkYields("Controller.StopReceiving")
+	c.a.checkHasYielded("Controller.StopReceiving")
 	if err := c.sleepRandom(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 }
 
 func (c *controller) Reload(context.Context) error {
-	c.a.checkYields("Controller.Reload")
+	c.a.checkHasYielded("Controller.Reload")
 	if n := c.n; n.pg.state == pgRunning && !n.pg.isPrimary {
 		n.connectWALReceiver()
 	}
@@ -302,7 +302,7 @@ func (c *controller) Reload(context.Context) error {
 }
 
 func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
-	c.a.checkYields("Controller.Command")
+	c.a.checkHasYielded("Controller.Command")
 	if c.n.disk.dataState != postgres.DataReady {
 		return postgres.Command{}, errNoData
 	}
@@ -313,9 +313,9 @@ func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Co
 }
 
 func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
-	c.a.checkYields("Controller.Initdb")
+	c.a.checkHasYielded("Controller.Initdb")
 	n, w := c.n, c.n.w
-	if n.consumeFailure("initdb") {
+	if n.consumeInjectedFailure("initdb") {
 		return errInjected
 	}
 	n.disk = disk{dataState: postgres.DataInterrupted}
@@ -331,25 +331,25 @@ func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) erro
 }
 
 func (c *controller) PrepareCluster(context.Context) error {
-	c.a.checkYields("Controller.PrepareCluster")
+	c.a.checkHasYielded("Controller.PrepareCluster")
 	return nil
 }
 
 func (c *controller) AbandonCluster(context.Context) (string, error) {
-	c.a.checkYields("Controller.AbandonCluster")
+	c.a.checkHasYielded("Controller.AbandonCluster")
 	c.n.disk = disk{dataState: postgres.DataEmpty}
 	return "aside", nil
 }
 
 // Clone replaces the data directory with a base backup.
 func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
-	c.a.checkYields("Controller.Clone")
+	c.a.checkHasYielded("Controller.Clone")
 	n, w := c.n, c.n.w
 	src, err := c.reachableSource(from)
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case n.consumeFailure("clone"):
+	case n.consumeInjectedFailure("clone"):
 		return errInjected
 	case err != nil:
 		return err
@@ -357,7 +357,7 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 		return postgres.ErrSystemID
 	}
 	w.checkDataReplacement(n, src)
-	c.a.checkDecidedTwice("replaces")
+	c.a.checkDecidedOnTwoReads("replaces")
 	n.disk = disk{dataState: postgres.DataInterrupted}
 	return c.simulateCopy(ctx, src, w.randomDuration(500*time.Millisecond, time.Second, 4*time.Second), func() {
 		n.disk = src.disk.baseBackup()
@@ -387,19 +387,19 @@ func (c *controller) simulateCopy(ctx context.Context, src *Node, d time.Duratio
 }
 
 func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
-	c.a.checkYields("Controller.PreserveDivergedWAL")
+	c.a.checkHasYielded("Controller.PreserveDivergedWAL")
 	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "diverged-wal"}, nil
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.
 func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
-	c.a.checkYields("Controller.Rewind")
+	c.a.checkHasYielded("Controller.Rewind")
 	n, w := c.n, c.n.w
 	src, err := c.reachableSource(from)
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case n.disk.dataState != postgres.DataReady, n.consumeFailure("rewind"):
+	case n.disk.dataState != postgres.DataReady, n.consumeInjectedFailure("rewind"):
 		return postgres.ErrRewindImpossible
 	case err != nil:
 		return err
@@ -411,13 +411,13 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(po
 	if !n.disk.cleanlyShutDown {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // crash recovery in single-user mode comes first
 	}
-	needed, safe := rewindTarget(n.disk.walTip, src.disk.walTip, n.disk.checkpointTimeline, src.disk.checkpointTimeline)
+	needed, safe := predictRewind(n.disk.walTip, src.disk.walTip, n.disk.checkpointTimeline, src.disk.checkpointTimeline)
 	if !needed {
 		w.logf(n, "pg_rewind: no rewind required")
 		return c.a.host.sleep(ctx, 100*time.Millisecond)
 	}
 	w.checkDataReplacement(n, src)
-	c.a.checkDecidedTwice("rewinds")
+	c.a.checkDecidedOnTwoReads("rewinds")
 	if from.MaxBackupSize >= src.dataSize() {
 		return c.replaceWithBaseBackup(ctx, src)
 	}
@@ -435,7 +435,7 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(po
 func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error {
 	n, w := c.n, c.n.w
 	w.logf(n, "  base backup instead of pg_rewind")
-	if n.consumeFailure("clone") {
+	if n.consumeInjectedFailure("clone") {
 		return errInjected
 	}
 	return c.simulateCopy(ctx, src, w.randomDuration(500*time.Millisecond, time.Second, 4*time.Second), func() {
@@ -447,7 +447,7 @@ func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error
 func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
 func (c *controller) Promote(ctx context.Context, id string) error {
-	c.a.checkYields("Controller.Promote")
+	c.a.checkHasYielded("Controller.Promote")
 	if err := c.awaitPageLoads(ctx); err != nil {
 		return err
 	}
@@ -458,18 +458,18 @@ func (c *controller) Promote(ctx context.Context, id string) error {
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {
-	c.a.checkYields("Controller.SyncSlots")
+	c.a.checkHasYielded("Controller.SyncSlots")
 	return nil, nil
 }
 
 func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
-	c.a.checkYields("Controller.CopySlots")
+	c.a.checkHasYielded("Controller.CopySlots")
 	return nil
 }
 
 // WaitAccepting polls at the same interval as the real controller.
 func (c *controller) WaitAccepting(ctx context.Context) error {
-	c.a.checkYields("Controller.WaitAccepting")
+	c.a.checkHasYielded("Controller.WaitAccepting")
 	for {
 		switch n := c.n; {
 		case n.pg.state == pgRunning && n.acceptsConnections():

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// redo returns where the crash recovery of a primary starts.
-func (d *disk) redo() wal.LSN {
+// redoLSN returns where the crash recovery of a primary starts.
+func (d *disk) redoLSN() wal.LSN {
 	return min(max(d.checkpointLSN, d.walTip.branch.startLSN), d.walTip.lsn)
 }
 
@@ -21,12 +21,12 @@ func (d *disk) replayTime() time.Duration {
 	if !d.wasPrimary || d.hasBackupLabel {
 		return 0
 	}
-	return time.Duration((d.walTip.lsn-d.redo())>>20) * perMB
+	return time.Duration((d.walTip.lsn-d.redoLSN())>>20) * perMB
 }
 
 // WALEndFromTail is WALEnd, because the model has no damaged WAL.
 func (c *controller) WALEndFromTail(ctx context.Context) (wal.Position, error) {
-	c.a.checkYields("Controller.WALEndFromTail")
+	c.a.checkHasYielded("Controller.WALEndFromTail")
 	return c.WALEnd(ctx)
 }
 

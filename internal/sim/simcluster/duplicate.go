@@ -16,7 +16,7 @@ func duplicateCommand(a *arguments) {
 	n.site = original.site
 	n.credential = original.credential
 	if a.hasMore() {
-		requireUsage(a.next() == "copy")
+		abortUnlessValidUsage(a.next() == "copy")
 		if original.disk.dataState == postgres.DataReady {
 			n.disk = original.disk
 		}
@@ -25,8 +25,8 @@ func duplicateCommand(a *arguments) {
 	n.Start()
 }
 
-// location describes the node as the daemon would. All machines are clones that differ only in their network adapter.
-func (n *Node) location() binding.Binding {
+// currentBinding describes the node as the daemon would. All machines are clones that differ only in their network adapter.
+func (n *Node) currentBinding() binding.Binding {
 	return binding.Binding{Member: n.name, DataDir: "/data", Machine: binding.Machine{ID: "clone", HardwareAddresses: []string{n.host}}}
 }
 
@@ -35,16 +35,16 @@ func (n *Node) checkBinding() error {
 	if n.credential == nil {
 		return nil
 	}
-	return n.credential.Check(n.location())
+	return n.credential.Check(n.currentBinding())
 }
 
 // lacksReceiverIdentity reports whether the server was started without the environment that its WAL receiver needs to
 // connect. See local.Config.HideReceiverIdentity, and TestCopyOfMember for real servers.
 func (n *Node) lacksReceiverIdentity() bool { return n.credential != nil && n.pg.parentGuard == nil }
 
-// retireDuplicates leaves one machine for each member name, as an operator would: the one that accepts writes, or else
+// powerOffDuplicates leaves one machine for each member name, as an operator would: the one that accepts writes, or else
 // the older one. The others are turned off and their disks are lost. A voter of the embedded DCS stays one.
-func (w *World) retireDuplicates() {
+func (w *World) powerOffDuplicates() {
 	for _, n := range slices.Clone(w.nodes) {
 		i := slices.IndexFunc(w.nodes, func(o *Node) bool { return o != n && o.name == n.name })
 		if i < 0 || !slices.Contains(w.nodes, n) {

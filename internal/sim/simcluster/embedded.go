@@ -12,9 +12,9 @@ const (
 	raftHandoverDelay   = 2 * time.Second
 )
 
-// raft models the availability of the embedded DCS, whose voters run on the members' machines. The contents are those
+// raftModel models the availability of the embedded DCS, whose voters run on the members' machines. The contents are those
 // of its store. A voter's own data is never lost or rolled back. A World has at most one embedded DCS at a time.
-type raft struct {
+type raftModel struct {
 	voters     []*Node       // empty if the DCS is external
 	leader     *Node         // nil while there is none
 	electionAt time.Duration // when the election in progress ends; 0 if there is none
@@ -29,7 +29,7 @@ func (a *agent) roster() func(context.Context) ([]string, error) {
 		return nil
 	}
 	return func(context.Context) (names []string, _ error) {
-		a.checkYields("Roster")
+		a.checkHasYielded("Roster")
 		for _, n := range a.w.nodes {
 			if n.agentCount > 0 && !n.isWitness && !n.etcd.isRevoked {
 				names = append(names, n.name)
@@ -70,7 +70,7 @@ func (w *World) updateRaft() {
 		return
 	}
 	for _, n := range w.nodes {
-		n.updateMembership()
+		n.updateEtcdMembership()
 	}
 	if r.leader != nil && !w.reachesMajority(r.leader) {
 		w.logf(nil, "dcs: no raft leader")
@@ -85,7 +85,7 @@ func (w *World) updateRaft() {
 		w.handOverRaftLeadership()
 	}
 	for _, n := range w.nodes {
-		n.replicateEtcd()
+		n.catchUpEtcdData()
 		n.deliverMissedWatchEvent()
 	}
 }

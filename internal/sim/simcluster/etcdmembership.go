@@ -27,8 +27,8 @@ type etcdMember struct {
 
 func (n *Node) isVoter() bool { return slices.Contains(n.w.raft.voters, n) }
 
-// replicateEtcd brings a voter's data up to date if it is in contact with the raft leader.
-func (n *Node) replicateEtcd() {
+// catchUpEtcdData brings a voter's data up to date if it is in contact with the raft leader.
+func (n *Node) catchUpEtcdData() {
 	if leader := n.w.raft.leader; leader != nil && n.isEtcdRunning() && n.w.canReach(n, leader) && n.isVoter() {
 		n.etcd.items = n.w.stores[embeddedDCS].items
 	}
@@ -51,8 +51,8 @@ func (n *Node) startEtcd() bool {
 	return true
 }
 
-// updateMembership makes the changes that the node's etcd makes by itself.
-func (n *Node) updateMembership() {
+// updateEtcdMembership makes the changes that the node's etcd makes by itself.
+func (n *Node) updateEtcdMembership() {
 	w, e := n.w, &n.etcd
 	isSupervised := n.isWitness && n.isEtcdRunning() || n.AgentRunning() && n.currentStore().isEmbedded
 	switch {
@@ -99,7 +99,7 @@ func (w *World) forceNewCluster(n *Node) {
 			v.etcd.isRevoked = true
 		}
 	}
-	w.raft = raft{voters: []*Node{n}}
+	w.raft = raftModel{voters: []*Node{n}}
 
 	s := w.stores[embeddedDCS]
 	before := s.items
@@ -116,19 +116,19 @@ func (w *World) forceNewCluster(n *Node) {
 	w.onStoreChanged(s, nil, before)
 }
 
-// createEtcd replaces the embedded DCS by an empty one, whose only voter is n.
-func (w *World) createEtcd(n *Node) {
+// replaceEtcdWithEmpty replaces the embedded DCS by an empty one, whose only voter is n.
+func (w *World) replaceEtcdWithEmpty(n *Node) {
 	s := w.stores[embeddedDCS]
 	s.items = nil
 	clear(s.sessions)
-	w.raft = raft{voters: []*Node{n}}
+	w.raft = raftModel{voters: []*Node{n}}
 	n.etcd = etcdMember{}
 	n.etcdStopped = false
 }
 
 // rejoin readmits a removed member, as pgregent member rejoin does, and starts it.
 func (n *Node) rejoin() {
-	requireUsage(n.etcd.isRemoved && !n.AgentRunning())
+	abortUnlessValidUsage(n.etcd.isRemoved && !n.AgentRunning())
 	n.etcd = etcdMember{isJoining: true}
 	n.Start()
 }

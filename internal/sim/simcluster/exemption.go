@@ -45,9 +45,9 @@ func Exemptions() []Exemption {
 	}
 }
 
-// exempt returns applies, and records the exemption if it is true. Call it as late as possible, where a violation would
-// otherwise be reported or a guarantee is given up, so that the record shows which exemptions matter.
-func (w *World) exempt(e Exemption, applies bool) bool {
+// recordExemptionIf returns applies, and records the exemption if it is true. Call it as late as possible, where a
+// violation would otherwise be reported or a guarantee is given up, so that the record shows which exemptions matter.
+func (w *World) recordExemptionIf(e Exemption, applies bool) bool {
 	if applies {
 		w.appliedExemptions[e] = true
 	}

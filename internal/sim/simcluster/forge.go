@@ -28,13 +28,13 @@ func (s *Scenario) forgeFailsafeRequest(a *arguments) {
 			return lease.VoterResponse{Yes: true}
 		}
 	default:
-		requireUsage(false)
+		abortUnlessValidUsage(false)
 	}
 	var response *lease.VoterResponse
 	n.runInAgent(func(_ context.Context, m *ha.Node) {
 		n.agent.host.Call(func() { response = new(send(m)) }) // These handlers run without the scheduler.
 	})
-	requireUsage(s.w.RunUntil(time.Second, func() bool { return response != nil }))
+	abortUnlessValidUsage(s.w.RunUntil(time.Second, func() bool { return response != nil }))
 	if response.Yes {
 		s.print("%s accepts", n.host)
 	} else {
@@ -44,7 +44,7 @@ func (s *Scenario) forgeFailsafeRequest(a *arguments) {
 
 // showProblems prints the codes of the problems that `pgregent list` shows for a member.
 func (s *Scenario) showProblems(n *Node) {
-	requireUsage(n.agent != nil && n.agent.node != nil)
+	abortUnlessValidUsage(n.agent != nil && n.agent.node != nil)
 	for _, problem := range n.agent.node.Report().ProblemDetails {
 		s.print("%s: %s%s", n.host, problem.Code, s.w.detailSuffix(problem.Cause))
 	}

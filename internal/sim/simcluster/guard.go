@@ -42,10 +42,10 @@ func (n *Node) newGuard() *guard {
 	return &guard{process: process{n: n}, nonce: nonce, rules: fencerules.New(1)}
 }
 
-// openGuard starts a new guard. It first kills what an earlier guard left behind, because nothing else tracks it: a
+// startGuard starts a new guard. It first kills what an earlier guard left behind, because nothing else tracks it: a
 // postmaster that did not handle the death signal, and orphaned backends. A manually started server is left alone. If
 // no server is running, it then writes standby.signal.
-func (n *Node) openGuard() {
+func (n *Node) startGuard() {
 	n.guard = n.newGuard()
 	if n.w.hasBug(BugIgnoresLeftovers) {
 		return
@@ -53,16 +53,16 @@ func (n *Node) openGuard() {
 	if n.pg.state != pgStopped && n.pg.parentGuard != nil {
 		n.pgKill("killed as a leftover of the previous guard")
 	}
-	n.killOrphans()
+	n.killOrphanedBackends()
 	if n.pg.state == pgStopped {
 		n.disk.writeStandbySignal(n.w)
 	}
 }
 
-// reopenGuard starts a guard if none is running.
-func (n *Node) reopenGuard() {
+// ensureGuard starts a guard if none is running.
+func (n *Node) ensureGuard() {
 	if n.guard == nil || n.guard.dead {
-		n.openGuard()
+		n.startGuard()
 	}
 }
 
@@ -75,13 +75,13 @@ func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 // isInPauseMode reports whether the guard has no deadline because the cluster is paused.
 func (g *guard) isInPauseMode() bool { return g.hasOpenEpoch() && g.rules.HasNoDeadline(g.n.clock()) }
 
-// applyAndReport performs the effects of an input to the rules and then reports the remaining server processes to them,
-// as the real guard's loop does after every event.
-func (g *guard) applyAndReport(effects []fencerules.Effect) {
+// applyEffectsAndReportProcesses performs the effects of an input to the rules and then reports the remaining server
+// processes to them, as the real guard's loop does after every event.
+func (g *guard) applyEffectsAndReportProcesses(effects []fencerules.Effect) {
 	g.performEffects(effects)
 	left := 0
 	if g.n.pg.state == pgStopped && !g.n.w.hasBug(BugIgnoresOrphans) {
-		left = g.n.orphansOf(g)
+		left = g.n.countOrphanedBackends(g)
 	}
 	g.performEffects(g.rules.SetOrphanCount(g.n.clock(), left))
 	g.scheduleStep()
@@ -92,9 +92,9 @@ func (g *guard) applyAndReport(effects []fencerules.Effect) {
 	}
 }
 
-// applyAndReportErr is like applyAndReport for an input that the rules may have rejected.
-func (g *guard) applyAndReportErr(effects []fencerules.Effect, err error) error {
-	g.applyAndReport(effects)
+// applyEffectsAndReturnErr is like applyEffectsAndReportProcesses for an input that the rules may have rejected.
+func (g *guard) applyEffectsAndReturnErr(effects []fencerules.Effect, err error) error {
+	g.applyEffectsAndReportProcesses(effects)
 	return err
 }
 
@@ -106,7 +106,7 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
 			if n.w.hasBug(BugEarlyRelease) && g.agent == nil && g.hasOpenEpoch() {
-				g.startReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fence.ProofShutdown})
+				g.startLeaseReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fence.ProofShutdown})
 			}
 			if e.Mode == fence.ModeFast {
 				n.pgFastShutdown(g.serverGeneration)
@@ -130,7 +130,7 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		case fencerules.Respond:
 			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(fence.Proof))(e.Proof) })
 		case fencerules.ReleaseLease:
-			g.startReleaser(e)
+			g.startLeaseReleaser(e)
 		case fencerules.PushEvent:
 			n.notifyAgent(e.Event)
 		}
@@ -163,7 +163,7 @@ func (g *guard) killServer(e fencerules.KillProcesses) {
 		return
 	}
 	g.killingGeneration = server
-	if left := n.orphansOf(g); n.pg.state == pgStopped && left > 0 {
+	if left := n.countOrphanedBackends(g); n.pg.state == pgStopped && left > 0 {
 		n.w.logf(n, "guard: the postmaster has exited; killing its %d remaining processes", left)
 	}
 	n.w.scheduleAfter(killDelay+n.w.randomSignalDelay(), func() {
@@ -171,8 +171,8 @@ func (g *guard) killServer(e fencerules.KillProcesses) {
 		case n.pg.generation == server:
 			n.pgKill("killed by the guard")
 		case g.serverGeneration == server:
-			n.killOrphans()
-			g.run(func() { g.applyAndReport(nil) })
+			n.killOrphanedBackends()
+			g.run(func() { g.applyEffectsAndReportProcesses(nil) })
 		}
 	})
 }
@@ -223,13 +223,13 @@ func (g *guard) step() {
 	if !before && g.rules.ShuttingDown() {
 		g.n.w.logf(g.n, "guard: fencing because the lease is about to expire")
 	}
-	g.applyAndReport(effects)
+	g.applyEffectsAndReportProcesses(effects)
 }
 
 // onPostmasterStarted is called when a postmaster has been started.
 func (g *guard) onPostmasterStarted(gen int, s startParams) {
 	g.serverGeneration = gen
-	g.applyAndReport(g.rules.PostmasterStarted(gen, s.asPrimary, s.epoch))
+	g.applyEffectsAndReportProcesses(g.rules.PostmasterStarted(gen, s.asPrimary, s.epoch))
 }
 
 // die terminates the guard. The kernel sends SIGQUIT to the postmaster, and the agent sees its connection close.

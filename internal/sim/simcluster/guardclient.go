@@ -15,7 +15,7 @@ import (
 type hostProcesses struct{ a *agent }
 
 func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
-	m.a.checkYields("Machine.OpenGuard")
+	m.a.checkHasYielded("Machine.OpenGuard")
 	n := m.a.n
 	for {
 		if n.guard == nil || n.guard.dead {
@@ -23,7 +23,7 @@ func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
 			if err := m.a.host.sleep(ctx, delay); err != nil {
 				return nil, err
 			}
-			n.reopenGuard()
+			n.ensureGuard()
 		}
 		m.a.guard = n.guard
 		c := &guardClient{m.a, n.guard}
@@ -42,12 +42,12 @@ func (m hostProcesses) Listen(_ context.Context, _ fence.Client, onEvent func(fe
 func (m hostProcesses) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
 
 func (m hostProcesses) FindPostmaster() (int, bool) {
-	m.a.checkYields("Machine.FindPostmaster")
+	m.a.checkHasYielded("Machine.FindPostmaster")
 	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
 }
 
 func (m hostProcesses) KillAll() error {
-	m.a.checkYields("Machine.KillAll")
+	m.a.checkHasYielded("Machine.KillAll")
 	m.a.n.pgKill("killed by the agent")
 	return nil
 }
@@ -97,7 +97,7 @@ func (c *guardClient) call(ctx context.Context, check func() error) (err error) 
 }
 
 func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
-	c.a.checkYields("Guard.State")
+	c.a.checkHasYielded("Guard.State")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
@@ -112,7 +112,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 }
 
 func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
-	c.a.checkYields("Guard.Start")
+	c.a.checkHasYielded("Guard.Start")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		if err := g.rules.CheckStart(); err != nil {
@@ -135,7 +135,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			n.lastExitErr = refused
 			n.pg.generation++
 			g.onPostmasterStarted(n.pg.generation, s)
-			g.applyAndReport(g.rules.PostmasterExited(fence.Exit{PID: n.pg.generation, Code: 1}))
+			g.applyEffectsAndReportProcesses(g.rules.PostmasterExited(fence.Exit{PID: n.pg.generation, Code: 1}))
 		}
 		return nil
 	})
@@ -147,13 +147,13 @@ func (c *guardClient) callAsync(ctx context.Context,
 	request func(now time.Duration, requester any) []fencerules.Effect) (proof fence.Proof, err error) {
 	err = c.runInGuard(ctx, func(done func()) {
 		respond := func(p fence.Proof) { proof = p; done() }
-		c.g.applyAndReport(request(c.a.n.clock(), respond))
+		c.g.applyEffectsAndReportProcesses(request(c.a.n.clock(), respond))
 	})
 	return proof, err
 }
 
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
-	c.a.checkYields("Guard.Stop")
+	c.a.checkHasYielded("Guard.Stop")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		return c.g.rules.StopServer(now, 0, mode, requester)
 	})
@@ -161,16 +161,16 @@ func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 }
 
 func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	c.a.checkYields("Guard.Retire")
+	c.a.checkHasYielded("Guard.Retire")
 	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
-		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeFailure("stop")
+		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeInjectedFailure("stop")
 		return c.g.rules.RetireEpoch(now, 0, epoch, requester)
 	})
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
-	c.a.checkYields("Guard.CloseEpoch")
+	c.a.checkHasYielded("Guard.CloseEpoch")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		return c.g.rules.CloseEpoch(now, 0, epoch, requester)
 	})
@@ -178,37 +178,37 @@ func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 }
 
 func (c *guardClient) Adopt(ctx context.Context, pid int) error {
-	c.a.checkYields("Guard.Adopt")
+	c.a.checkHasYielded("Guard.Adopt")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if g.rules.HasLiveProcesses() || n.pg.state == pgStopped || n.pg.generation != pid {
 			return fence.ErrRunning
 		}
 		g.serverGeneration = pid
-		g.applyAndReport(g.rules.PostmasterAdopted(pid, n.pg.isPrimary))
+		g.applyEffectsAndReportProcesses(g.rules.PostmasterAdopted(pid, n.pg.isPrimary))
 		return nil
 	})
 }
 
 func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
-	c.a.checkYields("Guard.OpenEpoch")
+	c.a.checkHasYielded("Guard.OpenEpoch")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		effects, err := g.rules.OpenEpoch(n.clock(), t)
 		if err == nil {
 			n.w.logf(n, "guard: epoch %d is open", t.Epoch)
-			g.applyAndReport(effects)
+			g.applyEffectsAndReportProcesses(effects)
 		}
 		return err
 	})
 }
 
 func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
-	c.a.checkYields("Guard.Extend")
+	c.a.checkHasYielded("Guard.Extend")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		paused := g.isInPauseMode()
-		if err := g.applyAndReportErr(g.rules.ExtendDeadline(n.clock(), t)); err != nil {
+		if err := g.applyEffectsAndReturnErr(g.rules.ExtendDeadline(n.clock(), t)); err != nil {
 			return err
 		}
 		if paused && !g.isInPauseMode() {
@@ -220,10 +220,10 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 }
 
 func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
-	c.a.checkYields("Guard.AllowPromote")
+	c.a.checkHasYielded("Guard.AllowPromote")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
-		if err := g.applyAndReportErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
+		if err := g.applyEffectsAndReturnErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
 			return err
 		}
 		n.w.checkPromote(n)
@@ -235,12 +235,12 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 func (c *guardClient) Events() <-chan fence.Event { return nil }
 
 func (c *guardClient) Shutdown(ctx context.Context) error {
-	c.a.checkYields("Guard.Shutdown")
+	c.a.checkHasYielded("Guard.Shutdown")
 	return c.call(ctx, func() error {
 		if c.g.rules.HasLiveProcesses() {
 			return fence.ErrRunning
 		}
-		c.a.n.endGuard()
+		c.a.n.removeGuard()
 		return nil
 	})
 }

@@ -77,7 +77,7 @@ func (h *coroutineHost) Do(f func()) {
 	}
 }
 
-// Call runs f directly, because simulated dependencies yield on their own. It records the call for checkYields.
+// Call runs f directly, because simulated dependencies yield on their own. It records the call for checkHasYielded.
 func (h *coroutineHost) Call(f func()) {
 	h.checkNotInCall("Call")
 	h.current.run(true, f)
@@ -121,7 +121,7 @@ func (k *coroutine) isReady() bool { return k.timedOut || k.waitCondition() || k
 func (h *coroutineHost) Await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	h.checkNotInCall("Await")
 	if a := h.p.n.agent; a != nil && a.host == h {
-		defer a.checkLoopWait(timeout)()
+		defer a.checkLoopNotBlockedByDisk(timeout)()
 	}
 	return h.block(ctx, timeout, done)
 }

@@ -181,7 +181,7 @@ func TestRemoveMemberKilledAtEveryStep(t *testing.T) {
 					d.require(err == nil || len(d.world().operator.steps) == 0, "%s: %v", command, err)
 				}
 				w := d.world()
-				w.checkRemoved(w.store, w.Node(c.removed))
+				w.checkMemberRemoved(w.store, w.Node(c.removed))
 				d.do("run 3s")
 				d.require(!w.Node(c.removed).AgentRunning(), "the removed member is still running")
 			})

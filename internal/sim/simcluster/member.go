@@ -173,8 +173,8 @@ func replacesData(a policy.Action) bool {
 	return false
 }
 
-// checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
-func (a *agent) checkDecidedTwice(action string) {
+// checkDecidedOnTwoReads checks that a destructive action was decided on two separate DCS reads.
+func (a *agent) checkDecidedOnTwoReads(action string) {
 	if a.store.readCount == a.readsAtReplaceDecision {
 		a.w.reportViolation("I11", "%s %s its data after only one DCS read", a.n.host, action)
 	}
@@ -227,7 +227,7 @@ type scripts struct{ n *Node }
 func (scripts) Configure(map[string]any) {}
 
 func (s scripts) PrePromote(context.Context) error {
-	if s.n.consumeFailure("pre_promote") {
+	if s.n.consumeInjectedFailure("pre_promote") {
 		return errInjected
 	}
 	return nil
@@ -279,7 +279,7 @@ func (p peers) call(ctx context.Context, url string, respond func(to *Node)) err
 
 // Status implements peers.Client.
 func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
-	p.a.checkYields("Peers.Status")
+	p.a.checkHasYielded("Peers.Status")
 	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
 	return s, err
 }
@@ -290,7 +290,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 	if !p.a.w.opt.HeartbeatStream {
 		return errors.ErrUnsupported
 	}
-	p.a.checkYields("Peers.WatchHeartbeats")
+	p.a.checkHasYielded("Peers.WatchHeartbeats")
 	host := p.a.host
 	onTime, receivedAt := false, time.Duration(0)
 	for ctx.Err() == nil {
@@ -311,7 +311,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 
 // Events returns a member's event log.
 func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
-	p.a.checkYields("Peers.Events")
+	p.a.checkHasYielded("Peers.Events")
 	err = p.call(ctx, url, func(to *Node) {
 		if to.agent.node != nil {
 			all = to.agent.node.Events(since, newest)
@@ -353,7 +353,7 @@ func postBlocking[Request any](ctx context.Context, p peers, url string, body []
 
 // Post implements peers.Client.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	p.a.checkYields("Peers.Post")
+	p.a.checkHasYielded("Peers.Post")
 	if strings.HasSuffix(url, api.PrewarmPath) {
 		return postBlocking(ctx, p, url, body, func(to *agent, q api.PrewarmRequest) (any, error) {
 			return to.node.Prewarm(context.Background(), q)

@@ -56,7 +56,7 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 	if b.disk.walTip.contains(a.disk.walTip) {
 		t.Error("the two must have different WAL")
 	}
-	if needed, safe := rewindTarget(a.disk.walTip, b.disk.walTip, 2, 2); needed || safe {
+	if needed, safe := predictRewind(a.disk.walTip, b.disk.walTip, 2, 2); needed || safe {
 		t.Errorf("pg_rewind: needed %v, safe %v; want it to wrongly report that no rewind is required", needed, safe)
 	}
 	a.isPatroni = false
@@ -91,15 +91,15 @@ func TestRewindFindsTheFork(t *testing.T) {
 	base := initialWALRecord("1").append(100)
 	old := base.append(300)
 	next := base.fork(2).append(100)
-	if needed, safe := rewindTarget(old, next, 1, 2); !needed || !safe {
+	if needed, safe := predictRewind(old, next, 1, 2); !needed || !safe {
 		t.Errorf("needed %v, safe %v; want both", needed, safe)
 	}
 	other := base.append(50).fork(2).append(10).fork(3)
-	if needed, safe := rewindTarget(next, other, 2, 3); !needed || !safe {
+	if needed, safe := predictRewind(next, other, 2, 3); !needed || !safe {
 		t.Errorf("histories that fork on timeline 1: needed %v, safe %v; want both", needed, safe)
 	}
 	third := base.fork(2).fork(3)
-	if needed, safe := rewindTarget(next, third, 2, 3); !needed || safe {
+	if needed, safe := predictRewind(next, third, 2, 3); !needed || safe {
 		t.Errorf("two promotions to timeline 2: needed %v, safe %v; want needed and unsafe", needed, safe)
 	}
 }
@@ -111,8 +111,8 @@ func TestGuardFences(t *testing.T) {
 	n.pgStop(func() {})
 	w.Run(time.Second)
 	term := fence.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
-	require.NoError(t, n.guard.applyAndReportErr(n.guard.rules.OpenEpoch(n.clock(), term)))
-	n.writeEntitlement = writeEntitlement{epoch: 1, validUntil: n.guard.deadline()}
+	require.NoError(t, n.guard.applyEffectsAndReturnErr(n.guard.rules.OpenEpoch(n.clock(), term)))
+	n.writeEntitlement = writePermission{epoch: 1, validUntil: n.guard.deadline()}
 	n.pgStart(startParams{parentGuard: n.guard, asPrimary: true, epoch: 1}, func(error) {})
 	w.Run(time.Second)
 	if !n.Writable() {
@@ -123,7 +123,7 @@ func TestGuardFences(t *testing.T) {
 	if n.Writable() || n.guard.hasOpenEpoch() {
 		t.Error("the server is writable or the epoch is open after the deadline")
 	}
-	require.ErrorIs(t, n.guard.applyAndReportErr(n.guard.rules.OpenEpoch(n.clock(), term)), fence.ErrNoEpoch,
+	require.ErrorIs(t, n.guard.applyEffectsAndReturnErr(n.guard.rules.OpenEpoch(n.clock(), term)), fence.ErrNoEpoch,
 		"a closed epoch was opened again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)

@@ -35,8 +35,8 @@ type Node struct {
 	stateFiles       map[string][]byte // the agent's state directory
 	lastExitErr      error             // why the last server failed to start or exited unexpectedly
 	pg               postgresServer
-	orphanedBackends []*statement // busy backends of a killed postmaster
-	guard            *guard       // the current or most recent guard
+	orphanedBackends []*inFlightStatement // busy backends of a killed postmaster
+	guard            *guard               // the current or most recent guard
 	agent            *agent
 	releaser         *agent        // releases the lease of a killed agent
 	isPatroni        bool          // Patroni is installed instead of pgregent
@@ -86,13 +86,13 @@ type Node struct {
 	checkpointSlowdown       time.Duration // added to every checkpoint, including the shutdown checkpoint
 	checkpointerStalledUntil time.Duration // until then, no checkpoint makes progress
 
-	diskSnapshot            *diskSnapshot // nil: none was taken
-	walLostAt               time.Duration // when its data directory was last rolled back or wiped; 0: never
-	syncNamesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
-	rolledBackGeneration    int           // the generation of the server whose WAL was rolled back while it ran
+	diskSnapshot            *diskSnapshot     // nil: none was taken
+	walLostAt               time.Duration     // when its data directory was last rolled back or wiped; 0: never
+	syncNamesBeforeRollback *syncStandbyNames // nil once the agent has set synchronous_standby_names again
+	rolledBackGeneration    int               // the generation of the server whose WAL was rolled back while it ran
 
 	// State for the invariant checks.
-	writeEntitlement writeEntitlement
+	writeEntitlement writePermission
 	wasUnfenceable   bool
 	unfenceableUntil time.Duration // the last time at which no process could fence
 	pauseEndedAt     time.Duration // when its guard last got a deadline again after a pause
@@ -141,9 +141,9 @@ func (n *Node) setClockRate(rate float64) {
 	}
 }
 
-// consumeFailure reports whether the scenario has requested a failure of this kind of operation, and removes the
+// consumeInjectedFailure reports whether the scenario has requested a failure of this kind of operation, and removes the
 // request.
-func (n *Node) consumeFailure(kind string) bool {
+func (n *Node) consumeInjectedFailure(kind string) bool {
 	for i, k := range n.pendingFailures {
 		if k == kind {
 			n.pendingFailures = append(n.pendingFailures[:i], n.pendingFailures[i+1:]...)
@@ -184,9 +184,9 @@ func (n *Node) Start() {
 	if !n.isPatroni {
 		if n.poweredOff { // the clock restarts at boot
 			n.poweredOff, n.bootCount, n.clockBase, n.clockAnchor, n.writeEntitlement =
-				false, n.bootCount+1, bootDuration, n.w.now, writeEntitlement{}
+				false, n.bootCount+1, bootDuration, n.w.now, writePermission{}
 		}
-		n.reopenGuard()
+		n.ensureGuard()
 	}
 	if n.agent == nil {
 		n.startAgent()

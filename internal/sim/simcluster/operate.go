@@ -27,7 +27,7 @@ func (a *arguments) restAsRestartRequest() (r rest.RestartRequest) {
 		case "role=primary", "role=replica", "role=standby_leader":
 			r.Role = next[len("role="):]
 		default:
-			requireUsage(false)
+			abortUnlessValidUsage(false)
 		}
 	}
 	return r
@@ -43,7 +43,7 @@ func reinitCommand(a *arguments) {
 		case "from-leader":
 			r.FromLeader = true
 		default:
-			requireUsage(false)
+			abortUnlessValidUsage(false)
 		}
 	}
 	n.runInAgent(func(_ context.Context, m *ha.Node) { _ = m.Reinitialize(r) })

@@ -39,7 +39,7 @@ const operatorTimeout = 10 * time.Minute
 // startOperator starts a maintenance command on n.
 func (n *Node) startOperator(command func(ctx context.Context, o *operator) error) {
 	w := n.w
-	requireUsage(!n.poweredOff && (w.operator == nil || w.operator.dead))
+	abortUnlessValidUsage(!n.poweredOff && (w.operator == nil || w.operator.dead))
 	o := &operator{agent: &agent{process: process{n: n}, w: w}, killAt: w.nextKill}
 	o.host = &coroutineHost{p: &o.process}
 	w.operator = o
@@ -55,8 +55,8 @@ func (n *Node) startOperator(command func(ctx context.Context, o *operator) erro
 	})
 }
 
-// endOperator terminates the maintenance command that runs on the node, if there is one.
-func (n *Node) endOperator() {
+// terminateOperator terminates the maintenance command that runs on the node, if there is one.
+func (n *Node) terminateOperator() {
 	if o := n.w.operator; o != nil && o.n == n && !o.dead {
 		o.killed = true
 		o.terminate()
@@ -65,13 +65,13 @@ func (n *Node) endOperator() {
 
 func killOperatorCommand(a *arguments) {
 	a.w.nextKill = killPoint{step: must(strconv.Atoi(a.next())), after: a.hasMore()}
-	requireUsage(!a.hasMore() || a.next() == "after")
+	abortUnlessValidUsage(!a.hasMore() || a.next() == "after")
 }
 
 func awaitOperatorCommand(a *arguments) {
 	w := a.w
-	requireUsage(w.operator != nil)
-	w.holdHALoops(false)
+	abortUnlessValidUsage(w.operator != nil)
+	w.setHALoopsSuspended(false)
 	ended := func() bool { return w.operator.dead }
 	if !ended() && !w.RunUntil(operatorTimeout, ended) && len(w.violations) == 0 {
 		w.reportViolation("L5", "a maintenance command has not ended after %v", operatorTimeout)
@@ -224,7 +224,7 @@ func removeMemberCommand(a *arguments) {
 		}
 		_, err := removal.Run(ctx)
 		if err == nil {
-			o.w.checkRemoved(s, removed)
+			o.w.checkMemberRemoved(s, removed)
 		}
 		return err
 	})
@@ -232,7 +232,7 @@ func removeMemberCommand(a *arguments) {
 
 func moveDCSCommand(a *arguments) {
 	n, name := a.nextNode(), a.next()
-	requireUsage(slices.Contains([]string{embeddedDCS, externalDCS, secondExternalDCS}, name))
+	abortUnlessValidUsage(slices.Contains([]string{embeddedDCS, externalDCS, secondExternalDCS}, name))
 	if a.w.stores[name] == nil {
 		a.w.stores[name] = newStore(a.w)
 		a.w.stores[name].isEmbedded = name == embeddedDCS
@@ -270,7 +270,7 @@ func recoverDCSCommand(a *arguments) {
 		_, err := ops.DCSRecovery{Operator: o.asOps(), Cluster: o.access(s), Machine: &operatorMachine{o: o},
 			Member: n.name, APIURL: n.apiURL(), Lost: lost}.Run(ctx)
 		if err == nil {
-			o.w.checkRecovered(s, n)
+			o.w.checkDCSRecovered(s, n)
 		}
 		return err
 	})

@@ -20,16 +20,16 @@ type operatorMachine struct {
 	destination *store // of a move
 }
 
-// act takes a step that has its effect at once and cannot fail.
-func (m *operatorMachine) act(name string, do func()) error {
+// instantStep takes a step that has its effect at once and cannot fail.
+func (m *operatorMachine) instantStep(name string, do func()) error {
 	return m.o.step(name, func() error {
 		do()
 		return nil
 	})
 }
 
-// askEtcd sends a request to the embedded DCS, which calls do when it arrives.
-func (m *operatorMachine) askEtcd(ctx context.Context, do func()) error {
+// requestEtcd sends a request to the embedded DCS, which calls do when it arrives.
+func (m *operatorMachine) requestEtcd(ctx context.Context, do func()) error {
 	return m.o.access(m.o.w.stores[embeddedDCS]).request(ctx, func() dcsReply {
 		do()
 		return dcsReply{}
@@ -58,23 +58,23 @@ func (m *operatorMachine) RemoveMember(ctx context.Context, name string, check f
 		return err
 	}
 	return m.o.step("remove the etcd member", func() error {
-		return m.askEtcd(ctx, func() { m.o.w.removeVoter(m.o.w.nodeOf(name)) })
+		return m.requestEtcd(ctx, func() { m.o.w.removeVoter(m.o.w.nodeOf(name)) })
 	})
 }
 
 func (m *operatorMachine) IsAdmitted(ctx context.Context, name string) (admitted bool, err error) {
-	err = m.askEtcd(ctx, func() { admitted = !m.o.w.nodeOf(name).etcd.isRevoked })
+	err = m.requestEtcd(ctx, func() { admitted = !m.o.w.nodeOf(name).etcd.isRevoked })
 	return admitted, err
 }
 
 func (m *operatorMachine) RevokeAdmission(ctx context.Context, name string) error {
 	return m.o.step("revoke the admission", func() error {
-		return m.askEtcd(ctx, func() { m.o.w.nodeOf(name).etcd.isRevoked = true })
+		return m.requestEtcd(ctx, func() { m.o.w.nodeOf(name).etcd.isRevoked = true })
 	})
 }
 
 func (m *operatorMachine) HasQuorum(ctx context.Context) bool {
-	return m.askEtcd(ctx, func() {}) == nil
+	return m.requestEtcd(ctx, func() {}) == nil
 }
 
 func (m *operatorMachine) LastKnownKeys(context.Context) dcs.Snapshot {
@@ -82,12 +82,12 @@ func (m *operatorMachine) LastKnownKeys(context.Context) dcs.Snapshot {
 	if n.agent != nil && len(n.agent.node.Report().Snapshot.Items) > 0 {
 		return n.agent.node.Report().Snapshot
 	}
-	return knownstate.SavedSnapshot(n.stateFiles[knownstate.File])
+	return knownstate.ParseSnapshot(n.stateFiles[knownstate.File])
 }
 
 func (m *operatorMachine) RestartAsOnlyVoter(context.Context) error {
 	n := m.o.n
-	return m.act("restart etcd as the only voter", func() {
+	return m.instantStep("restart etcd as the only voter", func() {
 		n.etcd.onlyVoterRequestedAt = n.w.now
 		n.etcdStopped = true
 		n.w.scheduleAfter(etcdRestartDelay, func() {}) // updateRaft runs after each event.
@@ -104,23 +104,23 @@ func (m *operatorMachine) CheckOnlyVoter(context.Context) error {
 // WithNewEtcd leaves etcd running if the command is killed, because it is a process of its own.
 func (m *operatorMachine) WithNewEtcd(ctx context.Context, f func() error) error {
 	n := m.o.n
-	_ = m.act("create the embedded DCS", func() { n.w.createEtcd(n) })
+	_ = m.instantStep("create the embedded DCS", func() { n.w.replaceEtcdWithEmpty(n) })
 	err := ops.Retry(ctx, m.o, ops.EtcdRestartTimeout, func() error { return m.CheckOnlyVoter(ctx) })
 	if err == nil {
 		err = f()
 	}
-	return errors.Join(err, m.act("stop the new etcd", func() { n.etcdStopped = true }))
+	return errors.Join(err, m.instantStep("stop the new etcd", func() { n.etcdStopped = true }))
 }
 
 func (m *operatorMachine) JoinEtcd(context.Context) error {
-	return m.act("prepare to join the embedded DCS", func() { m.o.n.etcd = etcdMember{isJoining: true} })
+	return m.instantStep("prepare to join the embedded DCS", func() { m.o.n.etcd = etcdMember{isJoining: true} })
 }
 
 func (m *operatorMachine) IsConfigReplaced() bool { return m.o.n.configuredStore == m.destination }
 
 func (m *operatorMachine) ReplaceConfig() error {
 	n := m.o.n
-	return m.act("replace the configuration file", func() {
+	return m.instantStep("replace the configuration file", func() {
 		n.w.onMemberMoved(n, n.configuredStore, m.destination)
 		n.previousStore = n.configuredStore
 		n.configuredStore = m.destination
@@ -155,5 +155,5 @@ func (n *Node) scheduleAgentRestart() {
 }
 
 func (m *operatorMachine) LeaveEtcd(context.Context) error {
-	return m.act("stop the previous etcd", m.o.n.stopEtcd)
+	return m.instantStep("stop the previous etcd", m.o.n.stopEtcd)
 }

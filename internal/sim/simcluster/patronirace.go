@@ -25,7 +25,7 @@ func (p *patroni) runLeaderRace() {
 			votes++
 		}
 	}
-	if !healthiest || !p.passesSyncRule(votes, ahead) || p.isMissingFromFailsafeKey() || p.session == nil ||
+	if !healthiest || !p.passesSyncElectionCheck(votes, ahead) || p.isMissingFromFailsafeKey() || p.session == nil ||
 		p.isBehindHistory() {
 		p.logStatus("following a different leader because I am not the healthiest node")
 		if n.pg.isPrimary && p.session != nil {

@@ -31,9 +31,9 @@ func (p *patroni) isVoter(name string) bool {
 	return strings.EqualFold(p.clusterState.Sync.Leader, name) || p.clusterState.Sync.IsVoter(name)
 }
 
-// passesSyncRule applies the synchronous replication rule, the last check of an election. votes is the number of voters
-// that are not ahead of this member, and ahead reports whether any member is.
-func (p *patroni) passesSyncRule(votes int, ahead bool) bool {
+// passesSyncElectionCheck applies the synchronous replication rule, the last check of an election. votes is the number
+// of voters that are not ahead of this member, and ahead reports whether any member is.
+func (p *patroni) passesSyncElectionCheck(votes int, ahead bool) bool {
 	switch {
 	case !p.isSyncMode():
 		return true

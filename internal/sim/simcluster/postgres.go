@@ -37,13 +37,13 @@ type postgresServer struct {
 
 	upstream              string // the primary_conninfo in effect
 	streaming             bool
-	streamSource          *Node           // the node that the WAL receiver is connected to
-	walInTransit          bool            // WAL is in transit
-	runningStatements     []*statement    // statements in flight
-	syncNames                             // synchronous_standby_names in effect
-	walTipBeforeAdmission *walRecord      // the WAL that clients will see once admitted; nil if they are admitted
-	waitingCommits        []waitingCommit // commits that are waiting for standbys
-	onStartOrPromoteDone  func(error)     // receives the result of the start or promotion
+	streamSource          *Node                // the node that the WAL receiver is connected to
+	walInTransit          bool                 // WAL is in transit
+	runningStatements     []*inFlightStatement // statements in flight
+	syncStandbyNames                           // synchronous_standby_names in effect
+	walTipBeforeAdmission *walRecord           // the WAL that clients will see once admitted; nil if they are admitted
+	waitingCommits        []waitingCommit      // commits that are waiting for standbys
+	onStartOrPromoteDone  func(error)          // receives the result of the start or promotion
 	onExit                []func()
 }
 
@@ -53,7 +53,7 @@ type disk struct {
 	walTip          *walRecord // the end of the flushed WAL
 	wasPrimary      bool       // pg_control was last written by a primary
 	cleanlyShutDown bool       // shut down cleanly
-	syncNames
+	syncStandbyNames
 	rejectsClients     bool   // pg_hba.conf rejects clients
 	syncCommit         string // synchronous_commit; it is only reported, and commits wait regardless
 	standbySignal      bool   // standby.signal exists, so any start yields a replica
@@ -130,7 +130,7 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 	case n.postgresFault == faultFailsToStart:
 		done(errCannotStart)
 		return
-	case n.consumeFailure("start"):
+	case n.consumeInjectedFailure("start"):
 		done(errInjected)
 		return
 	}
@@ -142,7 +142,7 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 		state: pgStarting, startedAt: w.now, parentGuard: s.parentGuard, launchedAsPrimary: s.asPrimary, epoch: s.epoch,
 		generation: gen,
 		upstream:   s.upstream, onStartOrPromoteDone: done,
-		postmaster: &process{n: n}, syncNames: n.disk.syncNames,
+		postmaster: &process{n: n}, syncStandbyNames: n.disk.syncStandbyNames,
 	}
 	d := w.randomDuration(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
 	if !n.disk.cleanlyShutDown {
@@ -167,7 +167,7 @@ func (n *Node) onServerStarted(gen int) {
 	}
 	n.pg.state = pgRunning
 	n.pendingRestart, n.parameterTooLow = false, false
-	n.applyLowerLimit()
+	n.applyLoweredMaxWALSenders()
 	if n.pg.launchedAsPrimary {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // recovery ends with a checkpoint
 		n.disk.checkpointLSN = n.disk.walTip.lsn
@@ -218,7 +218,7 @@ func (n *Node) pgPromote(epoch uint64, id string, done func(error)) {
 		done(errPostmasterExited)
 		return
 	}
-	if n.consumeFailure("promote") {
+	if n.consumeInjectedFailure("promote") {
 		done(errInjected)
 		return
 	}
@@ -267,7 +267,7 @@ func (n *Node) onServerWritable() {
 	}
 	if n.w.opt.Writes > 0 {
 		n.Write(100)
-		n.keepWriting(n.pg.generation)
+		n.runWriteLoad(n.pg.generation)
 	}
 }
 
@@ -326,7 +326,7 @@ func (n *Node) performFastShutdown(gen int) {
 			n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 		}
 		if g := n.pg.parentGuard; g != nil && g.awaitedGeneration == gen {
-			g.run(func() { g.applyAndReport(g.rules.ShutdownProved(n.clock())) })
+			g.run(func() { g.applyEffectsAndReportProcesses(g.rules.ShutdownProved(n.clock())) })
 		}
 		n.pg.postmaster.postAfter(w.randomDuration(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
 			if n.pg.generation == gen {
@@ -357,7 +357,7 @@ func (n *Node) pgQuit(gen int, why string) {
 
 // pgKill sends SIGKILL to all server processes.
 func (n *Node) pgKill(why string) {
-	n.killOrphans()
+	n.killOrphanedBackends()
 	if n.pg.state != pgStopped {
 		n.pgCrash(why)
 	}
@@ -404,7 +404,7 @@ func (n *Node) onPostmasterExit(why string) {
 		gone.Signal = 9
 	}
 	if g := n.guard; g != nil && g.serverGeneration == old.generation {
-		g.run(func() { g.applyAndReport(g.rules.PostmasterExited(gone)) })
+		g.run(func() { g.applyEffectsAndReportProcesses(g.rules.PostmasterExited(gone)) })
 	}
 }
 

@@ -12,10 +12,10 @@ import (
 // Kill simulates a power loss, which terminates all processes on the node.
 func (n *Node) Kill() {
 	n.KillAgent()
-	n.endReleaser()
-	n.endOperator()
+	n.terminateLeaseReleaser()
+	n.terminateOperator()
 	why := "killed"
-	if n.endGuard() {
+	if n.removeGuard() {
 		why = "host failure"
 	}
 	n.pgKill(why)
@@ -42,9 +42,9 @@ func (n *Node) KillGuard() {
 	}
 }
 
-// endGuard removes the guard when it has nothing left to supervise or the host is lost. It reports whether one was
+// removeGuard removes the guard when it has nothing left to supervise or the host is lost. It reports whether one was
 // running.
-func (n *Node) endGuard() bool {
+func (n *Node) removeGuard() bool {
 	was := n.guard != nil && !n.guard.dead
 	if n.guard != nil {
 		n.guard.dead = true

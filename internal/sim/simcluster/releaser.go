@@ -22,15 +22,15 @@ func (g *guard) onAgentLost(a *agent) {
 	if g.agent == a {
 		g.agent = nil
 		g.rules.AgentLost(g.n.clock())
-		g.applyAndReport(nil)
+		g.applyEffectsAndReportProcesses(nil)
 	}
 }
 
-// startReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and
+// startLeaseReleaser starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and
 // runs production code. It outlives the guard.
-func (g *guard) startReleaser(e fencerules.ReleaseLease) {
+func (g *guard) startLeaseReleaser(e fencerules.ReleaseLease) {
 	n, w := g.n, g.n.w
-	n.endReleaser()
+	n.terminateLeaseReleaser()
 	a := &agent{process: process{n: n}, w: w}
 	a.host, a.store = &coroutineHost{p: &a.process}, &storeClient{a: a, dcs: g.agentStore}
 	n.releaser = a
@@ -51,7 +51,7 @@ func (g *guard) startReleaser(e fencerules.ReleaseLease) {
 	})
 }
 
-func (n *Node) endReleaser() {
+func (n *Node) terminateLeaseReleaser() {
 	if n.releaser != nil {
 		n.releaser.terminate()
 		n.releaser = nil

@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// addRemote adds servers of a remote cluster, which has no agents and is not subject to the invariants. Each is a
-// replica of this cluster's primary or, if there is none, the primary of a new cluster.
-func addRemote(a *arguments) {
+// addRemoteClusterServers adds servers of a remote cluster, which has no agents and is not subject to the invariants.
+// Each is a replica of this cluster's primary or, if there is none, the primary of a new cluster.
+func addRemoteClusterServers(a *arguments) {
 	for a.hasMore() {
 		name := a.nextNewName()
 		n := a.w.AddNode(name, name, true)
@@ -51,7 +51,7 @@ func standbyClusterCommand(a *arguments) {
 	}
 	a.w.standbyClusterSince = a.w.now
 	t := &a.w.oracle
-	a.w.exempt(exemptStandbyCluster, t.lineageTip != nil)
+	a.w.recordExemptionIf(exemptStandbyCluster, t.lineageTip != nil)
 	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lastDurableCommit = nil, nil, nil, nil // the remote WAL is now authoritative
 	a.w.patchConfig(map[string]any{"standby_cluster": standbyClusterSection(a.nextNode().host)})
 }

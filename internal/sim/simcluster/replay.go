@@ -26,20 +26,20 @@ type replayFault struct {
 }
 
 func (n *Node) holdReplay(cause replayCause) {
-	requireUsage(n.disk.walTip != nil)
+	abortUnlessValidUsage(n.disk.walTip != nil)
 	n.replayFault = replayFault{cause: cause, heldLSN: n.disk.walTip.lsn, generation: n.pg.generation}
 }
 
 // endReplayFault lets replay catch up.
 func (n *Node) endReplayFault() { n.replayFault = replayFault{} }
 
-func (n *Node) replayHeld() bool {
+func (n *Node) isReplayHeld() bool {
 	return n.replayFault.cause != 0 && n.replayFault.generation == n.pg.generation
 }
 
 // replayLSN returns the replay position of a standby.
 func (n *Node) replayLSN() wal.LSN {
-	if n.replayHeld() {
+	if n.isReplayHeld() {
 		return n.replayFault.heldLSN
 	}
 	return n.disk.walTip.lsn
@@ -47,8 +47,8 @@ func (n *Node) replayLSN() wal.LSN {
 
 // UnblockReplay terminates the query that blocks replay, if there is one.
 func (c *controller) UnblockReplay(context.Context) {
-	c.a.checkYields("Controller.UnblockReplay")
-	if n := c.n; n.replayHeld() && n.replayFault.cause == replayBlocked {
+	c.a.checkHasYielded("Controller.UnblockReplay")
+	if n := c.n; n.isReplayHeld() && n.replayFault.cause == replayBlocked {
 		n.replayFault = replayFault{}
 		n.w.logf(n, "postgres: the query that blocks replay is terminated")
 		n.connectWALReceiver()
@@ -57,7 +57,7 @@ func (c *controller) UnblockReplay(context.Context) {
 
 // finishReplay is the part of a promotion that replays the remaining WAL.
 func (c *controller) finishReplay(ctx context.Context) error {
-	for n := c.n; n.replayHeld(); {
+	for n := c.n; n.isReplayHeld(); {
 		delay := time.Second
 		if n.replayFault.cause == replayBlocked {
 			delay = 150 * time.Millisecond

@@ -94,9 +94,9 @@ func (w *World) EventLogs() (all []events.Event) {
 	return all
 }
 
-// CheckReports compares the incident reports reconstructed from the members' event logs with what actually happened.
+// CheckIncidentReports compares the incident reports reconstructed from the members' event logs with what actually happened.
 // It returns a description of each error, and the number of reported outages.
-func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
+func (w *World) CheckIncidentReports(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
 	if !slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.agent != nil && n.agent.node != nil }) {
 		return nil, 0 // no running agent could have recorded the latest events
 	}
@@ -114,9 +114,9 @@ func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) 
 	return wrong, len(all)
 }
 
-// checkReportsCommand reports each error that CheckReports finds as a violation.
+// checkReportsCommand reports each error that CheckIncidentReports finds as a violation.
 func (s *Scenario) checkReportsCommand(*arguments) {
-	wrong, _ := s.w.CheckReports(nil)
+	wrong, _ := s.w.CheckIncidentReports(nil)
 	for _, text := range wrong {
 		s.w.reportViolation("REPORT", "an incident report is wrong: %s", text)
 	}

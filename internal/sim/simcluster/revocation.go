@@ -10,12 +10,12 @@ import (
 // cannotAcknowledge reports whether the server's commits wait for standbys, and so many of those will not stream from
 // it that no commit can be acknowledged, either while the record has this stamp or under a new leader (rule R15).
 func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
-	waitFor := []syncNames{n.disk.syncNames}
+	waitFor := []syncStandbyNames{n.disk.syncStandbyNames}
 	if n.syncNamesBeforeRollback != nil && !n.pg.launchedAsPrimary {
-		// The agent sets the names again before it starts or promotes a primary; isRevoked checks the result.
-		waitFor = []syncNames{*n.syncNamesBeforeRollback}
+		// The agent sets the names again before it starts or promotes a primary; isLeaseRevoked checks the result.
+		waitFor = []syncStandbyNames{*n.syncNamesBeforeRollback}
 	} else if n.pg.state == pgRunning {
-		waitFor = append(waitFor, n.pg.syncNames)
+		waitFor = append(waitFor, n.pg.syncStandbyNames)
 	}
 	for _, names := range waitFor {
 		left := 0
@@ -49,9 +49,9 @@ func (n *Node) mustNotStream(stamp lease.Stamp) bool {
 	return json.Unmarshal(n.stateFiles["voter.json"], &f) == nil && f.State.Disconnected == stamp
 }
 
-// isRevoked reports whether the lease of the server's epoch was acquired early because the server could not acknowledge
+// isLeaseRevoked reports whether the lease of the server's epoch was acquired early because the server could not acknowledge
 // commits, and it still cannot.
-func (n *Node) isRevoked() bool {
+func (n *Node) isLeaseRevoked() bool {
 	have := 0
 	for _, m := range n.w.nodes {
 		if m.pg.streaming && m.pg.streamSource == n && n.pg.acks.Members.Has(m.name) {

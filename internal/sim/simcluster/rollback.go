@@ -12,8 +12,8 @@ type diskSnapshot struct {
 	files map[string][]byte
 }
 
-// takeSnapshot copies the data directory and the agent's state directory. It replaces the previous snapshot.
-func (n *Node) takeSnapshot() {
+// takeDiskSnapshot copies the data directory and the agent's state directory. It replaces the previous snapshot.
+func (n *Node) takeDiskSnapshot() {
 	n.diskSnapshot = &diskSnapshot{disk: n.disk, files: maps.Clone(n.stateFiles)}
 }
 
@@ -23,7 +23,7 @@ func rollBackCommand(a *arguments) {
 	if n.diskSnapshot == nil {
 		panic(commandError{fmt.Errorf("%s has no snapshot", n.host)})
 	}
-	n.rememberSyncNames()
+	n.rememberSyncStandbyNames()
 	switch how := a.nextOrEmpty(); how {
 	case "":
 		n.pgKillForDiskChange("crashed: the data directory was rolled back")
@@ -33,7 +33,7 @@ func rollBackCommand(a *arguments) {
 		n.disk = n.diskSnapshot.disk
 		n.stateFiles = maps.Clone(n.diskSnapshot.files)
 	case "running":
-		requireUsage(n.CanRollBackRunning())
+		abortUnlessValidUsage(n.CanRollBackRunning())
 		n.disk.walTip = n.diskSnapshot.disk.walTip
 		n.pg.waitingCommits = nil
 		n.rolledBackGeneration = n.pg.generation
@@ -42,24 +42,25 @@ func rollBackCommand(a *arguments) {
 			t.lineageTipBeforeRollback, t.lineageTip = t.lineageTip, n.disk.walTip
 		}
 	default:
-		requireUsage(false)
+		abortUnlessValidUsage(false)
 	}
 	n.onWALDestroyed()
 }
 
-// rememberSyncNames keeps synchronous_standby_names for cannotAcknowledge, before a fault replaces the data directory.
-func (n *Node) rememberSyncNames() {
+// rememberSyncStandbyNames keeps synchronous_standby_names for cannotAcknowledge, before a fault replaces the data
+// directory.
+func (n *Node) rememberSyncStandbyNames() {
 	if n.syncNamesBeforeRollback == nil {
-		n.syncNamesBeforeRollback = new(n.disk.syncNames)
+		n.syncNamesBeforeRollback = new(n.disk.syncStandbyNames)
 	}
 }
 
-// HasSnapshot reports whether a snapshot of the node's disk was taken.
-func (n *Node) HasSnapshot() bool { return n.diskSnapshot != nil }
+// HasDiskSnapshot reports whether a snapshot of the node's disk was taken.
+func (n *Node) HasDiskSnapshot() bool { return n.diskSnapshot != nil }
 
 // CanRollBackRunning reports whether the node is a running primary, and its snapshot is of the same timeline.
 func (n *Node) CanRollBackRunning() bool {
-	return n.Writable() && n.HasSnapshot() && n.diskSnapshot.disk.walTip != nil &&
+	return n.Writable() && n.HasDiskSnapshot() && n.diskSnapshot.disk.walTip != nil &&
 		n.diskSnapshot.disk.walTip.branch == n.disk.walTip.branch
 }
 

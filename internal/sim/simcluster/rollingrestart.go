@@ -25,7 +25,7 @@ func rollingRestartCommand(a *arguments) {
 		case "in":
 			q.At = wallClock(n.w.now + must(time.ParseDuration(value)))
 		default:
-			requireUsage(false)
+			abortUnlessValidUsage(false)
 		}
 	}
 	n.runInAgent(func(ctx context.Context, m *ha.Node) {
@@ -45,16 +45,16 @@ func (w *World) RollingRestart() cluster.RollingRestart {
 	return cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).RollingRestart
 }
 
-// lowerLimit lowers max_wal_senders in the configuration of all nodes.
-func (w *World) lowerLimit() {
+// lowerMaxWALSenders lowers max_wal_senders in the configuration of all nodes.
+func (w *World) lowerMaxWALSenders() {
 	for _, n := range w.nodes {
 		n.pendingLowerLimit = true
 	}
 }
 
-// applyLowerLimit is called when a server has started. As in PostgreSQL, a standby keeps the higher max_wal_senders
-// while a primary has it.
-func (n *Node) applyLowerLimit() {
+// applyLoweredMaxWALSenders is called when a server has started. As in PostgreSQL, a standby keeps the higher
+// max_wal_senders while a primary has it.
+func (n *Node) applyLoweredMaxWALSenders() {
 	for _, other := range n.w.nodes {
 		if !n.pg.launchedAsPrimary && other != n && other.pendingLowerLimit && other.disk.wasPrimary {
 			return

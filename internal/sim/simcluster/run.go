@@ -38,13 +38,13 @@ func isRewriting() bool {
 
 func runFile(t *testing.T, path string) {
 	t.Helper()
-	for _, v := range Compare(t, path) {
+	for _, v := range RunForViolations(t, path) {
 		t.Errorf("%s: %s", path, v)
 	}
 }
 
-// Compare is like Run for one file, but returns the invariant violations instead of failing the test for them.
-func Compare(t *testing.T, path string) []Violation {
+// RunForViolations is like Run for one file, but returns the invariant violations instead of failing the test for them.
+func RunForViolations(t *testing.T, path string) []Violation {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -45,7 +45,7 @@ func (s *Scenario) Do(command string) (err error) {
 	}()
 	a := &arguments{w: s.w, remaining: strings.Fields(command)}
 	s.lookupCommand(a.next())(a)
-	requireUsage(!a.hasMore())
+	abortUnlessValidUsage(!a.hasMore())
 	if s.w != nil {
 		s.w.updateRaft()
 	}
@@ -138,16 +138,16 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		default:
 			member, site, _ := strings.Cut(next, "@")
 			name, program, _ := strings.Cut(member, ":")
-			requireUsage(program == "" || program == "patroni" || program == "witness")
+			abortUnlessValidUsage(program == "" || program == "patroni" || program == "witness")
 			n := s.w.AddNode(name, name, program == "patroni")
 			n.site, n.isWitness = site, program == "witness"
 		}
 	}
-	requireUsage(len(s.w.nodes) > 0)
+	abortUnlessValidUsage(len(s.w.nodes) > 0)
 	if pki {
 		for _, n := range s.w.nodes {
-			requireUsage(!n.isPatroni)
-			here := n.location()
+			abortUnlessValidUsage(!n.isPatroni)
+			here := n.currentBinding()
 			n.credential = &here
 		}
 	}
@@ -207,7 +207,7 @@ func (s *Scenario) modelCommand(a *arguments) {
 		case probabilities[k] != nil:
 			*probabilities[k] = must(strconv.ParseFloat(v, 64))
 		default:
-			requireUsage(false)
+			abortUnlessValidUsage(false)
 		}
 	}
 	o.FenceLag = min(o.FenceLag, MaxFenceLag)
@@ -236,16 +236,16 @@ func (s *Scenario) timeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"run": func(a *arguments) {
 			d := a.nextDuration()
-			s.w.holdHALoops(false)
+			s.w.setHALoopsSuspended(false)
 			s.w.Run(d)
 		},
 		"advance": func(a *arguments) {
 			d := a.nextDuration()
-			s.w.holdHALoops(true)
+			s.w.setHALoopsSuspended(true)
 			s.w.Run(d)
 		},
 		"await-primary": func(a *arguments) {
-			s.w.holdHALoops(false)
+			s.w.setHALoopsSuspended(false)
 			s.w.RunUntil(a.nextDuration(), func() bool { return slices.ContainsFunc(s.w.Nodes(), (*Node).Writable) })
 		},
 		"tick":       s.runOneCycle,
@@ -257,7 +257,7 @@ func (s *Scenario) timeCommands() map[string]func(*arguments) {
 
 // runOneCycle runs one HA cycle of the named agents, or of all agents.
 func (s *Scenario) runOneCycle(words *arguments) {
-	s.w.holdHALoops(true)
+	s.w.setHALoopsSuspended(true)
 	for _, n := range words.restAsNodes() {
 		a := n.agent
 		if a == nil || n.isPatroni {
@@ -276,7 +276,7 @@ func (s *Scenario) runOneCycle(words *arguments) {
 // runUntilQuiet runs until there has been no output for 12 seconds, for at most two minutes.
 func (s *Scenario) runUntilQuiet(*arguments) {
 	w := s.w
-	w.holdHALoops(false)
+	w.setHALoopsSuspended(false)
 	w.lastOutputAt = w.now
 	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.lastOutputAt > 12*time.Second }) {
 		s.print("still changing after 2m")
@@ -288,7 +288,7 @@ func (s *Scenario) runUntilQuiet(*arguments) {
 func (s *Scenario) endFaults(*arguments) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
-	w.retireDuplicates()
+	w.powerOffDuplicates()
 	for _, n := range w.nodes {
 		n.Heal()
 		n.endReplayFault()
@@ -304,8 +304,8 @@ func (s *Scenario) endFaults(*arguments) {
 	w.applyOperatorWrite(dcs.Put(cluster.KeyFailover, []byte("{}")))
 }
 
-// holdHALoops suspends or resumes the HA loops of all agents.
-func (w *World) holdHALoops(on bool) {
+// setHALoopsSuspended suspends or resumes the HA loops of all agents.
+func (w *World) setHALoopsSuspended(on bool) {
 	w.haLoopsHeld = on
 	for _, n := range w.nodes {
 		if a := n.agent; a != nil {

@@ -16,11 +16,11 @@ type leaseObservation struct {
 	firstSeenAt  time.Duration // when this version, or the key's absence, was first observed
 	epoch        uint64
 	highestEpoch uint64 // of all records that it has seen
-	ttls         []seenTTL
+	ttls         []observedTTL
 }
 
-// seenTTL is a ttl that the record had, and when it was last observed.
-type seenTTL struct{ ttl, lastSeenAt time.Duration }
+// observedTTL is a ttl that the record had, and when it was last observed.
+type observedTTL struct{ ttl, lastSeenAt time.Duration }
 
 // missingRecordWait returns how long rule R4d must wait for a missing record: the longest ttl under which a holder may
 // still serve. It excludes a ttl that was last seen more than twice its length before the record vanished.
@@ -41,7 +41,7 @@ func (s *leaseObservation) observeTTL(ttl, now time.Duration) {
 			return
 		}
 	}
-	s.ttls = append(s.ttls, seenTTL{ttl, now})
+	s.ttls = append(s.ttls, observedTTL{ttl, now})
 }
 
 func (s *leaseObservation) observe(snap dcs.Snapshot, parse func([]byte) (lease.Record, error), now time.Duration) {

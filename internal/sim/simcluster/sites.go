@@ -5,8 +5,8 @@ import "slices"
 // Site returns the node's site, or "".
 func (n *Node) Site() string { return n.site }
 
-// checkTwoSites checks that another site has a commit that n acknowledges (invariant I25).
-func (w *World) checkTwoSites(n *Node, r *walRecord) {
+// checkCommitOnSecondSite checks that another site has a commit that n acknowledges (invariant I25).
+func (w *World) checkCommitOnSecondSite(n *Node, r *walRecord) {
 	isPromised := w.configOverrides["synchronous_cross_site"] == "remote_only" && w.configOverrides["synchronous_mode_strict"] == true
 	if !w.opt.TwoSiteCommits || !isPromised || w.configOverrides["synchronous_mode"] == nil || n.site == "" {
 		return

@@ -21,7 +21,7 @@ func (f stateFiles) Load(name string) ([]byte, error) {
 func (f stateFiles) Save(ctx context.Context, name string, b []byte) error {
 	n, a := f.n, f.n.agent
 	if delay := max(n.stateDiskHungUntil-n.w.now, n.stateDiskDelay); delay > 0 {
-		defer a.checkLoopWait(noTimeout)()
+		defer a.checkLoopNotBlockedByDisk(noTimeout)()
 		_ = a.host.sleep(context.Background(), delay)
 	}
 	return dataFiles{f}.Save(ctx, name, b)
@@ -32,7 +32,7 @@ func (f stateFiles) Save(ctx context.Context, name string, b []byte) error {
 type dataFiles struct{ stateFiles }
 
 func (f dataFiles) Save(_ context.Context, name string, b []byte) error {
-	f.n.agent.checkYields("Disk.Save")
+	f.n.agent.checkHasYielded("Disk.Save")
 	if f.n.stateFiles == nil {
 		f.n.stateFiles = map[string][]byte{}
 	}
@@ -40,10 +40,10 @@ func (f dataFiles) Save(_ context.Context, name string, b []byte) error {
 	return nil
 }
 
-// checkLoopWait checks I21 for disks: while the state directory is slow or hung, the HA loop of a leader waits no longer
-// than it has decided to, except for other dependencies. It is called before a wait with the given timeout, and the result
-// is called afterwards.
-func (a *agent) checkLoopWait(timeout time.Duration) (end func()) {
+// checkLoopNotBlockedByDisk checks I21 for disks: while the state directory is slow or hung, the HA loop of a leader
+// waits no longer than it has decided to, except for other dependencies. It is called before a wait with the given
+// timeout, and the result is called afterwards.
+func (a *agent) checkLoopNotBlockedByDisk(timeout time.Duration) (end func()) {
 	n := a.n
 	isDelayed := n.stateDiskHungUntil > n.w.now || n.stateDiskDelay > 0
 	isLeaderLoop := a.loop != nil && a.host.current == a.loop && a.guard.hasOpenEpoch()

@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// statement is a statement in flight: a busy backend that acknowledges its commit when it finishes. A fast or immediate
-// shutdown terminates it. If its postmaster is killed, it continues as an orphan.
-type statement struct {
+// inFlightStatement is a statement in flight: a busy backend that acknowledges its commit when it finishes. A fast or
+// immediate shutdown terminates it. If its postmaster is killed, it continues as an orphan.
+type inFlightStatement struct {
 	n           *Node
 	parentGuard *guard // the guard of its postmaster
 	generation  int    // the generation of its postmaster
@@ -27,13 +27,13 @@ func (n *Node) StartSlowStatement(d time.Duration) bool {
 	if !n.Writable() {
 		return false
 	}
-	s := &statement{n: n, parentGuard: n.pg.parentGuard, generation: n.pg.generation, epoch: n.pg.epoch, endsAt: n.w.now + d}
+	s := &inFlightStatement{n: n, parentGuard: n.pg.parentGuard, generation: n.pg.generation, epoch: n.pg.epoch, endsAt: n.w.now + d}
 	n.pg.runningStatements = append(n.pg.runningStatements, s)
 	n.w.scheduleAt(s.endsAt, s.finish)
 	return true
 }
 
-func (s *statement) finish() {
+func (s *inFlightStatement) finish() {
 	n := s.n
 	switch {
 	case s.ended:
@@ -43,7 +43,7 @@ func (s *statement) finish() {
 		return
 	}
 	s.ended = true
-	is := func(o *statement) bool { return o == s }
+	is := func(o *inFlightStatement) bool { return o == s }
 	n.pg.runningStatements = slices.DeleteFunc(n.pg.runningStatements, is)
 	if s.waitsForStandbys {
 		n.orphanedBackends = slices.DeleteFunc(n.orphanedBackends, is)
@@ -60,25 +60,25 @@ func (s *statement) finish() {
 }
 
 // freezeUntil suspends the backend until the given time.
-func (s *statement) freezeUntil(until time.Duration) {
+func (s *inFlightStatement) freezeUntil(until time.Duration) {
 	s.endsAt += max(until-max(s.frozenUntil, s.n.w.now), 0)
 	s.frozenUntil = max(s.frozenUntil, until)
 }
 
-func endStatements(list []*statement) {
+func endStatements(list []*inFlightStatement) {
 	for _, s := range list {
 		s.ended = true
 	}
 }
 
-// killOrphans kills the orphaned backends.
-func (n *Node) killOrphans() {
+// killOrphanedBackends kills the orphaned backends.
+func (n *Node) killOrphanedBackends() {
 	endStatements(n.orphanedBackends)
 	n.orphanedBackends = nil
 }
 
-// orphansOf counts the orphaned backends of the postmaster that g supervises.
-func (n *Node) orphansOf(g *guard) int {
+// countOrphanedBackends counts the orphaned backends of the postmaster that g supervises.
+func (n *Node) countOrphanedBackends(g *guard) int {
 	left := 0
 	for _, s := range n.orphanedBackends {
 		if s.generation == g.serverGeneration {
@@ -110,8 +110,8 @@ func (n *Node) servingEpochAndGuard() (uint64, *guard) {
 	return n.pg.epoch, n.pg.parentGuard
 }
 
-// keepWriting simulates a continuous write load, with some slow statements.
-func (n *Node) keepWriting(gen int) {
+// runWriteLoad simulates a continuous write load, with some slow statements.
+func (n *Node) runWriteLoad(gen int) {
 	w := n.w
 	w.scheduleAfter(w.randomDuration(w.opt.Writes/4, w.opt.Writes, 2*w.opt.Writes), func() {
 		if n.pg.generation != gen || n.pg.state != pgRunning {
@@ -124,7 +124,7 @@ func (n *Node) keepWriting(gen int) {
 		default:
 			n.Write(100)
 		}
-		n.keepWriting(gen)
+		n.runWriteLoad(gen)
 	})
 }
 

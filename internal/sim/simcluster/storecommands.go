@@ -30,7 +30,7 @@ func (s *Scenario) storeCommands() map[string]func(*arguments) {
 		},
 		"pause": func(a *arguments) {
 			to := a.next()
-			requireUsage(to == "on" || to == "off")
+			abortUnlessValidUsage(to == "on" || to == "off")
 			s.w.patchConfig(map[string]any{"pause": to == "on"})
 		},
 		"failsafe": func(a *arguments) { s.w.patchConfig(map[string]any{"failsafe_mode": a.next()}) },

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// syncNames is synchronous_standby_names.
-type syncNames struct {
+// syncStandbyNames is synchronous_standby_names.
+type syncStandbyNames struct {
 	acks syncrep.Acks
 	text string
 }
@@ -26,14 +26,14 @@ type waitingCommit struct {
 // SetSyncStandbys sets synchronous_standby_names. The change takes effect for all sessions at once, at some time during
 // the call.
 func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	c.a.checkYields("Controller.SetSyncStandbys")
+	c.a.checkHasYielded("Controller.SetSyncStandbys")
 	n := c.n
 	acks, err := syncrep.ParseAcks(names)
 	if err != nil || n.disk.dataState == 0 {
 		return 0, postgres.ErrDataDir
 	}
-	value := syncNames{acks: acks, text: names}
-	n.disk.syncNames = value
+	value := syncStandbyNames{acks: acks, text: names}
+	n.disk.syncStandbyNames = value
 	n.syncNamesBeforeRollback = nil
 	gen := n.pg.generation
 	if err := c.sleepRandom(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
@@ -42,7 +42,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if n.pg.state != pgRunning || n.pg.generation != gen {
 		return 0, nil
 	}
-	n.pg.syncNames = value
+	n.pg.syncStandbyNames = value
 	n.ackReplicatedCommits()
 	if !n.pg.isPrimary {
 		return 0, nil
@@ -83,7 +83,7 @@ func (n *Node) acknowledgeNext() {
 	c := n.pg.waitingCommits[0]
 	n.pg.waitingCommits = n.pg.waitingCommits[1:]
 	n.w.onWriteAcknowledged(n, c.epoch)
-	n.w.checkTwoSites(n, c.record)
+	n.w.checkCommitOnSecondSite(n, c.record)
 	n.w.writeHistory.recordAck(n, c.record)
 	n.w.recordDurable(n, c.record)
 }
@@ -119,7 +119,7 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 	}
 	// A Patroni member may continue briefly after losing its key, and the commits that it acknowledges then are lost.
 	se := n.currentStore().sessions[n.currentStore().item(lease.KeyLeader).Session]
-	if w.exempt(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
+	if w.recordExemptionIf(exemptPatroniUnfenced, n.isPatroni && (se == nil || se.host != n)) {
 		return
 	}
 	isLost := t.lineageNode != n && !t.lineageTip.contains(r)
@@ -131,13 +131,13 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 }
 
 // checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients. Further
-// exemptions apply in recordDurable, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and acceptRevert.
+// exemptions apply in recordDurable, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and recordUpgradeRevertLoss.
 func (w *World) checkDurability(n *Node) {
 	t := &w.oracle
 	r := t.lastDurableCommit
 	switch {
 	case r == nil || n.disk.walTip.contains(r):
-	case w.exempt(exemptForcedFailover, t.forcedCandidate == n), w.exempt(exemptSynchronousModeOff, t.synchronousModeWasOff):
+	case w.recordExemptionIf(exemptForcedFailover, t.forcedCandidate == n), w.recordExemptionIf(exemptSynchronousModeOff, t.synchronousModeWasOff):
 		t.lastDurableCommit = r.commonAncestor(n.disk.walTip)
 	case r.commonAncestor(n.disk.walTip) == nil:
 		w.reportViolation("I5", "%s accepts writes in a new cluster, although the commit at %s still exists", n.host,
@@ -163,12 +163,12 @@ func (n *Node) onWALDestroyed() {
 			newest = r
 		}
 	}
-	if w.exempt(exemptLastCopyDestroyed, newest != t.lastDurableCommit) {
+	if w.recordExemptionIf(exemptLastCopyDestroyed, newest != t.lastDurableCommit) {
 		t.lastDurableCommit, t.areCommitsDestroyed = newest, true
 	}
 	// Without any data left, the next primary is that of a new cluster.
 	hasData := slices.ContainsFunc(w.Nodes(), func(o *Node) bool { return o.disk.walTip != nil })
-	if w.exempt(exemptLastCopyDestroyed, !hasData && t.lineageTip != nil) {
+	if w.recordExemptionIf(exemptLastCopyDestroyed, !hasData && t.lineageTip != nil) {
 		t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.areCommitsDestroyed = nil, nil, nil, true
 	}
 }

@@ -34,35 +34,35 @@ func (s *Scenario) upgradeCommand(a *arguments) {
 		case "cancel", "cleanup", "revert-to":
 			r = api.UpgradeRequest{Cancel: key == "cancel", Cleanup: key == "cleanup", RevertTo: value}
 		default:
-			requireUsage(false)
+			abortUnlessValidUsage(false)
 		}
 	}
 	n.runInAgent(func(ctx context.Context, m *ha.Node) {
 		if _, err := ops.RequestUpgrade(ctx, m, r, "", func() time.Time { return wallClock(n.w.now) }); err != nil {
 			n.w.logf(n, "upgrade request refused%s", n.w.detailSuffix(err.Error()))
 		} else if r.RevertTo != "" {
-			n.w.acceptRevert(n.w.nodeOf(r.RevertTo))
+			n.w.recordUpgradeRevertLoss(n.w.nodeOf(r.RevertTo))
 		}
 	})
 }
 
-// acceptRevert tells the oracle that an operator has given up all WAL that n lacks.
-func (w *World) acceptRevert(n *Node) {
+// recordUpgradeRevertLoss tells the oracle that an operator has given up all WAL that n lacks.
+func (w *World) recordUpgradeRevertLoss(n *Node) {
 	t := &w.oracle
 	t.lineageTip, t.lineageTipAtOpen, t.lineageNode, t.lastDurableCommit = n.disk.walTip, n.disk.walTip, nil, nil
 	t.revertAccepted = true
 }
 
-// checkVersion checks I24: no server of the old version accepts writes once an upgrade has been committed.
-func (w *World) checkVersion(n *Node) {
-	if t := &w.oracle; n.disk.walTip.branch.sysid == t.supersededSystemID && !w.exempt(exemptUpgradeReverted, t.revertAccepted) {
+// checkNoOldVersionWriter checks I24: no server of the old version accepts writes once an upgrade has been committed.
+func (w *World) checkNoOldVersionWriter(n *Node) {
+	if t := &w.oracle; n.disk.walTip.branch.sysid == t.supersededSystemID && !w.recordExemptionIf(exemptUpgradeReverted, t.revertAccepted) {
 		w.reportViolation("I24", "%s accepts writes on the old version after the upgrade was committed", n.host)
 	}
 }
 
-// upgraded returns the first record of the cluster that pg_upgrade makes from WAL that ends at r. It descends from r,
-// because it has the same data, but its timeline history begins again.
-func (r *walRecord) upgraded(sysid string) *walRecord {
+// firstRecordAfterUpgrade returns the first record of the cluster that pg_upgrade makes from WAL that ends at r. It
+// descends from r, because it has the same data, but its timeline history begins again.
+func (r *walRecord) firstRecordAfterUpgrade(sysid string) *walRecord {
 	lsn := r.lsn + 16<<20
 	b := &walBranch{tli: 1, startLSN: lsn, sysid: sysid, history: wal.History{Tip: 1}}
 	return &walRecord{parent: r, branch: b, lsn: lsn, depth: r.depth + 1}
@@ -73,7 +73,7 @@ func (c *controller) upgradeStep(ctx context.Context, name string, d time.Durati
 	if err := c.sleepRandom(ctx, d/2, d, 2*d); err != nil {
 		return err
 	}
-	if c.n.consumeFailure(name) {
+	if c.n.consumeInjectedFailure(name) {
 		return errInjected
 	}
 	return nil
@@ -82,12 +82,12 @@ func (c *controller) upgradeStep(ctx context.Context, name string, d time.Durati
 var errUpgradePhase = errors.New("the data directory is not in the required phase of the upgrade")
 
 func (c *controller) CheckUpgrade(ctx context.Context, _ postgres.UpgradeTarget) (postgres.UpgradeCheck, error) {
-	c.a.checkYields("Controller.CheckUpgrade")
+	c.a.checkHasYielded("Controller.CheckUpgrade")
 	return postgres.UpgradeCheck{Outage: 3 * time.Second}, c.upgradeStep(ctx, "upgrade-check", time.Second)
 }
 
 func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
-	c.a.checkYields("Controller.PrepareUpgrade")
+	c.a.checkHasYielded("Controller.PrepareUpgrade")
 	if err := c.upgradeStep(ctx, "upgrade-prepare", 200*time.Millisecond); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.U
 }
 
 func (c *controller) DrainSlots(ctx context.Context) error {
-	c.a.checkYields("Controller.DrainSlots")
+	c.a.checkHasYielded("Controller.DrainSlots")
 	return c.upgradeStep(ctx, "drain-slots", 10*time.Millisecond)
 }
 
@@ -110,21 +110,21 @@ func (n *Node) isPreparedFor(id string) bool {
 }
 
 func (c *controller) UpgradePrimary(ctx context.Context, id string) (postgres.UpgradeResult, error) {
-	c.a.checkYields("Controller.UpgradePrimary")
+	c.a.checkHasYielded("Controller.UpgradePrimary")
 	n, w := c.n, c.n.w
 	if !n.isPreparedFor(id) || !n.disk.cleanlyShutDown || !n.disk.wasPrimary {
 		return postgres.UpgradeResult{}, errUpgradePhase
 	}
 	u, checkpoint := &n.upgrade, n.disk.walTip
-	u.Phase, u.oldDisk, n.disk = postgres.UpgradeLinking, n.disk, disk{syncNames: n.disk.syncNames}
+	u.Phase, u.oldDisk, n.disk = postgres.UpgradeLinking, n.disk, disk{syncStandbyNames: n.disk.syncStandbyNames}
 	u.oldDisk.walTip = checkpoint.append(shutdownCheckpointSize) // pg_upgrade starts the old server once more.
 	if err := c.upgradeStep(ctx, "pg_upgrade", 2*time.Second); err != nil {
 		return postgres.UpgradeResult{}, err
 	}
 	w.systemIDCount++
 	sysid := strconv.FormatUint(7_000_000_000_000_000_000+w.systemIDCount, 10)
-	u.newDisk = disk{dataState: postgres.DataReady, walTip: checkpoint.upgraded(sysid), wasPrimary: true, cleanlyShutDown: true,
-		newestTimeline: 1, checkpointTimeline: 1, standbySignal: true, syncNames: n.disk.syncNames}
+	u.newDisk = disk{dataState: postgres.DataReady, walTip: checkpoint.firstRecordAfterUpgrade(sysid), wasPrimary: true, cleanlyShutDown: true,
+		newestTimeline: 1, checkpointTimeline: 1, standbySignal: true, syncStandbyNames: n.disk.syncStandbyNames}
 	u.Phase, u.Result = postgres.UpgradeLinked, postgres.UpgradeResult{SystemID: sysid, Checkpoint: checkpoint.position()}
 	return u.Result, nil
 }
@@ -136,7 +136,7 @@ type upgradeStream struct {
 }
 
 func (c *controller) OpenUpgradeStream(_ context.Context, id string) (io.ReadCloser, error) {
-	c.a.checkYields("Controller.OpenUpgradeStream")
+	c.a.checkHasYielded("Controller.OpenUpgradeStream")
 	if u := c.n.upgrade; u.ID == id && u.newDisk.wasPrimary {
 		return upgradeStream{io.NopCloser(strings.NewReader("")), u}, nil
 	}
@@ -145,7 +145,7 @@ func (c *controller) OpenUpgradeStream(_ context.Context, id string) (io.ReadClo
 
 // OpenUpgradeStream implements peers.UpgradeStreamer. The request blocks, so it runs as an activity of the receiver.
 func (p peers) OpenUpgradeStream(ctx context.Context, url, id string) (io.ReadCloser, error) {
-	p.a.checkYields("Peers.OpenUpgradeStream")
+	p.a.checkHasYielded("Peers.OpenUpgradeStream")
 	ctx, cancel := p.a.host.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	var stream io.ReadCloser
@@ -167,7 +167,7 @@ func (p peers) OpenUpgradeStream(ctx context.Context, url, id string) (io.ReadCl
 }
 
 func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Reader) error {
-	c.a.checkYields("Controller.RelinkStandby")
+	c.a.checkHasYielded("Controller.RelinkStandby")
 	n := c.n
 	s, ok := stream.(upgradeStream)
 	if !ok || !n.isPreparedFor(id) {
@@ -186,7 +186,7 @@ func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Rea
 }
 
 func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
-	c.a.checkYields("Controller.CommitUpgrade")
+	c.a.checkHasYielded("Controller.CommitUpgrade")
 	u := &c.n.upgrade
 	switch {
 	case u.ID == id && u.Phase == postgres.UpgradeCommitted:
@@ -203,7 +203,7 @@ func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
 }
 
 func (c *controller) UpgradeByClone(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
-	c.a.checkYields("Controller.UpgradeByClone")
+	c.a.checkHasYielded("Controller.UpgradeByClone")
 	n := c.n
 	if n.pg.state != pgStopped {
 		return errPortInUse
@@ -215,7 +215,7 @@ func (c *controller) UpgradeByClone(ctx context.Context, id string, _ postgres.U
 }
 
 func (c *controller) RollBackUpgrade(ctx context.Context) error {
-	c.a.checkYields("Controller.RollBackUpgrade")
+	c.a.checkHasYielded("Controller.RollBackUpgrade")
 	n := c.n
 	switch n.upgrade.Phase {
 	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
@@ -232,12 +232,12 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 }
 
 func (c *controller) FinishUpgrade(ctx context.Context) ([]string, error) {
-	c.a.checkYields("Controller.FinishUpgrade")
+	c.a.checkHasYielded("Controller.FinishUpgrade")
 	return nil, c.upgradeStep(ctx, "upgrade-finish", time.Second)
 }
 
 func (c *controller) RemoveOldVersion(context.Context) error {
-	c.a.checkYields("Controller.RemoveOldVersion")
+	c.a.checkHasYielded("Controller.RemoveOldVersion")
 	if p := c.n.upgrade.Phase; p != postgres.UpgradeNone && p != postgres.UpgradeCommitted {
 		return errUpgradePhase
 	}

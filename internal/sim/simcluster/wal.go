@@ -97,13 +97,13 @@ func mayStream(local, up *walRecord) bool {
 	return false
 }
 
-// rewindTarget returns what pg_rewind concludes from the two histories. needed is false if it reports that no rewind is
+// predictRewind returns what pg_rewind concludes from the two histories. needed is false if it reports that no rewind is
 // required. safe reports, based on content, whether the result would match the source.
-func rewindTarget(local, source *walRecord, localControl, sourceControl wal.Timeline) (needed, safe bool) {
+func predictRewind(local, source *walRecord, localControl, sourceControl wal.Timeline) (needed, safe bool) {
 	if localControl == sourceControl {
 		return false, source.contains(local) || local.contains(source)
 	}
-	fork := apparentFork(local.branch, source.branch)
+	fork := forkLSNByTimelineIDs(local.branch, source.branch)
 	if local.lsn <= fork { // pg_rewind sees a direct ancestor
 		return false, source.contains(local)
 	}
@@ -133,8 +133,8 @@ func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 	return 0
 }
 
-// apparentFork returns where two histories diverge, judging only by timeline IDs and LSNs.
-func apparentFork(a, b *walBranch) wal.LSN {
+// forkLSNByTimelineIDs returns where two histories diverge, judging only by timeline IDs and LSNs.
+func forkLSNByTimelineIDs(a, b *walBranch) wal.LSN {
 	ha, hb := a.history, b.history
 	for i := 0; ; i++ {
 		ta, ea := historyEntry(ha, i)

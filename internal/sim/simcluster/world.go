@@ -79,7 +79,7 @@ type World struct {
 	stores     map[string]*store // by the names that the command move-dcs accepts
 	operator   *operator         // the current or last maintenance command
 	nextKill   killPoint         // where the next maintenance command is killed
-	raft       raft
+	raft       raftModel
 	nodeCount  int             // including retired nodes
 	decoder    cluster.Decoder // shared, because all members read the same DCS
 	nodes      []*Node         // in creation order; a slice, for determinism
@@ -264,7 +264,7 @@ func (w *World) chance(p float64) bool {
 
 // onStoreChanged checks a DCS change against the invariants and notifies the watchers.
 func (w *World) onStoreChanged(s *store, by *Node, before []dcs.Item) {
-	w.checkStore(s, by, before)
+	w.checkDCSChange(s, by, before)
 	for _, n := range w.nodes {
 		if n.currentStore() == s {
 			n.deliverWatch(before)
@@ -299,7 +299,7 @@ func (w *World) Close() {
 		if n.agent != nil {
 			n.agent.terminate()
 		}
-		n.endReleaser()
-		n.endOperator()
+		n.terminateLeaseReleaser()
+		n.terminateOperator()
 	}
 }

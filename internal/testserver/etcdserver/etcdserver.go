@@ -106,8 +106,8 @@ func (c *Cluster) Wipe(i int) {
 // starts it again with the same data and ports. It waits until the member is healthy, which requires a quorum.
 func (c *Cluster) Restart(i int) { c.RestartWithin(time.Second, i) }
 
-// Move restarts a member with another client address.
-func (c *Cluster) Move(i int) {
+// RestartOnNewAddress restarts a member with another client address.
+func (c *Cluster) RestartOnNewAddress(i int) {
 	addrs := c.Members[i].Addrs
 	addrs[clientPortIndex], addrs[metricsPortIndex] = addrs[metricsPortIndex], addrs[clientPortIndex]
 	c.Restart(i)

@@ -20,7 +20,7 @@ const dir = "/dev/shm"
 // an environment variable such as TMPDIR refers to it.
 func Isolate() {
 	runtime.LockOSThread()
-	if unix.Unshare(unix.CLONE_NEWIPC) != nil || isDirReferenced() {
+	if unix.Unshare(unix.CLONE_NEWIPC) != nil || isShmPathInUse() {
 		return
 	}
 	var fs unix.Statfs_t
@@ -34,8 +34,8 @@ func Isolate() {
 	_ = unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, options)
 }
 
-// isDirReferenced reports whether this process was given a path that a new /dev/shm would hide.
-func isDirReferenced() bool {
+// isShmPathInUse reports whether this process was given a path that a new /dev/shm would hide.
+func isShmPathInUse() bool {
 	cwd, _ := os.Getwd()
 	inputs := slices.Concat([]string{cwd}, os.Args, os.Environ())
 	return slices.ContainsFunc(inputs, func(s string) bool { return strings.Contains(s, dir) })

@@ -31,17 +31,17 @@ type certifiedNode struct {
 func startCertified(t *testing.T, secrets pki.Secrets, name string, seed *node) certifiedNode {
 	n := certifiedNode{newNode(t, certs.New(t), name), pki.Dir(t.TempDir())}
 	n.Witness = name == "witness"
-	n.CACert, n.Cert, n.Key = n.dir.CACert(), n.dir.Cert(), n.dir.Key()
+	n.CACert, n.Cert, n.Key = n.dir.CACertPath(), n.dir.CertPath(), n.dir.KeyPath()
 	id := pki.Identity{Name: name, ID: rand.Text(), Witness: n.Witness}
 	ca, err := secrets.Authority()
 	require.NoError(t, err)
 	require.NoError(t, n.dir.SaveSecrets(secrets))
-	require.NoError(t, n.dir.Reissue(ca, id, time.Hour))
+	require.NoError(t, n.dir.ReissueCertificate(ca, id, time.Hour))
 	if seed == nil {
-		require.NoError(t, embedded.Bootstrap(n.Config))
+		require.NoError(t, embedded.PrepareBootstrap(n.Config))
 	} else {
 		seed.do(func(ctx context.Context, c *embedded.Client) error { return c.Admit(ctx, id) })
-		require.NoError(t, embedded.Join(n.Config, []string{seed.ClientURL()}))
+		require.NoError(t, embedded.PrepareJoin(n.Config, []string{seed.ClientURL()}))
 	}
 	n.start()
 	return n
@@ -74,7 +74,7 @@ func (n certifiedNode) putThroughGateway(server certifiedNode, version string) i
 	cas, err := n.dir.LoadCACertificates()
 	require.NoError(n.t, err)
 	client := http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true,
-		TLSClientConfig: &tls.Config{RootCAs: pki.Pool(cas...), Certificates: []tls.Certificate{pair}}}}
+		TLSClientConfig: &tls.Config{RootCAs: pki.NewCertPool(cas...), Certificates: []tls.Certificate{pair}}}}
 	body, err := json.Marshal(map[string][]byte{"key": []byte(prefix + "/config"), "value": []byte(n.Name)})
 	require.NoError(n.t, err)
 	response, err := client.Post(server.ClientURL()+"/"+version+"/kv/put", "application/json", bytes.NewReader(body))
@@ -142,7 +142,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 	open := b.dial(a)
 	watch := open.Watch(ctx, prefix+"/config", clientv3.WithCreatedNotify())
 	require.True(t, (<-watch).Created)
-	require.NoError(t, a.dial(a).Remove(ctx, "b"))
+	require.NoError(t, a.dial(a).RemoveMember(ctx, "b"))
 	b.awaitRemoved()
 	awaitRefused(b, open)
 	a.put("config", "after the removal")

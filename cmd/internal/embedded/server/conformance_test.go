@@ -34,7 +34,7 @@ func TestConformance(t *testing.T) {
 	h.Ignore = []string{"cmd/internal/embedded.", "os/exec."} // the supervisors
 	h.Restart = func(t testing.TB) {
 		for _, n := range all {
-			require.NoError(t, embedded.Stop(context.Background(), n.Config)) // its supervisor restarts it
+			require.NoError(t, embedded.StopServer(context.Background(), n.Config)) // its supervisor restarts it
 			awaitVoters(t, all...)
 		}
 	}

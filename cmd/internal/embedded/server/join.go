@@ -58,14 +58,14 @@ func requestRejoinIfListed(ctx context.Context, c embedded.Config) error {
 	if !slices.ContainsFunc(members, func(m embedded.Member) bool { return slices.Contains(m.PeerURLs, c.PeerURL()) }) {
 		return fmt.Errorf("the cluster has no member at %s; run pgregent member rejoin", c.PeerURL())
 	}
-	return embedded.WriteRequest(c, embedded.Request{Action: embedded.ActionJoin})
+	return embedded.WriteStartRequest(c, embedded.StartRequest{Action: embedded.ActionJoin})
 }
 
 // joinAsLearner adds this member as a learner, in place of an earlier member at its address. It returns etcd's
 // initial-cluster setting, and a function to call when the member has started. After an error, the process must exit.
 func joinAsLearner(ctx context.Context, c embedded.Config, log *zap.Logger) (initialCluster string, release func(), err error) {
 	// Data can only be from an interrupted join, whose member was never promoted, or from a member that was rolled back.
-	if err := os.RemoveAll(c.MemberDir()); err != nil {
+	if err := os.RemoveAll(c.EtcdMemberDir()); err != nil {
 		return "", nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -130,7 +130,7 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 				}
 			}
 			// Removal comes first: etcd refuses to add a member while one of three voters is down.
-			if err := client.Remove(ctx, c.PeerURL()); err != nil {
+			if err := client.RemoveMember(ctx, c.PeerURL()); err != nil {
 				return "", err
 			}
 			log.Info("removed the previous member at this address", zap.String("member_id", fmt.Sprintf("%x", m.ID)))

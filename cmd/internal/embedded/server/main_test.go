@@ -69,7 +69,7 @@ func newNode(t *testing.T, ca *certs.Authority, name string) *node {
 func newCluster(t *testing.T, size int) []*node {
 	t.Helper()
 	first := newNode(t, certs.New(t), "m0")
-	require.NoError(t, embedded.Bootstrap(first.Config))
+	require.NoError(t, embedded.PrepareBootstrap(first.Config))
 	first.start()
 	all := []*node{first}
 	for i := 1; i < size; i++ {
@@ -83,7 +83,7 @@ func newCluster(t *testing.T, size int) []*node {
 func (n *node) admit(name string) *node {
 	n.t.Helper()
 	joiner := newNode(n.t, n.ca, name)
-	require.NoError(n.t, embedded.Join(joiner.Config, []string{n.ClientURL()}))
+	require.NoError(n.t, embedded.PrepareJoin(joiner.Config, []string{n.ClientURL()}))
 	joiner.start()
 	return joiner
 }
@@ -107,7 +107,7 @@ func (n *node) start() {
 }
 
 func (n *node) signal(s syscall.Signal) {
-	if pid := embedded.PID(n.Config); pid != 0 {
+	if pid := embedded.ServerPID(n.Config); pid != 0 {
 		_ = syscall.Kill(pid, s)
 	}
 }
@@ -116,7 +116,7 @@ func (n *node) signal(s syscall.Signal) {
 func (n *node) kill() {
 	_ = n.detach()
 	n.signal(syscall.SIGKILL)
-	eventually(n.t, "the server exits", func() bool { return !embedded.Running(n.Config) })
+	eventually(n.t, "the server exits", func() bool { return !embedded.IsServerRunning(n.Config) })
 }
 
 // try calls f with a client of this member only. It reports whether the member is a working voter and f succeeded.

@@ -30,7 +30,7 @@ func (n *node) awaitProblem(text string) {
 func (n *node) awaitRemoved() {
 	n.t.Helper()
 	eventually(n.t, n.Name+" learns of its removal", func() bool {
-		return embedded.Removed(n.Config) && !embedded.Running(n.Config)
+		return embedded.IsMarkedRemoved(n.Config) && !embedded.IsServerRunning(n.Config)
 	})
 	_, err := embedded.NewSupervisor(n.Config, slog.Default())
 	require.ErrorIs(n.t, err, embedded.ErrRemoved)
@@ -66,10 +66,10 @@ func TestEachBootstrapCreatesAnotherCluster(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1)[0]
 	_, first := n.get("k")
-	require.ErrorIs(t, embedded.Bootstrap(n.Config), embedded.ErrHasData)
+	require.ErrorIs(t, embedded.PrepareBootstrap(n.Config), embedded.ErrHasData)
 	n.kill()
 	require.NoError(t, os.RemoveAll(n.DataDir))
-	require.NoError(t, embedded.Bootstrap(n.Config))
+	require.NoError(t, embedded.PrepareBootstrap(n.Config))
 	n.start()
 	_, second := n.get("k")
 	require.NotEqual(t, first, second)
@@ -118,7 +118,7 @@ func TestMissedReplacementIsNotARemoval(t *testing.T) {
 	wiped.awaitReplaced(old)
 	absent.start()
 	awaitVoters(t, all...)
-	require.False(t, embedded.Removed(absent.Config))
+	require.False(t, embedded.IsMarkedRemoved(absent.Config))
 }
 
 func TestSecondMemberVotesWhenItHasAStandby(t *testing.T) {
@@ -154,8 +154,8 @@ func TestRemoveRunningRaftLeader(t *testing.T) {
 	client, err := embedded.Dial(t.Context(), leader.Config)
 	require.NoError(t, err)
 	defer func() { _ = client.Close() }()
-	require.ErrorIs(t, client.Remove(t.Context(), "nobody"), embedded.ErrNoSuchMember)
-	require.NoError(t, client.Remove(t.Context(), leader.Name))
+	require.ErrorIs(t, client.RemoveMember(t.Context(), "nobody"), embedded.ErrNoSuchMember)
+	require.NoError(t, client.RemoveMember(t.Context(), leader.Name))
 	leader.awaitRemoved()
 	awaitVoters(t, slices.DeleteFunc(all, func(n *node) bool { return n == leader })...)
 }
@@ -173,7 +173,7 @@ func TestRemoveChecksBeforeEachAttempt(t *testing.T) {
 	defer func() { _ = client.Close() }()
 	errNeeded := errors.New("the member is needed")
 	attempts := 0
-	err = client.RemoveIf(t.Context(), others[1].Name, func() error {
+	err = client.RemoveMemberIf(t.Context(), others[1].Name, func() error {
 		if attempts++; attempts > 1 {
 			return errNeeded
 		}
@@ -217,9 +217,9 @@ func TestLapsedRecoveryIsDiscarded(t *testing.T) {
 	t.Parallel()
 	all := newCluster(t, 3)
 	n := all[0]
-	beforeReboot := embedded.Request{Action: embedded.ActionForceNewCluster, Expires: time.Now().Add(time.Hour), BootID: "x"}
-	require.NoError(t, embedded.WriteRequest(n.Config, beforeReboot))
-	require.NoError(t, embedded.Stop(t.Context(), n.Config))
+	beforeReboot := embedded.StartRequest{Action: embedded.ActionForceNewCluster, Expires: time.Now().Add(time.Hour), BootID: "x"}
+	require.NoError(t, embedded.WriteStartRequest(n.Config, beforeReboot))
+	require.NoError(t, embedded.StopServer(t.Context(), n.Config))
 	awaitVoters(t, all...)
 	require.NoError(t, embedded.RestartAsNewCluster(t.Context(), n.Config, -time.Second))
 	awaitVoters(t, all...)
@@ -247,7 +247,7 @@ func TestRaftLeaderLeavesPrimaryForWitness(t *testing.T) {
 	first := newCluster(t, 1)[0]
 	witness := newNode(t, first.ca, "witness")
 	witness.Witness = true
-	require.NoError(t, embedded.Join(witness.Config, []string{first.ClientURL()}))
+	require.NoError(t, embedded.PrepareJoin(witness.Config, []string{first.ClientURL()}))
 	witness.start()
 	all := []*node{first, first.admit("standby"), witness}
 	awaitVoters(t, all...)
@@ -268,7 +268,7 @@ func TestStoreFollowsMembers(t *testing.T) {
 	store, err := embedded.OpenStore(t.Context(), n.Config, log)
 	require.NoError(t, err)
 	defer func() { _ = store.Close() }()
-	go embedded.FollowMembers(t.Context(), n.Config, store, log)
+	go embedded.KeepEndpointsUpdated(t.Context(), n.Config, store, log)
 	all := []*node{n, n.admit("m1"), n.admit("m2")}
 	eventually(t, "the store knows all members", func() bool { return len(store.Endpoints()) == 3 })
 	awaitVoters(t, all...)

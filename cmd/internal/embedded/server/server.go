@@ -77,12 +77,12 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 	if err := os.MkdirAll(c.StateDir(), 0o700); err != nil {
 		return err
 	}
-	lock, err := embedded.Lock(c)
+	lock, err := embedded.AcquireServerLock(c)
 	if err != nil {
 		return err
 	}
 	defer runtime.KeepAlive(lock) // held until the process exits, like etcd's own files
-	if embedded.Removed(c) {
+	if embedded.IsMarkedRemoved(c) {
 		return embedded.ErrRemoved
 	}
 	settings := etcdConfig(c, log)

@@ -25,13 +25,13 @@ const restoreRevisionBump = 1 << 30
 // beginning.
 func applyPendingStartRequest(ctx context.Context, c embedded.Config, s *embed.Config,
 	log *zap.Logger) (finish func() error, err error) {
-	request, err := embedded.PendingRequest(c)
+	request, err := embedded.PendingStartRequest(c)
 	if err != nil {
 		return nil, err
 	}
 	if request.Action == "" {
 		if embedded.HasData(c) {
-			return func() error { return nil }, embedded.ClearRequest(c) // there may be one that has lapsed
+			return func() error { return nil }, embedded.ClearStartRequest(c) // there may be one that has lapsed
 		}
 		if err := requestRejoinIfListed(ctx, c); err != nil {
 			return nil, fmt.Errorf("%s is empty: %w", c.DataDir, err)
@@ -60,7 +60,7 @@ func applyPendingStartRequest(ctx context.Context, c embedded.Config, s *embed.C
 	}
 	return func() error {
 		defer release()
-		if err := embedded.ClearRequest(c); err != nil {
+		if err := embedded.ClearStartRequest(c); err != nil {
 			return err
 		}
 		_ = os.Remove(c.RestoreFile()) // exists only after a restore
@@ -75,9 +75,9 @@ func newClusterToken() string { return rand.Text() }
 // quarantineOldData moves the member's data, if any, to another directory in the data directory.
 func quarantineOldData(c embedded.Config) error {
 	if !embedded.HasData(c) {
-		return os.RemoveAll(c.MemberDir())
+		return os.RemoveAll(c.EtcdMemberDir())
 	}
-	return os.Rename(c.MemberDir(), filepath.Join(c.DataDir, "replaced-"+time.Now().UTC().Format("20060102T150405.000")))
+	return os.Rename(c.EtcdMemberDir(), filepath.Join(c.DataDir, "replaced-"+time.Now().UTC().Format("20060102T150405.000")))
 }
 
 // restoreFromSnapshot replaces the member's data with a new cluster that has the keys of the requested snapshot.
@@ -105,7 +105,7 @@ func restoreFromSnapshot(ctx context.Context, c embedded.Config, s *embed.Config
 	if err := quarantineOldData(c); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(staging, "member"), c.MemberDir()); err != nil {
+	if err := os.Rename(filepath.Join(staging, "member"), c.EtcdMemberDir()); err != nil {
 		return err
 	}
 	return errors.Join(os.Remove(staging), atomicfile.Sync(c.DataDir))

@@ -36,7 +36,7 @@ func TestRestore(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, embedded.IsSnapshot(data))
 	require.False(t, embedded.IsSnapshot(data[1:]))
-	require.NoError(t, embedded.RestoreData(n.Config, data))
+	require.NoError(t, embedded.PrepareRestore(n.Config, data))
 	n.start()
 	value, newCluster := n.get("k")
 	require.Equal(t, "saved", value)
@@ -51,7 +51,7 @@ func TestRestore(t *testing.T) {
 }
 
 func (n *node) databaseSize() int64 {
-	info, err := os.Stat(filepath.Join(n.MemberDir(), "snap", "db"))
+	info, err := os.Stat(filepath.Join(n.EtcdMemberDir(), "snap", "db"))
 	require.NoError(n.t, err)
 	return info.Size()
 }

@@ -271,7 +271,7 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 	status := a.dir.Join("pg_wal", "archive_status", file)
 	err := os.Rename(status+from, status+to)
 	if errors.Is(err, os.ErrNotExist) {
-		_, err = atomicfile.Update(status+to, nil, a.dir.FileMode())
+		_, err = atomicfile.WriteIfChanged(status+to, nil, a.dir.FileMode())
 	}
 	return err
 }

@@ -47,7 +47,7 @@ func (b *Bootstrapper) recoverIsolated(ctx context.Context, c datadir.Control, r
 	}
 	if recovery != nil {
 		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
-		if _, err := atomicfile.Update(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
 			return err
 		}
 	}

@@ -110,7 +110,7 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 		return pgconf.IsRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
 	})
 	auto := b.dir.Join("postgresql.auto.conf")
-	if _, err := atomicfile.Update(auto, nil, b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(auto, nil, b.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := b.recoverIsolated(ctx, c, recovery); err != nil {
@@ -124,7 +124,7 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	if err := b.resetSuperuserPassword(ctx, other); err != nil {
 		return err
 	}
-	if _, err := atomicfile.Update(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
 		return err
 	}
 	// Remove the files that describe the original cluster's settings. The new cluster has its own dynamic
@@ -164,7 +164,7 @@ func (b *Bootstrapper) unmarkGeneratedHBAAndIdent() error {
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
 			return strings.HasPrefix(line, "#")
 		})
-		if _, err := atomicfile.Update(path, []byte(strings.Join(lines, "")), b.dir.FileMode()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(path, []byte(strings.Join(lines, "")), b.dir.FileMode()); err != nil {
 			return err
 		}
 	}
@@ -258,7 +258,7 @@ func (b *Bootstrapper) resetClusterIdentity(ctx context.Context, ownConfig bool)
 	order.PutUint32(data[datadir.OffsetTimeline:], 1)
 	order.PutUint32(data[datadir.OffsetTimeline+4:], 1)
 	order.PutUint32(data[at.CRCOffset:], crc32.Checksum(data[:at.CRCOffset], crc32.MakeTable(crc32.Castagnoli)))
-	if _, err := atomicfile.Update(path, data, b.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(path, data, b.dir.FileMode()); err != nil {
 		return err
 	}
 	histories, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(b.dir.Join("pg_wal")), "*.history"))

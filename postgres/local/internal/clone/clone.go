@@ -279,7 +279,7 @@ func markSegmentsArchived(walDir string) error {
 			return err
 		}
 		status := filepath.Join(walDir, "archive_status", filepath.Base(path)+".done")
-		if _, err := atomicfile.Update(status, nil, info.Mode().Perm()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(status, nil, info.Mode().Perm()); err != nil {
 			return err
 		}
 	}

@@ -101,6 +101,6 @@ func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.
 	if err != nil {
 		return err
 	}
-	_, err = atomicfile.Update(path, row[1], cl.dir.FileMode())
+	_, err = atomicfile.WriteIfChanged(path, row[1], cl.dir.FileMode())
 	return err
 }

@@ -24,7 +24,7 @@ func (d *Dir) BackUpConfigFiles() error {
 			continue
 		}
 		if err == nil {
-			_, err = atomicfile.Update(d.Join(name+".backup"), content, d.FileMode())
+			_, err = atomicfile.WriteIfChanged(d.Join(name+".backup"), content, d.FileMode())
 		}
 		if err != nil {
 			return err
@@ -49,7 +49,7 @@ func (d *Dir) RestoreConfigFiles() error {
 			if err != nil {
 				continue
 			}
-			if _, err := atomicfile.Update(path, content, d.FileMode()); err != nil {
+			if _, err := atomicfile.WriteIfChanged(path, content, d.FileMode()); err != nil {
 				return err
 			}
 			break

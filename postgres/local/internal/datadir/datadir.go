@@ -28,7 +28,7 @@ type Dir struct {
 	ConfigBaseName string // the name of postgresql.conf without ".conf"
 
 	// StateDisk bounds the wait for writes to StateDir, so that the server can be configured and stopped while they hang.
-	StateDisk diskwait.Gate
+	StateDisk diskwait.SerialWriter
 }
 
 // State returns the state of the data directory, the reason if it is unusable, and its pg_control.
@@ -170,7 +170,7 @@ func WriteStandbySignal(dir, content string) error {
 	if err != nil {
 		return err
 	}
-	_, err = atomicfile.Update(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
+	_, err = atomicfile.WriteIfChanged(filepath.Join(dir, "standby.signal"), []byte(content), info.Mode().Perm())
 	return err
 }
 

@@ -34,6 +34,6 @@ func (d *Dir) CheckFormat() error {
 // recordFormat writes formatFile unless it is up to date. A failure is harmless, because a missing file means this version.
 func (d *Dir) recordFormat() {
 	if content, err := storedFormat.Marshal(struct{}{}); err == nil {
-		_, _ = atomicfile.Update(filepath.Join(d.StateDir, formatFile), append(content, '\n'), 0o600)
+		_, _ = atomicfile.WriteIfChanged(filepath.Join(d.StateDir, formatFile), append(content, '\n'), 0o600)
 	}
 }

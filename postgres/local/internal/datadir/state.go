@@ -38,7 +38,7 @@ func (d *Dir) WriteStateFile(name string, content []byte) error {
 			return fmt.Errorf("create state directory: %w", err)
 		}
 		d.recordFormat()
-		_, err := atomicfile.Update(filepath.Join(d.StateDir, name), content, 0o600)
+		_, err := atomicfile.WriteIfChanged(filepath.Join(d.StateDir, name), content, 0o600)
 		return err
 	})
 }

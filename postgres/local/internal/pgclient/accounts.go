@@ -288,7 +288,7 @@ func (cl *Client) WriteReceiverPassFile() error {
 	if len(lines) == 0 {
 		return nil
 	}
-	if _, err := atomicfile.Update(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	if _, err := atomicfile.WriteIfChanged(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write password file: %w", err)
 	}
 	return nil

@@ -41,7 +41,7 @@ func (cl *Client) writeServiceFile() error {
 	}
 	text := fmt.Appendf(nil, "[%s]\napplication_name=%s\npassfile=%s\n", ReceiverService,
 		postgres.ApplicationName(cl.cfg.Name), cl.cfg.PGPass)
-	if _, err := atomicfile.Update(filepath.Join(cl.dir.StateDir, "pg_service.conf"), text, 0o600); err != nil {
+	if _, err := atomicfile.WriteIfChanged(filepath.Join(cl.dir.StateDir, "pg_service.conf"), text, 0o600); err != nil {
 		return fmt.Errorf("write connection service file: %w", err)
 	}
 	return nil

@@ -143,7 +143,7 @@ func (w *Files) saveDiverged(ctx context.Context, root, name string, rep diverge
 	if err != nil {
 		return err
 	}
-	if _, err := atomicfile.Update(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
+	if _, err := atomicfile.WriteIfChanged(filepath.Join(temp, "report.json"), append(data, '\n'), 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, filepath.Join(root, name)); err != nil {

@@ -63,7 +63,7 @@ func (w *Files) flushPositionPath() string { return filepath.Join(w.dir.StateDir
 func (w *Files) saveFlushPosition(at wal.Position) error {
 	content, err := json.Marshal(at)
 	if err == nil {
-		_, err = atomicfile.Update(w.flushPositionPath(), content, 0o600)
+		_, err = atomicfile.WriteIfChanged(w.flushPositionPath(), content, 0o600)
 	}
 	return err
 }

@@ -30,7 +30,7 @@ const startMark = " pgregent: starting PostgreSQL as "
 type Log struct {
 	path    string
 	dataDir string
-	disk    diskwait.Gate // bounds the wait for writes, during which mu is held
+	disk    diskwait.SerialWriter // bounds the wait for writes, during which mu is held
 
 	mu sync.Mutex
 	// startOffsets holds the offsets at which the output of the latest start begins, for this file and for the logging

@@ -96,7 +96,7 @@ func (m *Manager) writeAutoConf(wanted, usable map[string]string) (changed bool,
 			aside = append(aside, name)
 		}
 	}
-	if changed, err = atomicfile.Update(path, []byte(b.String()), m.dir.FileMode()); changed && len(aside) > 0 {
+	if changed, err = atomicfile.WriteIfChanged(path, []byte(b.String()), m.dir.FileMode()); changed && len(aside) > 0 {
 		m.log.Warn("commented out rejected settings in postgresql.auto.conf", "names", aside)
 	}
 	if changed && len(removed) > 0 {

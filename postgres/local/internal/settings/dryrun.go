@@ -61,7 +61,7 @@ func (m *Manager) newDryRun(c *configChange, name string) (*dryRun, error) {
 			return nil, err
 		}
 	}
-	if _, err := atomicfile.Update(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
+	if _, err := atomicfile.WriteIfChanged(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
 		return nil, err
 	}
 	return r, r.linkUserFiles()

@@ -136,7 +136,7 @@ func (m *Manager) ensureBaseConfig() error {
 	}
 	// Without this file, the server would log its absence at every reload.
 	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFile()); !fsutil.Exists(path) {
-		if _, err := atomicfile.Update(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
 			return err
 		}
 	}
@@ -151,6 +151,6 @@ func (m *Manager) ensureBaseConfig() error {
 		return atomicfile.Sync(m.dir.ConfigDir)
 	}
 	m.log.Warn("base configuration file is missing; creating an empty one", "file", m.dir.BaseConfigFile())
-	_, err = atomicfile.Update(m.dir.BaseConfigFile(), nil, m.dir.FileMode())
+	_, err = atomicfile.WriteIfChanged(m.dir.BaseConfigFile(), nil, m.dir.FileMode())
 	return err
 }

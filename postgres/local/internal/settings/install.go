@@ -120,7 +120,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 		f.include = c.paths.includePath
 		if now, e := os.ReadFile(c.paths.baseConf); e != nil || string(now) != base {
 			f.include = m.dir.ConfigBaseName + ".base.last.conf"
-			note(atomicfile.Update(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
+			note(atomicfile.WriteIfChanged(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
 		}
 	}
 	note(m.installAutoConf(c, p.withPrefix(itemAlterSystem)))
@@ -136,7 +136,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 	if err := m.installHistoryAndArchiveFilter(c, f); err != nil {
 		return changed, err
 	}
-	note(atomicfile.Update(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
+	note(atomicfile.WriteIfChanged(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
 	return changed, err
 }
 
@@ -154,7 +154,7 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 	if path != own {
 		instead := filepath.Join(m.dir.ConfigDir, "pg_"+parameter+".last.conf")
 		if !same || fsutil.Exists(instead) {
-			note(atomicfile.Update(instead, []byte(content), m.dir.FileMode()))
+			note(atomicfile.WriteIfChanged(instead, []byte(content), m.dir.FileMode()))
 		}
 		if !same {
 			return instead
@@ -169,12 +169,12 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 		if !pgconf.IsGenerated(content) { // the file is not being replaced by the settings, but reverted
 			suffix = datadir.RefusedSuffix
 		}
-		if _, err := atomicfile.Update(own+suffix, now, m.dir.FileMode()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(own+suffix, now, m.dir.FileMode()); err != nil {
 			note(false, err)
 			return own
 		}
 	}
-	note(atomicfile.Update(own, []byte(content), m.dir.FileMode()))
+	note(atomicfile.WriteIfChanged(own, []byte(content), m.dir.FileMode()))
 	return own
 }
 

@@ -245,7 +245,7 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 	if err := os.Mkdir(temp, info.Mode().Perm()); err != nil {
 		return err
 	}
-	if _, err := atomicfile.Update(filepath.Join(temp, "state"), state, m.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(filepath.Join(temp, "state"), state, m.dir.FileMode()); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(final); err != nil {

@@ -49,7 +49,7 @@ var filterTemplate string
 func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
 	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quoteShell(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
-	_, err := atomicfile.Update(dir.Join(FilterScript), []byte(script), dir.FileMode())
+	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
 }
 

@@ -31,7 +31,7 @@ func Newest(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
 
 // Reserve makes the next promotion skip a timeline number.
 func Reserve(dir *datadir.Dir, tl wal.Timeline) error {
-	_, err := atomicfile.Update(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
+	_, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
 	return err
 }
 
@@ -60,7 +60,7 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 		if !isAncestor {
 			content = placeholder
 		}
-		changed, err := atomicfile.Update(historyPath(dir, tl), []byte(content), dir.FileMode())
+		changed, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(content), dir.FileMode())
 		if needsArchiving := archive && isAncestor; changed && needsArchiving {
 			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryName(tl)+".ready"), nil, dir.FileMode())
 		}
@@ -78,7 +78,7 @@ func writeMissingHistoryFiles(dir *datadir.Dir, contents map[wal.Timeline]string
 		if isNeeded := tl <= last && content != ""; !isNeeded || fsutil.Exists(historyPath(dir, tl)) {
 			continue
 		}
-		if _, err := atomicfile.Update(historyPath(dir, tl), []byte(content), dir.FileMode()); err != nil {
+		if _, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(content), dir.FileMode()); err != nil {
 			return err
 		}
 	}

@@ -53,7 +53,7 @@ func writePromotionID(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	case "":
 		return atomicfile.Remove(path)
 	}
-	_, err = atomicfile.Update(path, []byte(content), dir.FileMode())
+	_, err = atomicfile.WriteIfChanged(path, []byte(content), dir.FileMode())
 	return err
 }
 

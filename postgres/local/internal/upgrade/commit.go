@@ -179,7 +179,7 @@ func moveOldWALAside(l layout) error {
 	if err := atomicfile.Sync(filepath.Dir(preserved)); err != nil {
 		return err
 	}
-	_, err := atomicfile.Update(done, nil, 0o600)
+	_, err := atomicfile.WriteIfChanged(done, nil, 0o600)
 	return err
 }
 

@@ -72,7 +72,7 @@ func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
 
 func (p plan) save(path string) error {
 	content, _ := json.Marshal(p) // it has only strings and numbers
-	_, err := atomicfile.Update(path, content, 0o600)
+	_, err := atomicfile.WriteIfChanged(path, content, 0o600)
 	return err
 }
 
