@@ -175,23 +175,23 @@ type SyncReplicator interface {
 
 // Archiver completes the WAL archive after a failover. A Controller that has it also reports Status.Archived.
 type Archiver interface {
-	// Archive archives WAL that earlier primaries may have failed to archive: the segments between from and the start
-	// of the current timeline of history, and the history files in between. missing lists the files that are neither
-	// local nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL.
-	// No file counts as missing once a base backup is known to have been taken on the current timeline.
-	// Archive is safe for concurrent use.
-	Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error)
+	// ArchiveInheritedWAL archives WAL that earlier primaries may have failed to archive: the segments between from and
+	// the start of the current timeline of history, and the history files in between. missing lists the files that are
+	// neither local nor, as far as can be determined, in the archive. The server keeps running and archiving its own
+	// WAL. No file counts as missing once a base backup is known to have been taken on the current timeline. It is safe
+	// for concurrent use.
+	ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error)
 }
 
 // WALInspector examines WAL below the level of records.
 type WALInspector interface {
-	// FlushEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
+	// FlushedWALEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
 	// unless the server crashed after it had flushed the first pages of a record. A standby can have received those.
-	FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
+	FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
 
-	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
-	// It returns ErrWALRemoved if not. It is safe for concurrent use.
-	CheckWAL(ctx context.Context, from Source, at wal.Position) error
+	// CheckWALAvailable checks that another server still has the WAL at the given position, which must precede its end
+	// of WAL. It returns ErrWALRemoved if not. It is safe for concurrent use.
+	CheckWALAvailable(ctx context.Context, from Source, at wal.Position) error
 }
 
 // WALTailReader finds the end of the WAL in a time that does not depend on the distance from the last checkpoint.
@@ -220,7 +220,7 @@ type ShutdownExpediter interface {
 	// of them and never makes the shutdown unclean. It returns nil when ctx ends. If processes linger after the
 	// checkpoint, such as the archiver, it leaves them running and returns their names. It may be called at any time
 	// from any goroutine.
-	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
+	ExpediteShutdown(ctx context.Context, plan ShutdownPlan) (lingering []string)
 }
 
 // ExitWatcher lets a node notice the end of a connection without polling. A Controller that has it also reports

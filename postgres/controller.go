@@ -64,7 +64,7 @@ type Controller interface {
 	//
 	// id distinguishes this promotion from any other that creates the same timeline number. Unless it is empty, the new
 	// timeline's history file must contain it from the moment that the file exists. To that end, append
-	// wal.PromotionComment(id) to the history file of the current timeline first. PostgreSQL copies it from there.
+	// wal.PromotionCommentLine(id) to the history file of the current timeline first. PostgreSQL copies it from there.
 	Promote(ctx context.Context, id string) error
 
 	// Checkpoint runs CHECKPOINT.

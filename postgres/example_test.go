@@ -13,7 +13,7 @@ func ExampleSettings_For() {
 		Roles:      map[string]postgres.RoleSettings{"replica": {Parameters: map[string]string{"work_mem": "64MB"}}},
 	}
 	for _, role := range []string{"primary", "replica"} {
-		fmt.Println(role, settings.For(role).Parameters["work_mem"])
+		fmt.Println(role, settings.ForRole(role).Parameters["work_mem"])
 	}
 	// Output:
 	// primary 4MB

@@ -26,9 +26,9 @@ func (m Method) Command() string {
 	return m.Name
 }
 
-// Has reports whether the named flag is set in the section. As in Patroni, every value except null, false, "" and 0
+// HasFlag reports whether the named flag is set in the section. As in Patroni, every value except null, false, "" and 0
 // counts as true.
-func (m Method) Has(name string) bool {
+func (m Method) HasFlag(name string) bool {
 	switch v := m.Section[name].(type) {
 	case nil:
 		return false
@@ -62,16 +62,16 @@ func (m Methods) Named(names []string) []Method {
 	return out
 }
 
-// WithoutLeader returns the methods that need no source server (no_leader).
-func WithoutLeader(all []Method) []Method {
+// NoLeaderMethods returns the methods that need no source server (no_leader).
+func NoLeaderMethods(all []Method) []Method {
 	return slices.DeleteFunc(slices.Clone(all), func(m Method) bool {
-		return m.Name == "basebackup" || !m.Has("no_leader")
+		return m.Name == "basebackup" || !m.HasFlag("no_leader")
 	})
 }
 
-// Options converts a program's configured options to "name" and "name=value" strings. v is either a mapping or a list
-// of "name" and {name: value} items. Options that are false or null are omitted.
-func Options(v any) []string {
+// ProgramOptions converts a program's configured options to "name" and "name=value" strings. v is either a mapping or a
+// list of "name" and {name: value} items. Options that are false or null are omitted.
+func ProgramOptions(v any) []string {
 	var out []string
 	add := func(m map[string]any) {
 		for _, k := range slices.Sorted(maps.Keys(m)) {

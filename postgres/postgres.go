@@ -71,7 +71,7 @@ type Control struct {
 	SignalStandby  bool // standby.signal exists
 	SignalRecovery bool
 	BackupLabel    bool
-	Restore        Restore
+	Restore        PendingRestore
 	// TimelineHistory is the parsed history file of the timeline in Checkpoint or MinRecovery, whichever is newer.
 	TimelineHistory wal.History
 	// ReceivedHistory is the history of a later timeline whose WAL is in pg_wal but has not been replayed, if there is one.
@@ -79,8 +79,9 @@ type Control struct {
 	PostmasterPIDNow int // from postmaster.pid, 0 if absent; the process may no longer exist
 }
 
-// Restore describes an unfinished archive recovery that was set up after a backup was restored into the data directory.
-type Restore struct {
+// PendingRestore describes an unfinished archive recovery that was set up after a backup was restored into the data
+// directory.
+type PendingRestore struct {
 	Prepared bool
 	Target   string // the recovery target parameter and its value; empty: the end of WAL
 	Action   string // recovery_target_action as prepared: pause, promote or shutdown; empty: not set

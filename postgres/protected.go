@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Protected is a parameter that standbys and pg_rewind depend on. As in Patroni, all members take it from the dynamic
-// configuration and pass it on the postmaster's command line.
-type Protected struct {
+// ProtectedParameterSpec is a parameter that standbys and pg_rewind depend on. As in Patroni, all members take it from
+// the dynamic configuration and pass it on the postmaster's command line.
+type ProtectedParameterSpec struct {
 	Name    string
 	Default string
 	Accept  func(value string) bool // validates a value; Default replaces an invalid one
@@ -17,43 +17,43 @@ type Protected struct {
 }
 
 // ProtectedParameters returns the protected parameters in command line order.
-func ProtectedParameters() []Protected {
-	return []Protected{
+func ProtectedParameters() []ProtectedParameterSpec {
+	return []ProtectedParameterSpec{
 		{Name: "wal_level", Default: "replica", Accept: oneOf("replica", "logical", "hot_standby")},
 		{Name: "hot_standby", Default: "on", Accept: isTrue},
-		{Name: "max_connections", Default: "100", Accept: atLeast(25)},
-		{Name: "max_wal_senders", Default: "10", Accept: atLeast(3)},
-		{Name: "max_prepared_transactions", Default: "0", Accept: atLeast(0)},
-		{Name: "max_locks_per_transaction", Default: "64", Accept: atLeast(32)},
+		{Name: "max_connections", Default: "100", Accept: intAtLeast(25)},
+		{Name: "max_wal_senders", Default: "10", Accept: intAtLeast(3)},
+		{Name: "max_prepared_transactions", Default: "0", Accept: intAtLeast(0)},
+		{Name: "max_locks_per_transaction", Default: "64", Accept: intAtLeast(32)},
 		{Name: "track_commit_timestamp", Default: "off", Accept: isBool},
-		{Name: "max_replication_slots", Default: "10", Accept: atLeast(4)},
-		{Name: "max_worker_processes", Default: "8", Accept: atLeast(2)},
+		{Name: "max_replication_slots", Default: "10", Accept: intAtLeast(4)},
+		{Name: "max_worker_processes", Default: "8", Accept: intAtLeast(2)},
 		{Name: "wal_log_hints", Default: "on", Accept: isBool},
 		{Name: "wal_keep_size", Default: "128MB", Accept: atLeast16MB, FileOnly: true},
 	}
 }
 
 // ProtectedParameter looks up a protected parameter by name, ignoring case.
-func ProtectedParameter(name string) (Protected, bool) {
+func ProtectedParameter(name string) (ProtectedParameterSpec, bool) {
 	for _, p := range ProtectedParameters() {
 		if strings.EqualFold(p.Name, name) {
 			return p, true
 		}
 	}
-	return Protected{}, false
+	return ProtectedParameterSpec{}, false
 }
 
-// Forced is a parameter that pgregent forces to one value on the postmaster's command line, where neither a configuration
-// file nor ALTER SYSTEM can override it.
-type Forced struct {
+// ForcedParameterSpec is a parameter that pgregent forces to one value on the postmaster's command line, where neither
+// a configuration file nor ALTER SYSTEM can override it.
+type ForcedParameterSpec struct {
 	Name, Value string
 	Since       int    // the first major version that has it
 	Why         string // why the value is forced, phrased as the end of a sentence
 }
 
 // ForcedParameters returns the forced parameters in command line order.
-func ForcedParameters() []Forced {
-	return []Forced{
+func ForcedParameters() []ForcedParameterSpec {
+	return []ForcedParameterSpec{
 		{Name: "restart_after_crash", Value: "off", Since: 14,
 			Why: "after an automatic restart, a primary would come back as a replica or accept writes without a lease"},
 		// When a leader releases its lease, it records the end of its WAL, and only a member that has reached that
@@ -65,20 +65,20 @@ func ForcedParameters() []Forced {
 }
 
 // ForcedParameter looks up a forced parameter by name, ignoring case.
-func ForcedParameter(name string) (Forced, bool) {
+func ForcedParameter(name string) (ForcedParameterSpec, bool) {
 	for _, h := range ForcedParameters() {
 		if strings.EqualFold(h.Name, name) {
 			return h, true
 		}
 	}
-	return Forced{}, false
+	return ForcedParameterSpec{}, false
 }
 
 func oneOf(values ...string) func(string) bool {
 	return func(v string) bool { return slices.Contains(values, strings.ToLower(v)) }
 }
 
-func atLeast(least int) func(string) bool {
+func intAtLeast(least int) func(string) bool {
 	return func(v string) bool {
 		n, err := strconv.Atoi(strings.TrimSpace(v))
 		return err == nil && n >= least && n <= 1<<30

@@ -23,7 +23,7 @@ type Settings struct {
 	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
 	RejectClients bool
-	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with For before
+	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with ForRole before
 	// it passes Settings to a Controller.
 	Roles map[string]RoleSettings
 }
@@ -35,8 +35,8 @@ type RoleSettings struct {
 	RecoveryConf map[string]string // override Settings.RecoveryConf
 }
 
-// For returns the settings with the role's overrides applied and Roles cleared.
-func (s Settings) For(role string) Settings {
+// ForRole returns the settings with the role's overrides applied and Roles cleared.
+func (s Settings) ForRole(role string) Settings {
 	r, ok := s.Roles[role]
 	s.Roles = nil
 	if !ok {

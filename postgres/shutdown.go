@@ -1,8 +1,8 @@
 package postgres
 
-// Shutdown tells ExpediteShutdown which WAL senders it may disconnect. A WAL sender that is in neither list must have
+// ShutdownPlan tells ExpediteShutdown which WAL senders it may disconnect. A WAL sender that is in neither list must have
 // connected after the lists were made. It could belong to the candidate of a switchover, so it stays connected.
-type Shutdown struct {
+type ShutdownPlan struct {
 	// Expendable lists the WAL senders that are disconnected if they delay the shutdown checkpoint.
 	Expendable []Walsender
 	// Protected lists the WAL senders that are never disconnected.

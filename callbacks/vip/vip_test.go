@@ -52,7 +52,7 @@ func newMachine(t *testing.T) machine {
 	}()
 	m := machine{<-made}
 	if !m.IsOpen() {
-		postgrestest.Require(t, "cannot create a network namespace: CAP_SYS_ADMIN is required")
+		postgrestest.SkipOrFail(t, "cannot create a network namespace: CAP_SYS_ADMIN is required")
 	}
 	t.Cleanup(func() { _ = m.Close() })
 	return m

@@ -111,12 +111,12 @@ func (c *Controller) WaitAccepting(ctx context.Context) error {
 // Promote implements postgres.Controller.
 func (c *Controller) Promote(ctx context.Context, id string) error {
 	if st := c.Observe(ctx); st.Role == postgres.RoleReplica && id != "" {
-		history := filepath.Join(c.DataDir, "pg_wal", wal.HistoryName(st.Timeline))
+		history := filepath.Join(c.DataDir, "pg_wal", wal.HistoryFileName(st.Timeline))
 		f, err := os.OpenFile(history, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 		if err != nil {
 			return err
 		}
-		_, err = f.WriteString(wal.PromotionComment(id))
+		_, err = f.WriteString(wal.PromotionCommentLine(id))
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}

@@ -57,7 +57,7 @@ func (c *Controller) readHistory(timeline wal.Timeline) (wal.History, error) {
 	if timeline == 1 {
 		return wal.History{Tip: 1}, nil
 	}
-	text, err := os.ReadFile(c.dataPath("pg_wal/" + wal.HistoryName(timeline)))
+	text, err := os.ReadFile(c.dataPath("pg_wal/" + wal.HistoryFileName(timeline)))
 	if err != nil {
 		return wal.History{}, err
 	}
@@ -101,7 +101,7 @@ func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
 	if err != nil {
 		return end, err
 	}
-	begin, _ := history.Begin(end.Timeline)
+	begin, _ := history.StartLSN(end.Timeline)
 	start := max(begin, control.Checkpoint.LSN)
 
 	dump := c.pgCommand(ctx, "pg_waldump", "--path", c.dataPath("pg_wal"), "--timeline", fmt.Sprint(end.Timeline),

@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	bin := postgrestest.Binaries(t, postgrestest.Newest())
-	postgrestest.RunController(t, postgrestest.Harness{
+	bin := postgrestest.BinDir(t, postgrestest.NewestVersion())
+	postgrestest.RunConformance(t, postgrestest.Harness{
 		BinDir: bin,
 		Open: func(_ *testing.T, s postgrestest.Setup) postgres.Controller {
 			return &Controller{
@@ -40,7 +40,7 @@ func TestConformance(t *testing.T) {
 // TestFailover hands the leadership over, lets the old leader rejoin, and then kills the new leader's agent.
 func TestFailover(t *testing.T) {
 	t.Parallel()
-	bin := postgrestest.Binaries(t, "15")
+	bin := postgrestest.BinDir(t, "15")
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	pg1, pg2 := newMember(t, "pg1", endpoint), newMember(t, "pg2", endpoint)
 	run := func(name string, args ...string) {

@@ -31,7 +31,7 @@ type database struct {
 
 func startDatabase(t testing.TB) *database {
 	t.Helper()
-	d := &database{bin: postgrestest.Binaries(t, "15"), dir: filepath.Join(t.TempDir(), "db")}
+	d := &database{bin: postgrestest.BinDir(t, "15"), dir: filepath.Join(t.TempDir(), "db")}
 	d.addr = fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
 	initdb := exec.Command(filepath.Join(d.bin, "initdb"), "-D", d.dir, "-U", "postgres", "-A", "trust", "--no-sync")
 	if out, err := initdb.CombinedOutput(); err != nil {

@@ -194,6 +194,6 @@ func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 func TestAddressesWithoutPrivileges(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{Addresses: []netip.Addr{netip.MustParseAddr("10.77.0.1")}}, time.Hour)
 	require.Eventually(t, func() bool {
-		return strings.Contains(state(t, g).Problem, "CAP_NET_ADMIN") != postgrestest.Privileged()
+		return strings.Contains(state(t, g).Problem, "CAP_NET_ADMIN") != postgrestest.IsPrivilegedRun()
 	}, 5*time.Second, 5*time.Millisecond)
 }

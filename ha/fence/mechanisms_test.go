@@ -215,7 +215,7 @@ func TestWatchdog(t *testing.T) {
 // PostgreSQL runs in a dedicated cgroup and is killed by one write. It does not inherit the guard's capabilities,
 // priority or OOM score.
 func TestPrivilegedCgroup(t *testing.T) {
-	require.True(t, postgrestest.Privileged())
+	require.True(t, postgrestest.IsPrivilegedRun())
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{Cgroup: true}, time.Hour)
 	pid, err := g.Start(ctx(t), d.start(true, 1))

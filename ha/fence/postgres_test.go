@@ -34,7 +34,7 @@ type database struct {
 // newDatabase initializes a cluster of the oldest tested version, with standby.signal.
 func newDatabase(t *testing.T, settings ...string) *database {
 	t.Helper()
-	d := &database{t: t, bin: postgrestest.Binaries(t, "15"), data: filepath.Join(t.TempDir(), "data"),
+	d := &database{t: t, bin: postgrestest.BinDir(t, "15"), data: filepath.Join(t.TempDir(), "data"),
 		port: postgrestest.FreePort(t), settings: settings}
 	out, err := exec.Command(filepath.Join(d.bin, "initdb"), "-D", d.data, "-A", "trust", "-U", "postgres",
 		"--no-sync").CombinedOutput()

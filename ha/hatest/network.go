@@ -33,7 +33,7 @@ func (c *Cluster) updateReplicationLinks() {
 				servers[m.name] = fakepg.NewFake()
 			}
 		}
-		fakepg.Connect(servers)
+		fakepg.ConnectPeers(servers)
 	}
 	join((*member).isConnected)
 	for _, isolated := range c.members {

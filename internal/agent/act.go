@@ -217,7 +217,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.FinishShutdown:
 		n.server.ExpectExit(true)
 		n.tasks.start(ctx, policy.TaskStop, "", func(ctx context.Context, _ *task) error {
-			return n.stopPostgres(ctx, postgres.Shutdown{})
+			return n.stopPostgres(ctx, postgres.ShutdownPlan{})
 		})
 	default:
 		return fmt.Errorf("ha: unknown action %v", a)

@@ -80,7 +80,7 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 				return c.Method == "Configure"
 			})
 		})
-		fakepg.Connect(map[string]*fakepg.Fake{"a": a.fake, "b": b.make("b")})
+		fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": a.fake, "b": b.make("b")})
 		b.start("b")
 		took := b.until("the slot exists", time.Minute, func() bool {
 			_, ok := a.fake.State().Slots["b"]

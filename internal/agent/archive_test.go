@@ -50,7 +50,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		nowhere := []string{"000000010000000000000002", "000000010000000000000003", "000000010000000000000005"}
 		for _, n := range b.others() {
 			n.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN, s.MissingWALFiles = 0x8000000, nowhere })
-			n.fake.FailMethod("Archive", errors.New("no space left"))
+			n.fake.FailMethod("ArchiveInheritedWAL", errors.New("no space left"))
 		}
 		old.cancel()
 		require.NoError(t, <-old.done)
@@ -62,10 +62,10 @@ func TestArchiveAfterFailover(t *testing.T) {
 		require.Contains(t, l.fake.State().Slots, slot, "the new primary must keep the backlog")
 		require.LessOrEqual(t, l.fake.State().Slots[slot], archived)
 		calls := l.fake.Calls()
-		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "Archive" })
+		i := slices.IndexFunc(calls, func(c fakepg.Call) bool { return c.Method == "ArchiveInheritedWAL" })
 		require.Equal(t, archived.String(), calls[i].Detail)
 
-		l.fake.FailMethod("Archive", nil)
+		l.fake.FailMethod("ArchiveInheritedWAL", nil)
 		b.until("the gap is reported", time.Minute, func() bool {
 			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})

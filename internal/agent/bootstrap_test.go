@@ -18,7 +18,7 @@ import (
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
 func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *bubbleNode) {
 	b = newBubbleWith(t, dynamic)
-	fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+	fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 	a, other := b.nodes["a"], b.nodes["b"]
 	delete(b.nodes, "b")
 	b.start("a")

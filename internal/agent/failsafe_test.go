@@ -131,7 +131,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 					return nil
 				}), callbacks.Options{ReapplyOnRenewal: true})}
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

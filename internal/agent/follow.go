@@ -21,7 +21,7 @@ func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 	call, cancel := n.host.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica,
-		n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica)))
+		n.config.Settings.ForRole(n.settingsRoleName(postgres.RoleReplica)))
 	done, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, up)
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (n *Node) stopWALReceiver(ctx context.Context) error {
 	call, cancel := n.host.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica,
-		n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica)))
+		n.config.Settings.ForRole(n.settingsRoleName(postgres.RoleReplica)))
 	if _, err := n.postgres.ApplySettings(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
 		return err
 	}

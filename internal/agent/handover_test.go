@@ -47,7 +47,7 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
 				defer b.stop()
-				fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+				fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 				for _, name := range []string{"a", "b"} {
 					b.nodes[name].guarded = &lingering{Guard: b.nodes[name].guard}
 					b.start(name)

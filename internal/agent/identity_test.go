@@ -104,12 +104,12 @@ func TestNamesThatDifferInCase(t *testing.T) {
 // shutdownRecorder keeps the plan of the last planned shutdown.
 type shutdownRecorder struct {
 	*fakepg.Fake
-	plan atomic.Pointer[postgres.Shutdown]
+	plan atomic.Pointer[postgres.ShutdownPlan]
 }
 
 func (s *shutdownRecorder) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(s) }
 
-func (s *shutdownRecorder) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
+func (s *shutdownRecorder) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
 	s.plan.Store(&plan)
 	return s.Fake.ExpediteShutdown(ctx, plan)
 }

@@ -35,7 +35,7 @@ func newIdle(t *testing.T) (*bubble, map[string]*readStore) {
 		stores[name] = &readStore{Store: n.store}
 		n.through = stores[name]
 	}
-	fakepg.Connect(fakes)
+	fakepg.ConnectPeers(fakes)
 	for name := range fakes {
 		b.start(name)
 	}

@@ -187,7 +187,7 @@ func (b *bubble) join(names ...string) {
 	for _, name := range names {
 		fakes[name] = b.make(name)
 	}
-	fakepg.Connect(fakes)
+	fakepg.ConnectPeers(fakes)
 }
 
 // make creates a node without starting it.

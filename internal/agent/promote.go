@@ -149,7 +149,7 @@ func (n *Node) recentPrePromoteFailure() string {
 // until a synchronous standby is chosen.
 func (n *Node) setSyncStandbysForPromotion(ctx context.Context) error {
 	if n.syncRep.DecideRejectClientsAtStart(n.wasLastPrimary()) {
-		s := n.config.Settings.For(n.settingsRoleName(postgres.RoleReplica))
+		s := n.config.Settings.ForRole(n.settingsRoleName(postgres.RoleReplica))
 		s.RejectClients = true
 		if _, err := n.postgres.ApplySettings(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
 			n.log.Warn("failed to reject client connections until synchronous standbys catch up", "error", err)

@@ -145,7 +145,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 			crash[name] = &crashing{Fake: n.fake, then: func() { n.store.Inject(memory.Hang, 0) }}
 			n.control = crash[name]
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name := range b.nodes {
 			b.start(name)
 		}

@@ -173,7 +173,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.slots.Reconcile(ctx)
 	n.slots.FinishMemberRemoval(ctx)
 	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
-		settings := n.config.Settings.For(n.settingsRoleName(role))
+		settings := n.config.Settings.ForRole(n.settingsRoleName(role))
 		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
 		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)

@@ -36,7 +36,7 @@ func TestRewindWithoutEffect(t *testing.T) {
 			"postgresql": map[string]any{"use_pg_rewind": true}})
 		defer b.stop()
 		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name, f := range fakes {
 			b.nodes[name].control = &idleRewind{f, 1}
 			b.start(name)
@@ -72,7 +72,7 @@ func TestBaseBackupIsNotLoggedAsRewind(t *testing.T) {
 			"postgresql": map[string]any{"use_pg_rewind": true}})
 		defer b.stop()
 		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name, f := range fakes {
 			b.nodes[name].control = backupRewind{f}
 			b.start(name)

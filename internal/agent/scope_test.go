@@ -53,7 +53,7 @@ func (b *bubble) startStandbyCluster(n *bubbleNode) {
 	for name, other := range b.nodes {
 		fakes[name] = other.fake
 	}
-	fakepg.Connect(fakes)
+	fakepg.ConnectPeers(fakes)
 	b.bootstrap = map[string]any{"standby_cluster": map[string]any{"host": b.leader().name}}
 	b.startInScope(n, "standby")
 	b.until("the member is the standby leader", 10*time.Second, func() bool {

@@ -209,7 +209,7 @@ func TestBootstrapFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
-		fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+		fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 		a, other := b.nodes["a"], b.nodes["b"]
 		delete(b.nodes, "b")
 		b.start("a")

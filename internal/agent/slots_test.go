@@ -242,7 +242,7 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		from := b.others()[0].name
 		c := b.make("c")
-		fakepg.Connect(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
+		fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
 		b.nodes["c"].tags = cluster.Tags{"replicatefrom": from}
 		b.start("c")
 		b.until("the failsafe list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
@@ -292,7 +292,7 @@ func TestNewSlotIsPublishedAtOnce(t *testing.T) {
 		<-time.After(time.Minute) // Let the new cluster settle.
 		// If no time passed, the observation from before the slot was created would count as current.
 		b.nodes["a"].fake.DelayMethod("SyncSlots", 10*time.Millisecond)
-		fakepg.Connect(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.make("b")})
+		fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.nodes["a"].fake, "b": b.make("b")})
 		b.start("b")
 		b.until("the slot exists", time.Minute, func() bool { _, ok := b.nodes["a"].fake.State().Slots["b"]; return ok })
 		b.until("the slot is published", time.Second, func() bool { return b.readScope("demo").Status.Slots["b"] != 0 })

@@ -32,7 +32,7 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 	for _, name := range names {
 		fakes[name] = b.make(name)
 	}
-	fakepg.Connect(fakes)
+	fakepg.ConnectPeers(fakes)
 	return b
 }
 

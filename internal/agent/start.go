@@ -81,7 +81,7 @@ func (n *Node) startWithTimeout(ctx context.Context, timeout time.Duration, role
 // server exits and the Controller falls back to the last working settings, it is started once more.
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
-	s = s.For(n.settingsRoleName(role))
+	s = s.ForRole(n.settingsRoleName(role))
 	n.tracer.StartPhase(api.StepConfigure)
 	if _, err := n.postgres.ApplySettings(ctx, s, role, up); err != nil {
 		return classifyStartError(ctx, err)
@@ -266,7 +266,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 // about to be started with them.
 func (n *Node) readSettingsInLoop(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
 	_ = n.inbox.RunInLoop(ctx, func() error {
-		s = n.config.Settings.For(n.settingsRoleName(role))
+		s = n.config.Settings.ForRole(n.settingsRoleName(role))
 		if role == postgres.RolePrimary {
 			s.RejectClients = starts && n.syncRep.DecideRejectClientsAtStart(true) || !starts && n.lineage.RejectClients
 		}

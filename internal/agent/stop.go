@@ -211,7 +211,7 @@ func (n *Node) awaitArchiverAndSendersExit(ctx context.Context) error {
 	if successor == dcsstate.UnknownSuccessor { // The candidate may still need the rest of the WAL.
 		return n.guard.StopFastThenEscalate(ctx)
 	}
-	return n.stopPostgres(ctx, postgres.Shutdown{})
+	return n.stopPostgres(ctx, postgres.ShutdownPlan{})
 }
 
 // fencePrimary forcibly stops the primary: a fast shutdown while there is time, then an immediate one, then SIGKILL. It
@@ -248,7 +248,7 @@ func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 //
 // Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
 // was not archived or sent stays in pg_wal.
-func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
+func (n *Node) stopPostgres(ctx context.Context, plan postgres.ShutdownPlan) error {
 	untilDrained, drained := n.host.WithTimeout(ctx, sched.NoTimeout)
 	defer drained()
 	fast, cancel := n.server.SuperviseShutdown(untilDrained, plan, 0, func(lingering []string) {

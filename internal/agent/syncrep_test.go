@@ -45,7 +45,7 @@ func TestNoVoteWithoutWALPosition(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
 		defer b.stop()
 		fakes := map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		servers := map[string]*endedServer{}
 		for name, f := range fakes {
 			servers[name] = &endedServer{Fake: f}
@@ -138,7 +138,7 @@ func TestLateVotes(t *testing.T) {
 			stores[name] = &delayedSyncStore{Store: b.nodes[name].store}
 			b.nodes[name].through = stores[name]
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

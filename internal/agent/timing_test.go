@@ -121,7 +121,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 			fakes[name] = b.make(name)
 			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		b.start("a")
 		b.start("b")
 		defer b.stop()

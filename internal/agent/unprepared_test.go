@@ -38,7 +38,7 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
 				defer b.stop()
-				fakepg.Connect(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
+				fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": b.make("a"), "b": b.make("b")})
 				n := b.nodes["b"]
 				delete(b.nodes, "b")
 				b.start("a")

@@ -111,7 +111,7 @@ func TestWatchCache(t *testing.T) {
 			stores[name] = &watchCacheStore{readStore: readStore{Store: b.nodes[name].store}}
 			b.nodes[name].through = stores[name]
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for name := range fakes {
 			b.start(name)
 		}

@@ -22,19 +22,19 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 	if lacksLatestRestore(local, remote.History) || local.End.Timeline <= local.History.Tip && lacksLatestRestore(remote, local.History) {
 		return RelationRestored, wal.Position{}
 	}
-	if _, on := local.History.Begin(local.End.Timeline); !on {
+	if _, on := local.History.StartLSN(local.End.Timeline); !on {
 		return compareBeyondHistory(local, remote)
 	}
 	// Find the first timeline of local that comes from a different promotion than the remote timeline with the same ID.
 	for _, tl := range timelinesWithWAL(local) {
-		if _, on := remote.History.Begin(tl); !on {
+		if _, on := remote.History.StartLSN(tl); !on {
 			break
 		}
 		if !samePromotion(local, remote, tl) {
 			return RelationOtherPromotion, forkPointBefore(local.History, remote.History, tl)
 		}
 	}
-	fork, ok := local.History.Fork(remote.History, local.End)
+	fork, ok := local.History.ForkPoint(remote.History, local.End)
 	if !ok {
 		return RelationUnknown, wal.Position{} // no common timeline; possibly not the same cluster
 	}
@@ -61,8 +61,8 @@ func lacksLatestRestore(b Branch, h wal.History) bool {
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {
 		return false // Either h has no restore, or b's WAL has reached it and b's history is not known yet.
 	}
-	_, on := b.History.Begin(r)
-	return !on || b.History.From(r) != h.From(r)
+	_, on := b.History.StartLSN(r)
+	return !on || b.History.BranchPoint(r) != h.BranchPoint(r)
 }
 
 // compareBeyondHistory compares WAL that ends on a timeline missing from local.History. This happens when pg_control
@@ -73,7 +73,7 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	if end < tip {
 		return RelationUnknown, wal.Position{} // the history contradicts the end of WAL
 	}
-	_, on := remote.History.Begin(end)
+	_, on := remote.History.StartLSN(end)
 	x, known := promotionIDAt(local, end)
 	y, remoteKnown := promotionIDAt(remote, end)
 	if on && known && remoteKnown && x == y {
@@ -86,7 +86,7 @@ func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
 	}
 	// The known part of local ends at the start of its last known timeline.
 	var fork wal.Position
-	if begin, _ := local.History.Begin(tip); begin != 0 {
+	if begin, _ := local.History.StartLSN(tip); begin != 0 {
 		var rel Relation
 		rel, fork = Compare(Branch{local.History, wal.Position{Timeline: tip, LSN: begin}, local.Promotions}, remote)
 		if rel == RelationUnknown || rel == RelationOtherPromotion {
@@ -133,7 +133,7 @@ func forkPointBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 	}
 	last := local.Switches[i-1]
 	prefix := wal.History{Tip: last.Timeline, Switches: local.Switches[:i-1]}
-	at, _ := prefix.Fork(remote, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
+	at, _ := prefix.ForkPoint(remote, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
 	return at
 }
 
@@ -141,7 +141,7 @@ func forkPointBefore(local, remote wal.History, tl wal.Timeline) wal.Position {
 func samePromotion(local, remote Branch, tl wal.Timeline) bool {
 	x, _ := promotionIDAt(local, tl)
 	y, _ := promotionIDAt(remote, tl)
-	return x == y && local.History.From(tl) == remote.History.From(tl)
+	return x == y && local.History.BranchPoint(tl) == remote.History.BranchPoint(tl)
 }
 
 func promotionIDAt(b Branch, tl wal.Timeline) (string, bool) {

@@ -45,7 +45,7 @@ func branchFrom(b []byte) Branch {
 	out.End = wal.Position{Timeline: wal.Timeline(next()), LSN: wal.LSN(next())}
 	for len(b) > 0 {
 		tl := wal.Timeline(next())
-		begin, _ := out.History.Begin(tl)
+		begin, _ := out.History.StartLSN(tl)
 		out.Promotions = append(out.Promotions, cluster.Promotion{Timeline: tl, LSN: begin, ID: string(rune('a' + next()%3))})
 	}
 	return out

@@ -40,7 +40,7 @@ func Lineage(n cluster.LeaseMetadata) []cluster.Promotion {
 // drops the previous Promotion, the old metadata is kept in Before, so that it can be restored if p never happens.
 func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) cluster.LeaseMetadata {
 	line := slices.DeleteFunc(slices.Clone(local.Promotions), func(old cluster.Promotion) bool {
-		_, on := local.History.Begin(old.Timeline)
+		_, on := local.History.StartLSN(old.Timeline)
 		return !on || old.Timeline >= p.Timeline
 	})
 	if k := len(line); k > MaxPromotions {

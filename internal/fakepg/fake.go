@@ -57,7 +57,7 @@ type FakeState struct {
 	LogicalSlots    map[string]wal.LSN
 	ArchivedLSN     wal.LSN  // reported by a primary; 0: archiving is off
 	SegmentSize     uint64   // reported as Control.WALSegmentSize
-	MissingWALFiles []string // the files that Archive reports as missing
+	MissingWALFiles []string // the files that ArchiveInheritedWAL reports as missing
 
 	ReplayPaused     bool    // only reported; replay continues
 	ReplayLag        wal.LSN // subtracted from the reported replay position
@@ -90,8 +90,8 @@ func NewFake() *Fake {
 	}
 }
 
-// Connect lets fakes reach each other under their names, as sources and upstreams.
-func Connect(fakes map[string]*Fake) {
+// ConnectPeers lets fakes reach each other under their names, as sources and upstreams.
+func ConnectPeers(fakes map[string]*Fake) {
 	for _, f := range fakes {
 		f.mu.Lock()
 		for name, peer := range fakes {
@@ -294,8 +294,8 @@ func (f *Fake) catchUpWithUpstream() (streaming bool) {
 	return true
 }
 
-// beginCall records the call, applies the delay from DelayMethod, and returns the error from FailMethod.
-func (f *Fake) beginCall(ctx context.Context, method, detail string) error {
+// recordCallAndInjectFaults records the call, applies the delay from DelayMethod, and returns the error from FailMethod.
+func (f *Fake) recordCallAndInjectFaults(ctx context.Context, method, detail string) error {
 	f.mu.Lock()
 	if method != "Observe" {
 		f.calls = append(f.calls, Call{Method: method, Detail: detail, At: time.Since(f.createdAt)})

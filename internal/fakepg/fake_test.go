@@ -40,7 +40,7 @@ func TestFakeLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		a, b := fakepg.NewFake(), fakepg.NewFake()
-		fakepg.Connect(map[string]*fakepg.Fake{"a": a, "b": b})
+		fakepg.ConnectPeers(map[string]*fakepg.Fake{"a": a, "b": b})
 		if st := a.Observe(ctx); st.Data != postgres.DataEmpty || !errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("initial status: %+v", st)
 		}

@@ -34,7 +34,7 @@ func (f *Fake) ObserveCached(ctx context.Context) postgres.Status { return f.Obs
 
 // Observe implements postgres.Controller.
 func (f *Fake) Observe(ctx context.Context) postgres.Status {
-	err := f.beginCall(ctx, "Observe", "")
+	err := f.recordCallAndInjectFaults(ctx, "Observe", "")
 	st := f.observe(err)
 	if st.Responding && st.Role == postgres.RolePrimary {
 		st.Walsenders = f.walsenders()
@@ -134,14 +134,14 @@ func (f *Fake) fillQueryStatus(st *postgres.Status, streaming bool) {
 	}
 }
 
-// FlushEnd implements postgres.WALInspector. The WAL of a Fake has no incomplete records.
-func (f *Fake) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
-	return end.LSN, f.beginCall(ctx, "FlushEnd", "")
+// FlushedWALEnd implements postgres.WALInspector. The WAL of a Fake has no incomplete records.
+func (f *Fake) FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	return end.LSN, f.recordCallAndInjectFaults(ctx, "FlushedWALEnd", "")
 }
 
 // WALEnd implements postgres.Controller.
 func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
-	if err := f.beginCall(ctx, "WALEnd", ""); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "WALEnd", ""); err != nil {
 		return wal.Position{}, err
 	}
 	f.mu.Lock()
@@ -152,9 +152,9 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 	return wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN}, nil
 }
 
-// Identify implements postgres.Controller. Only peers connected by Connect are reachable.
+// Identify implements postgres.Controller. Only peers connected by ConnectPeers are reachable.
 func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	if err := f.beginCall(ctx, "Identify", from.Name); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "Identify", from.Name); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
 	return f.identifyPeer(from)
@@ -173,7 +173,7 @@ func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error)
 // Configure implements postgres.Controller.
 func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	if err := f.beginCall(ctx, "Configure", fmt.Sprintf("%d %s", role, up.Name)); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "Configure", fmt.Sprintf("%d %s", role, up.Name)); err != nil {
 		return postgres.ConfigureResult{}, err
 	}
 	f.mu.Lock()
@@ -192,7 +192,7 @@ func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres
 
 // Command implements postgres.Controller. Its Path is "fake", for Launch.
 func (f *Fake) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
-	if err := f.beginCall(ctx, "Command", fmt.Sprint(role)); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "Command", fmt.Sprint(role)); err != nil {
 		return postgres.Command{}, err
 	}
 	f.mu.Lock()
@@ -222,7 +222,7 @@ func (f *Fake) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
 
 // runCall runs work on the state, as a call of the given method.
 func (f *Fake) runCall(ctx context.Context, method, detail string, work func(*FakeState) error) error {
-	if err := f.beginCall(ctx, method, detail); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, method, detail); err != nil {
 		return err
 	}
 	f.mu.Lock()
@@ -263,33 +263,35 @@ func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN,
 }
 
 // StopReceiving implements postgres.SyncReplicator.
-func (f *Fake) StopReceiving(ctx context.Context) error { return f.beginCall(ctx, "StopReceiving", "") }
+func (f *Fake) StopReceiving(ctx context.Context) error {
+	return f.recordCallAndInjectFaults(ctx, "StopReceiving", "")
+}
 
 // UnblockReplay implements postgres.SyncReplicator: a Fake has no sessions.
 func (f *Fake) UnblockReplay(context.Context) {}
 
 // ExpediteShutdown implements postgres.ShutdownExpediter: a Fake has no processes that could delay a shutdown.
-func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
+func (f *Fake) ExpediteShutdown(context.Context, postgres.ShutdownPlan) []string { return nil }
 
 // HotPages implements postgres.Prewarmer: a Fake has no shared buffers.
 func (f *Fake) HotPages(context.Context) ([]byte, error) { return nil, nil }
 
 // LoadPages implements postgres.Prewarmer.
 func (f *Fake) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
-	return postgres.Warmth{}, f.beginCall(ctx, "LoadPages", "")
+	return postgres.Warmth{}, f.recordCallAndInjectFaults(ctx, "LoadPages", "")
 }
 
 // CleanUpPrewarm implements postgres.Prewarmer.
 func (f *Fake) CleanUpPrewarm(context.Context) error { return nil }
 
-// CheckWAL implements postgres.WALInspector. It succeeds unless FailMethod has set an error.
-func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
-	return f.beginCall(ctx, "CheckWAL", from.Name)
+// CheckWALAvailable implements postgres.WALInspector. It succeeds unless FailMethod has set an error.
+func (f *Fake) CheckWALAvailable(ctx context.Context, from postgres.Source, _ wal.Position) error {
+	return f.recordCallAndInjectFaults(ctx, "CheckWALAvailable", from.Name)
 }
 
-// Archive implements postgres.Archiver. It reports FakeState.MissingWALFiles as missing.
-func (f *Fake) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	return missing, f.runCall(ctx, "Archive", from.String(), func(s *FakeState) error {
+// ArchiveInheritedWAL implements postgres.Archiver. It reports FakeState.MissingWALFiles as missing.
+func (f *Fake) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
+	return missing, f.runCall(ctx, "ArchiveInheritedWAL", from.String(), func(s *FakeState) error {
 		missing = s.MissingWALFiles
 		return nil
 	})
@@ -297,7 +299,7 @@ func (f *Fake) Archive(ctx context.Context, from wal.LSN, history wal.History) (
 
 // CheckClone implements postgres.Cloner.
 func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
-	if err := f.beginCall(ctx, "CheckClone", from.Name); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "CheckClone", from.Name); err != nil {
 		return err
 	}
 	info, err := f.identifyPeer(from)
@@ -312,17 +314,17 @@ func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
 
 // Clone implements postgres.Cloner.
 func (f *Fake) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	return f.copyFrom(ctx, "Clone", from, progress)
+	return f.copyStateFromPeer(ctx, "Clone", from, progress)
 }
 
 // Rewind implements postgres.Rewinder.
 func (f *Fake) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
-	return f.copyFrom(ctx, "Rewind", from, nil)
+	return f.copyStateFromPeer(ctx, "Rewind", from, nil)
 }
 
-func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source,
+func (f *Fake) copyStateFromPeer(ctx context.Context, method string, from postgres.Source,
 	progress func(postgres.Progress)) error {
-	if err := f.beginCall(ctx, method, from.Name); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, method, from.Name); err != nil {
 		return err
 	}
 	info, err := f.identifyPeer(from)
@@ -351,7 +353,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 // PreserveDivergedWAL implements postgres.Rewinder.
 func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	loss := postgres.DivergedWAL{Fork: fork, End: end}
-	if err := f.beginCall(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
+	if err := f.recordCallAndInjectFaults(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
 		end.LSN)); err != nil {
 		return loss, err
 	}
@@ -392,7 +394,7 @@ func (f *Fake) Checkpoint(ctx context.Context) error {
 
 // WaitAccepting implements postgres.Controller.
 func (f *Fake) WaitAccepting(ctx context.Context) error {
-	if err := f.beginCall(ctx, "WaitAccepting", ""); err != nil {
+	if err := f.recordCallAndInjectFaults(ctx, "WaitAccepting", ""); err != nil {
 		return err
 	}
 	for {

@@ -37,20 +37,22 @@ func (f *Fake) PrepareUpgrade(ctx context.Context, id string, target postgres.Up
 }
 
 // DrainSlots implements postgres.Upgrader.
-func (f *Fake) DrainSlots(ctx context.Context) error { return f.beginCall(ctx, "DrainSlots", "") }
+func (f *Fake) DrainSlots(ctx context.Context) error {
+	return f.recordCallAndInjectFaults(ctx, "DrainSlots", "")
+}
 
 // UpgradePrimary implements postgres.Upgrader.
 func (f *Fake) UpgradePrimary(ctx context.Context, id string) (result postgres.UpgradeResult, err error) {
 	err = f.runCall(ctx, "UpgradePrimary", id, func(s *FakeState) error {
 		result = postgres.UpgradeResult{SystemID: fmt.Sprintf("7%018d", s.Upgrade.ToMajor),
 			Checkpoint: wal.Position{Timeline: s.Timeline, LSN: s.LSN}}
-		return f.link(id, result)
+		return f.markUpgradeLinked(id, result)
 	})
 	return result, err
 }
 
-// link moves a stopped server to postgres.UpgradeLinked. f.mu must be held.
-func (f *Fake) link(id string, result postgres.UpgradeResult) error {
+// markUpgradeLinked moves a stopped server to postgres.UpgradeLinked. f.mu must be held.
+func (f *Fake) markUpgradeLinked(id string, result postgres.UpgradeResult) error {
 	s := &f.state
 	if s.Upgrade.Phase != postgres.UpgradePrepared || s.Upgrade.ID != id || f.process != nil {
 		return errUpgradePhase
@@ -82,7 +84,7 @@ func (f *Fake) RelinkStandby(ctx context.Context, id string, stream io.Reader) e
 		if (wal.Position{Timeline: s.Timeline, LSN: s.LSN}) != result.Checkpoint {
 			return postgres.ErrNotAtCheckpoint
 		}
-		return f.link(id, result)
+		return f.markUpgradeLinked(id, result)
 	})
 }
 

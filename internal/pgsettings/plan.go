@@ -78,8 +78,8 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	new = dynconfig.Effective(new, old)
 	before, after := dynconfig.Parse(old), dynconfig.Parse(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
-	was := Merge(local, before.PostgreSQL).For(role)
-	next := Merge(local, after.PostgreSQL).For(role)
+	was := Merge(local, before.PostgreSQL).ForRole(role)
+	next := Merge(local, after.PostgreSQL).ForRole(role)
 	p.addParameterChanges(was, next, server)
 	p.addNonParameterChanges(was, next)
 	p.addOverriddenParameters(local, before, after)
@@ -186,7 +186,7 @@ func parameterEffect(name, value string, given bool, server map[string]Parameter
 	return EffectReload, ""
 }
 
-func protectedParameterEffect(d postgres.Protected) Effect {
+func protectedParameterEffect(d postgres.ProtectedParameterSpec) Effect {
 	if d.FileOnly {
 		return EffectReload
 	}

@@ -332,7 +332,7 @@ func compareWithLeader(v View) (ancestry.Relation, wal.Position) {
 func localAndLeaderBranches(v View) (local, remote ancestry.Branch) {
 	local, remote = v.Server.Branch, v.Timeline.Branch
 	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
-		begin, _ := remote.History.Begin(tl)
+		begin, _ := remote.History.StartLSN(tl)
 		local.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: "here"}}
 		remote.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: cluster.RemotePrimary}}
 	}

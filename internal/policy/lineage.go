@@ -197,14 +197,14 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 			}
 			continue
 		}
-		if begin, on := h.Begin(p.Timeline); h.Known() && (!on || begin != p.LSN) {
+		if begin, on := h.StartLSN(p.Timeline); h.Known() && (!on || begin != p.LSN) {
 			return causef("its WAL has diverged: timeline %d does not descend from the cluster's timeline %d",
 				end.Timeline, p.Timeline)
 		}
 		return causef("its WAL has diverged: its timeline %d comes from a different promotion than the cluster's", p.Timeline)
 	}
 	for _, p := range meta.RemotePromotions {
-		begin, on := h.Begin(p.Timeline)
+		begin, on := h.StartLSN(p.Timeline)
 		passedSwitch := end.Timeline < p.Timeline && end.LSN > p.LSN
 		sameSwitch := on && begin == p.LSN && promotionID(local, p.Timeline) == p.ID
 		otherSwitch := end.Timeline >= p.Timeline && h.Known() && !sameSwitch
@@ -220,7 +220,7 @@ func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, 
 		if meta.StandbyLeader { // The remote cluster announces nothing here.
 			superseded = slices.Contains(meta.Discarded, m.ID)
 		}
-		_, on := h.Begin(m.Timeline)
+		_, on := h.StartLSN(m.Timeline)
 		replayed := on && m.Timeline <= end.Timeline
 		listed := ancestry.HasPromotion(lineage, m.ID) || ancestry.HasPromotion(meta.RemotePromotions, m.ID)
 		if superseded && replayed && !listed {

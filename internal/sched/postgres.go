@@ -184,12 +184,12 @@ func (p *Postgres) UnblockReplay(ctx context.Context) {
 	p.host.Call(func() { p.caps.SyncReplication.UnblockReplay(ctx) })
 }
 
-// Archive yields the host while it calls [postgres.Archiver.Archive].
-func (p *Postgres) Archive(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
+// ArchiveInheritedWAL yields the host while it calls [postgres.Archiver.ArchiveInheritedWAL].
+func (p *Postgres) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
 	if p.caps.Archive == nil {
 		return nil, missingCapabilityError("Archive")
 	}
-	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, history) })
+	return Call(p.host, func() ([]string, error) { return p.caps.Archive.ArchiveInheritedWAL(ctx, from, history) })
 }
 
 // WALEndFromTail yields the host while it calls [postgres.WALTailReader.WALEndFromTail].
@@ -225,26 +225,26 @@ func (p *Postgres) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN,
 	return CallErr(p.host, func() error { return p.caps.TransferWAL.AppendWAL(ctx, from, to, data) })
 }
 
-// FlushEnd yields the host while it calls [postgres.WALInspector.FlushEnd].
+// FlushedWALEnd yields the host while it calls [postgres.WALInspector.FlushedWALEnd].
 // It returns end.LSN if that capability is missing.
-func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+func (p *Postgres) FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	if p.caps.InspectWAL == nil {
 		return end.LSN, nil
 	}
-	return Call(p.host, func() (wal.LSN, error) { return p.caps.InspectWAL.FlushEnd(ctx, end) })
+	return Call(p.host, func() (wal.LSN, error) { return p.caps.InspectWAL.FlushedWALEnd(ctx, end) })
 }
 
-// CheckWAL yields the host while it calls [postgres.WALInspector.CheckWAL].
-func (p *Postgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
+// CheckWALAvailable yields the host while it calls [postgres.WALInspector.CheckWALAvailable].
+func (p *Postgres) CheckWALAvailable(ctx context.Context, from postgres.Source, at wal.Position) error {
 	if p.caps.InspectWAL == nil {
 		return missingCapabilityError("InspectWAL")
 	}
-	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWAL(ctx, from, at) })
+	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWALAvailable(ctx, from, at) })
 }
 
 // ExpediteShutdown yields the host while it calls [postgres.ShutdownExpediter.ExpediteShutdown].
 // It does nothing if that capability is missing.
-func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
+func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) (lingering []string) {
 	if p.caps.Shutdown == nil {
 		return nil
 	}

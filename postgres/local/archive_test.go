@@ -77,14 +77,14 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	// A standby that passed a timeline switch through the archive keeps the incomplete segment of the old timeline.
 	incomplete := wal.SegmentName(1, history.Switches[0].LSN, 16<<20)
 	b.must(os.WriteFile(b.dir.WALFile(incomplete), nil, 0o600))
-	_, err := b.Archive(t.Context(), signaledAt, history)
+	_, err := b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.FileExists(t, b.dir.Join("pg_wal", "archive_status", incomplete+".done"))
 	b.must(os.Remove(b.dir.WALFile(incomplete)))
 	require.ErrorContains(t, err, waits, "the archive is still unavailable")
 	b.must(os.WriteFile(gate, nil, 0o600))
 	var missing []string
 	b.eventually("the archive accepts all files", func() bool {
-		missing, err = b.Archive(t.Context(), signaledAt, history)
+		missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 		return err == nil
 	})
 	require.Empty(t, missing)
@@ -96,14 +96,14 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 
 	// A file is missing only if it is neither local nor retrievable from the archive.
 	b.must(os.Remove(b.dir.WALFile(waits)))
-	missing, err = b.Archive(t.Context(), signaledAt, history)
+	missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing, "the file was already archived")
 	b.reconfigure(func(*Config) {}) // as after an agent restart
-	_, err = b.Archive(t.Context(), signaledAt, history)
+	_, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.Error(t, err, "a single failure may be a failed upload")
 	b.eventually("a file that is rejected repeatedly is already archived", func() bool {
-		missing, err = b.Archive(t.Context(), signaledAt, history)
+		missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 		return err == nil
 	})
 	require.Equal(t, []string{waits}, missing)
@@ -111,19 +111,19 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	s.RecoveryConf = map[string]string{"restore_command": "cp " + archive + "/%f %p"}
 	_, err = b.Configure(t.Context(), s, postgres.RolePrimary, postgres.Upstream{})
 	require.NoError(t, err)
-	missing, err = b.Archive(t.Context(), signaledAt, history)
+	missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing)
 
 	// A new base backup makes the gap harmless, but a new replica does not.
 	b.must(os.Remove(filepath.Join(archive, waits)))
 	b.must(newRig(t, "15", nil).Clone(t.Context(), b.source(), nil))
-	missing, err = b.Archive(t.Context(), signaledAt, history)
+	missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Equal(t, []string{waits}, missing)
 	b.sql("DO $$BEGIN PERFORM pg_backup_start('nightly', true); PERFORM pg_backup_stop(); END$$")
 	b.must(b.Checkpoint(t.Context()))
-	missing, err = b.Archive(t.Context(), signaledAt, history)
+	missing, err = b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing)
 	b.proc.Stop(syscall.SIGINT)

@@ -24,10 +24,10 @@ func (s *Server) findBrokenCommands(ctx context.Context, commands map[string]str
 		// An earlier call still hangs in the file system. Each further call would block another thread.
 		return nil, errArchiveHangs
 	}
-	broken, ok := op.RunCancellable(ctx, func() (broken []postgres.BrokenCommand) {
+	broken, ok := op.RunOrAbandon(ctx, func() (broken []postgres.BrokenCommand) {
 		defer s.examiningCommands.Unlock()
 		for _, setting := range slices.Sorted(maps.Keys(commands)) {
-			command := timelines.Unfiltered(commands[setting])
+			command := timelines.UnwrapCommand(commands[setting])
 			err := s.programs.CheckFirstProgram(ctx, s.cfg.DataDir, command)
 			suspected := err == nil && setting == "archive_command"
 			if suspected {

@@ -69,7 +69,7 @@ func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock cat
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), fileReadDelay)
 		defer cancel()
 	}
-	children, _ := op.RunCancellable(ctx, func() []pgproc.Child {
+	children, _ := op.RunOrAbandon(ctx, func() []pgproc.Child {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
 			return nil
@@ -81,7 +81,7 @@ func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock cat
 	}
 	lock.catalog = catalog
 	for _, c := range children {
-		if c.InnerPID == holder && !c.HasType("startup") {
+		if c.InnerPID == holder && !c.HasProcessType("startup") {
 			lock.holder = c.PID
 		}
 	}
@@ -90,13 +90,13 @@ func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock cat
 
 func isWaitingLogin(c pgproc.Child) bool {
 	isLogin := strings.HasSuffix(c.Title, " authentication waiting") || strings.HasSuffix(c.Title, " startup waiting")
-	return isLogin && !c.HasType("startup")
+	return isLogin && !c.HasProcessType("startup")
 }
 
 // queryCatalogLock runs catalogLockSQL in the persistent session, because no new one can be opened. It returns zero values
 // if there is no such session or lock.
 func (l *sqlObserver) queryCatalogLock(ctx context.Context) (catalog string, holder int, isAwaited bool) {
-	if ctx.Err() != nil || l.acquire(ctx) != nil {
+	if ctx.Err() != nil || l.acquireConnections(ctx) != nil {
 		return "", 0, false
 	}
 	defer func() { <-l.sem }()

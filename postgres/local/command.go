@@ -54,7 +54,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 			"%w: it belongs to a standby (%s), and starting it as a primary would not create a new timeline; "+
 				"start it as a replica and promote it", postgres.ErrDataDir, control.State)
 	}
-	if err := datadir.CheckRecovered(control); err != nil && role == postgres.RolePrimary {
+	if err := datadir.CheckBackupRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
 	}
 	if err := datadir.RestrictPermissions(s.cfg.DataDir); err != nil {
@@ -63,14 +63,15 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := s.checkPagesNotAheadOfWAL(ctx, control, conf.Upstream()); err != nil {
 		return postgres.Command{}, err
 	}
-	env, err := s.commandEnv()
+	env, err := s.postmasterEnv()
 	if err != nil {
 		return postgres.Command{}, err
 	}
 	if role == postgres.RoleReplica && conf.Upstream().Remote && control.State == postgres.ControlShutDown {
 		s.archiver.ArchiveShutdownSegment(ctx, control)
 	}
-	if err := timelines.PrepareStart(s.dir, control, conf.Upstream().History.Timeline, s.conf.Archive().Filtered()); err != nil {
+	if err := timelines.RemoveStaleHistoryFiles(s.dir, control, conf.Upstream().History.Timeline,
+		s.conf.ArchiveAccess().HidesHistoryFiles()); err != nil {
 		return postgres.Command{}, err
 	}
 	parameters := conf.Parameters
@@ -116,10 +117,10 @@ func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
 	return s.dir.SetStandbySignal(present)
 }
 
-// commandEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
+// postmasterEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
 // tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
 // a container's init process may be slow to reap.
-func (s *Server) commandEnv() ([]string, error) {
+func (s *Server) postmasterEnv() ([]string, error) {
 	// If a variable is repeated, getenv returns the first value.
 	env := append(s.client.ReceiverEnv(), programs.ServerEnv(os.Environ())...)
 	if s.cfg.KerberosService != "" {

@@ -40,7 +40,7 @@ func relocate(t *testing.T, dir, target, link string) {
 //make:test
 func TestUnmountedTablespace(t *testing.T) {
 	ctx := t.Context()
-	major := postgrestest.Newest()
+	major := postgrestest.NewestVersion()
 	disks := t.TempDir()
 	tsA := filepath.Join(disks, "a")
 	tsB := filepath.Join(disks, "b")
@@ -97,7 +97,7 @@ func TestUnmountedTablespace(t *testing.T) {
 	// Without a mapping, a clone keeps the member's own location of the tablespace.
 	a.proc.Stop(syscall.SIGINT)
 	a.must(a.Clone(ctx, b.source(), nil))
-	require.Equal(t, map[string]bool{tsA: true}, datadir.ExternalTargets(a.cfg.DataDir))
+	require.Equal(t, map[string]bool{tsA: true}, datadir.ExternalLinkTargets(a.cfg.DataDir))
 }
 
 // A clone keeps pg_wal on its own disk, and preserves what it finds there.
@@ -105,7 +105,7 @@ func TestUnmountedTablespace(t *testing.T) {
 //make:test
 func TestCloneKeepsWALDirectory(t *testing.T) {
 	ctx := t.Context()
-	major := postgrestest.Newest()
+	major := postgrestest.NewestVersion()
 	a := newRig(t, major, nil).primary()
 	b := newRig(t, major, nil)
 	disk := filepath.Join(filepath.Dir(b.cfg.DataDir), "wal")
@@ -132,7 +132,7 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 	script := a.source()
 	script.Methods = []postgres.Method{{Name: "script", Section: map[string]any{"no_params": true,
 		"command": "sh -c '" + b.programs.Paths()["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
-			b.client.ScriptConnInfo(b.client.Credentials(pgclient.Replication), script.Host, script.Port) + "\"'"}}}
+			b.client.ScriptConnInfo(b.client.WorkingCredentials(pgclient.Replication), script.Host, script.Port) + "\"'"}}}
 	b.must(b.Clone(ctx, script, nil))
 	target, _ = fsutil.LinkTarget(b.dir.Join("pg_wal"))
 	require.Equal(t, disk, target, "after a script")

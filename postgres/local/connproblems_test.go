@@ -44,7 +44,7 @@ func (r *rig) replaceFile(name, content string) (restore func()) {
 
 //make:test
 func TestLockoutIsReported(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil)
+	r := newRig(t, postgrestest.NewestVersion(), nil)
 	r.must(r.Initdb(t.Context(), nil))
 	r.start(postgres.RolePrimary, with(r.settings(), "max_connections", "25"), postgres.Upstream{})
 	r.must(r.PrepareCluster(t.Context()))
@@ -96,7 +96,7 @@ func TestLockoutIsReported(t *testing.T) {
 //
 //make:test
 func TestCatalogLockIsReported(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	require.True(t, r.Observe(t.Context()).Responding)
 	holder, err := r.client.ConnectLocal(t.Context(), nil)
 	r.must(err)
@@ -114,7 +114,7 @@ func TestCatalogLockIsReported(t *testing.T) {
 //
 //make:test
 func TestLockoutDuringBootstrapIsReported(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.Superuser.SSLMode = "require" })
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.Superuser.SSLMode = "require" })
 	r.must(r.Initdb(t.Context(), nil))
 	_, err := r.Configure(t.Context(), r.settings(), postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)
@@ -128,8 +128,8 @@ func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 
 //make:test
 func TestStreamErrorIsReported(t *testing.T) {
-	primary := newRig(t, postgrestest.Newest(), nil).primary()
-	replica := newRig(t, postgrestest.Newest(), nil)
+	primary := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	replica := newRig(t, postgrestest.NewestVersion(), nil)
 	replica.streamGrace = 0
 	replica.must(replica.Clone(t.Context(), primary.source(), nil))
 	restore := primary.replaceFile("pg_hba.conf", "host all all all scram-sha-256\n")
@@ -150,7 +150,7 @@ func TestStreamErrorIsReported(t *testing.T) {
 
 //make:test
 func TestUnknownParameters(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	unknown := map[string]bool{}
 	for _, refused := range r.configure(with(r.settings(), "no_such", "1", "no_such_either", "1", "work_mem", "x")).Rejected {
 		unknown[refused.Setting] = refused.Unknown

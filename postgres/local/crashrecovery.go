@@ -17,7 +17,7 @@ func (s *Server) crashRecoveryPosition(ctx context.Context, st postgres.Status) 
 	if !errors.Is(st.Err, postgres.ErrStarting) || st.Control.State != postgres.ControlInCrashRecovery {
 		return 0
 	}
-	position, _ := op.RunCancellable(ctx, func() wal.LSN {
+	position, _ := op.RunOrAbandon(ctx, func() wal.LSN {
 		for _, child := range pgproc.Children(st.Control.PostmasterPIDNow) {
 			if _, segment, ok := strings.Cut(child.Title, ": startup recovering "); ok {
 				_, start, _ := wal.ParseSegmentName(segment, st.Control.WALSegmentSize)

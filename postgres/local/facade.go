@@ -17,16 +17,16 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	return s.bootstrapper.AbandonCluster(ctx)
 }
 
-// Archive implements postgres.Archiver. A standby marks all received WAL as archived, so PostgreSQL does not archive
-// it after promotion, even if the old primary never did.
-func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
+// ArchiveInheritedWAL implements postgres.Archiver. A standby marks all received WAL as archived, so PostgreSQL does
+// not archive it after promotion, even if the old primary never did.
+func (s *Server) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	return s.archiver.ArchiveInheritedWAL(ctx, from, history)
 }
 
-// CheckWAL implements postgres.WALInspector. It starts streaming and disconnects after the first chunk. That is the only
-// check that works on every server with just the replication privilege.
-func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
-	return s.remote.CheckWAL(ctx, from, at)
+// CheckWALAvailable implements postgres.WALInspector. It starts streaming and disconnects after the first chunk. That
+// is the only check that works on every server with just the replication privilege.
+func (s *Server) CheckWALAvailable(ctx context.Context, from postgres.Source, at wal.Position) error {
+	return s.remote.CheckWALAvailable(ctx, from, at)
 }
 
 // Clone implements postgres.Cloner. Built-in methods build the copy next to the data directory, verify it, and swap
@@ -38,7 +38,7 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	if err := s.cloner.Clone(ctx, from, progress); err != nil {
 		return err
 	}
-	s.verifier.Forget()
+	s.verifier.ForgetVerdict()
 	s.serverLog.ForgetChecksumFailure()
 	return nil
 }
@@ -60,9 +60,9 @@ func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position
 	return s.wal.PreserveDiverged(ctx, fork, end)
 }
 
-// FlushEnd implements postgres.WALInspector.
-func (s *Server) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
-	return s.wal.FlushEnd(ctx, end)
+// FlushedWALEnd implements postgres.WALInspector.
+func (s *Server) FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	return s.wal.FlushedWALEnd(ctx, end)
 }
 
 // Identify implements postgres.Controller. It uses a temporary replication connection, which every member accepts and
@@ -135,7 +135,7 @@ func (s *Server) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 }
 
 // ExpediteShutdown implements postgres.ShutdownExpediter.
-func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
+func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
 	return shutdown.Expedite(ctx, s.cfg.DataDir, plan, s.log)
 }
 
@@ -153,5 +153,5 @@ func (s *Server) LoadPages(ctx context.Context, hotPages []byte, options postgre
 
 // CleanUpPrewarm implements postgres.Prewarmer. It drops the temporary functions of HotPages.
 func (s *Server) CleanUpPrewarm(ctx context.Context) error {
-	return s.warmer.CleanUp(ctx)
+	return s.warmer.DropTempFunctions(ctx)
 }

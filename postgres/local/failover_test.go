@@ -28,7 +28,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	b.must(os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", runs,
 		b.programs.Paths()["postgres"]), 0o755))
 	b.programs.Paths()["postgres"] = script
-	b.dataDirObserver.installed = newInstalledVersion(b.programs) // The script is not a newly installed version.
+	b.dataDirObserver.installed = newInstalledVersionCache(b.programs) // The script is not a newly installed version.
 
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("status of a replica: %+v", st)

@@ -15,7 +15,7 @@ import (
 // would look like a rollback, because a standby can have received those pages.
 func TestFlushEnd(t *testing.T) {
 	const segmentSize = 1 << 20
-	r := newRig(t, postgrestest.Newest(), func(c *Config) {
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) {
 		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
 	}).primary()
 	messageEnd, err := wal.ParseLSN(r.sql("SELECT pg_logical_emit_message(true, 'test', repeat('x', 10 * 8192))"))
@@ -25,7 +25,7 @@ func TestFlushEnd(t *testing.T) {
 	ends := func() (records, written wal.LSN) {
 		end, err := r.WALEnd(t.Context())
 		r.must(err)
-		written, err = r.FlushEnd(t.Context(), end)
+		written, err = r.FlushedWALEnd(t.Context(), end)
 		r.must(err)
 		return end.LSN, written
 	}

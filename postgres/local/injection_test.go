@@ -15,7 +15,7 @@ import (
 // A user who can create functions in the schema public cannot have them called by the agent's sessions on another
 // member (compare CVE-2018-1058).
 func TestRemoteSessionIgnoresPublicSchema(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.sql("CREATE FUNCTION public.pg_tablespace_size(text) RETURNS bigint LANGUAGE sql AS 'SELECT -1'")
 	from := r.source()
 	conn, err := r.client.Connect(t.Context(), pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind})

@@ -17,26 +17,26 @@ const (
 	versionRetryInterval = 30 * time.Second
 )
 
-// installedVersion caches the version of the postgres executable until the file changes. It is not safe for concurrent
-// use.
-type installedVersion struct {
+// installedVersionCache caches the version of the postgres executable until the file changes. It is not safe for
+// concurrent use.
+type installedVersionCache struct {
 	file      os.FileInfo // the executable when it was last run
 	checkedAt time.Duration
 	version   int // 0 if that run failed
 }
 
-// newInstalledVersion starts from the version that runner has just determined, so that the first observation of a new
+// newInstalledVersionCache starts from the version that runner has just determined, so that the first observation of a new
 // agent runs no program.
-func newInstalledVersion(runner *programs.Runner) installedVersion {
+func newInstalledVersionCache(runner *programs.Runner) installedVersionCache {
 	file, err := os.Stat(runner.Paths()["postgres"])
 	if err != nil {
-		return installedVersion{}
+		return installedVersionCache{}
 	}
-	return installedVersion{file: file, version: parseVersionNumber(runner.VersionText())}
+	return installedVersionCache{file: file, version: parseVersionNumber(runner.VersionText())}
 }
 
-// get returns the server_version_num of the executable that the next start would run, or 0 if it is unknown.
-func (v *installedVersion) get(runner *programs.Runner, now time.Duration) int {
+// versionNumber returns the server_version_num of the executable that the next start would run, or 0 if it is unknown.
+func (v *installedVersionCache) versionNumber(runner *programs.Runner, now time.Duration) int {
 	file, err := os.Stat(runner.Paths()["postgres"])
 	if err != nil {
 		return 0
@@ -47,7 +47,7 @@ func (v *installedVersion) get(runner *programs.Runner, now time.Duration) int {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
 	defer cancel()
-	*v = installedVersion{file: file, checkedAt: now}
+	*v = installedVersionCache{file: file, checkedAt: now}
 	if out, err := runner.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"--version"}}); err == nil {
 		v.version = parseVersionNumber(out.Stdout)
 	}

@@ -37,10 +37,10 @@ func TestInstalledVersionFollowsTheFile(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "new"), []byte(script), 0o700))
 		require.NoError(t, os.Rename(filepath.Join(dir, "new"), runner.Paths()["postgres"]))
 	}
-	var v installedVersion
+	var v installedVersionCache
 	now := versionRetryInterval
 	await := func(want int) { // A run can time out on a busy machine.
-		for attempt := 0; v.get(runner, now) != want; attempt++ {
+		for attempt := 0; v.versionNumber(runner, now) != want; attempt++ {
 			require.Less(t, attempt, 60)
 			now += versionRetryInterval
 		}
@@ -50,6 +50,6 @@ func TestInstalledVersionFollowsTheFile(t *testing.T) {
 	install("17.5")
 	await(170005)
 	require.NoError(t, os.Remove(runs))
-	require.Equal(t, 170005, v.get(runner, now+2*versionRetryInterval))
+	require.Equal(t, 170005, v.versionNumber(runner, now+2*versionRetryInterval))
 	require.NoFileExists(t, runs)
 }

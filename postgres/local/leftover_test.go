@@ -20,7 +20,7 @@ import (
 //make:test
 func TestLeftoverRecoverySettings(t *testing.T) {
 	ctx := t.Context()
-	major := postgrestest.Newest()
+	major := postgrestest.NewestVersion()
 	a := newRig(t, major, nil).primary()
 	leftovers := pgconf.FormatAutoConf(map[string]string{
 		"recovery_target_lsn":      a.sql("SELECT pg_current_wal_lsn()"),

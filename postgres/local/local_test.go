@@ -28,7 +28,7 @@ func config(t *testing.T, major string, s postgrestest.Setup) local.Config {
 	t.Helper()
 	return local.Config{
 		Name: s.Name, Scope: s.Scope, DataDir: s.DataDir,
-		BinDir: postgrestest.Binaries(t, major), BinNames: map[string]string{"initdb": postgrestest.Initdb(t, major)},
+		BinDir: postgrestest.BinDir(t, major), BinNames: map[string]string{"initdb": postgrestest.CachingInitdb(t, major)},
 		PGPass:        filepath.Join(s.Home, "pgpass"),
 		Listen:        net.JoinHostPort(s.Host, strconv.Itoa(s.Port)),
 		Superuser:     local.Credentials{Username: s.Superuser, Password: s.SuperuserPassword},
@@ -47,8 +47,8 @@ func TestController(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run("postgresql"+major, func(t *testing.T) {
 			t.Parallel()
-			postgrestest.RunController(t, postgrestest.Harness{
-				Brief: major != postgrestest.Newest(),
+			postgrestest.RunConformance(t, postgrestest.Harness{
+				Brief: major != postgrestest.NewestVersion(),
 				Open: func(t *testing.T, s postgrestest.Setup) postgres.Controller {
 					t.Helper()
 					server, err := local.Open(config(t, major, s))

@@ -69,7 +69,7 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 		l.problem = problem.Problem{
 			Code: problem.LoginFailed,
 			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot use it as user %q (%s)",
-				s.client.Credentials(pgclient.Superuser).Username, cause),
+				s.client.WorkingCredentials(pgclient.Superuser).Username, cause),
 			Remedy: remedy,
 		}
 	case persistent && l.problem.Code != problem.PostgresUnresponsive: // the text of a network error varies; the first one is kept
@@ -94,11 +94,12 @@ func (l *lockoutTracker) blockingLock() (_ catalogLock, found bool) {
 	return l.lock, l.isLocked
 }
 
-// isReady reports whether postmaster.pid says that the server accepts connections. If storage hangs, it assumes so.
-func (s *Server) isReady(ctx context.Context) bool {
+// pidFileSaysReady reports whether postmaster.pid says that the server accepts connections. If storage hangs, it
+// assumes so.
+func (s *Server) pidFileSaysReady(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	ready, read := op.RunCancellable(ctx, func() bool {
+	ready, read := op.RunOrAbandon(ctx, func() bool {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		return p.Status == "ready" && pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 	})

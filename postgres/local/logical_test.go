@@ -104,7 +104,7 @@ func consume(t *testing.T, a, b *rig, sync func()) {
 
 // TestSyncedSlotIsDropped checks that a synced slot, which only PostgreSQL may drop, disappears with the primary's.
 func TestSyncedSlotIsDropped(t *testing.T) {
-	a, b := logicalPair(t, postgrestest.Newest())
+	a, b := logicalPair(t, postgrestest.NewestVersion())
 	onLeader, onStandby := desiredLogicalSlots(a, b)
 	sync := func() {
 		_, err := b.SyncSlots(t.Context(), onStandby)
@@ -142,11 +142,11 @@ func TestLogicalSlotCopied(t *testing.T) {
 	}
 	// An unreadable state file must not cause repeated restarts of the replica.
 	rights := "EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) "
-	a.sql("REVOKE " + rights + "FROM " + a.client.Credentials(pgclient.Rewind).Username)
+	a.sql("REVOKE " + rights + "FROM " + a.client.WorkingCredentials(pgclient.Rewind).Username)
 	if missing, err := b.SyncSlots(t.Context(), plan); err == nil || len(missing) > 0 {
 		t.Errorf("a slot that cannot be copied: %v, %v", missing, err)
 	}
-	a.sql("GRANT " + rights + "TO " + a.client.Credentials(pgclient.Rewind).Username)
+	a.sql("GRANT " + rights + "TO " + a.client.WorkingCredentials(pgclient.Rewind).Username)
 	if err := b.CopySlots(t.Context(), plan, missing); err == nil {
 		t.Error("slots were copied into a running server")
 	}

@@ -22,7 +22,7 @@ import (
 // TestManualEditSurvivesCrash checks that manual edits and ALTER SYSTEM settings survive a crash that occurs before the agent
 // has seen them.
 func TestManualEditSurvivesCrash(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.sql("ALTER SYSTEM SET work_mem = '7MB'")
 	const line = "host app app 10.0.0.0/8 scram-sha-256"
 	path := r.dir.Join("pg_hba.conf")
@@ -44,7 +44,7 @@ func TestManualEditSurvivesCrash(t *testing.T) {
 
 // TestEnvironmentalStartFailure checks that a start that fails for an environmental reason does not reject new settings.
 func TestEnvironmentalStartFailure(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	s := with(r.settings(), "max_connections", "77")
 	r.refused(r.configure(s))
 	r.proc.Stop(syscall.SIGINT)
@@ -69,7 +69,7 @@ func TestEnvironmentalStartFailure(t *testing.T) {
 // TestWrongPasswordAndAccess checks that pg_hba.conf lines that locked the agent out because of a wrong password are
 // applied once the password is corrected.
 func TestWrongPasswordAndAccess(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	s := r.settings()
 	s.HBA = []string{"host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"}
 	r.refused(r.configure(s))
@@ -89,7 +89,7 @@ func TestWrongPasswordAndAccess(t *testing.T) {
 
 // TestRejectedAlterSystem checks that a rejected ALTER SYSTEM setting stays requested until it works or is reset.
 func TestRejectedAlterSystem(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	certificate := filepath.Join(t.TempDir(), "root.crt")
 	r.sql("ALTER SYSTEM SET work_mem = '7MB'")
 	r.sql("ALTER SYSTEM SET ssl_ca_file = '" + certificate + "'")
@@ -117,7 +117,7 @@ func TestRejectedAlterSystem(t *testing.T) {
 
 // TestRejectedManualEdit checks that a rejected manual edit of pg_hba.conf is preserved.
 func TestRejectedManualEdit(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	path := r.dir.Join("pg_hba.conf")
 	before, err := os.ReadFile(path)
 	r.must(err)
@@ -135,7 +135,7 @@ func TestRejectedManualEdit(t *testing.T) {
 // TestDryRunImpossible checks that without a dry run the server starts with its last working settings, and that new ones are
 // rejected with a reason.
 func TestDryRunImpossible(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.must(os.Chmod(r.cfg.StateDir, 0o500))
 	t.Cleanup(func() { _ = os.Chmod(r.cfg.StateDir, 0o700) })
 	s := with(r.settings(), "work_mem", "7MB")
@@ -153,7 +153,7 @@ func TestDryRunImpossible(t *testing.T) {
 // TestPreparedIsNotAPrimary checks that a restored backup is not configured as a primary, which would erase its
 // recovery parameters.
 func TestPreparedIsNotAPrimary(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.proc.Stop(syscall.SIGINT)
 	const prepared = "restore_command = 'false'\nrecovery_target_name = 'here'\n"
 	r.must(os.WriteFile(r.dir.Join("postgresql.auto.conf"), []byte(prepared), 0o600))
@@ -172,13 +172,13 @@ func TestPreparedIsNotAPrimary(t *testing.T) {
 // TestOriginalAccess checks that pg_hba lines removed from the settings disappear on every member, including those
 // cloned while the lines were in effect.
 func TestOriginalAccess(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	original, err := os.ReadFile(r.dir.Join("pg_hba.conf"))
 	r.must(err)
 	s := r.settings()
 	s.HBA = []string{"host all all 127.0.0.1/32 scram-sha-256", "host replication all 127.0.0.1/32 scram-sha-256"}
 	r.refused(r.configure(s))
-	b := newRig(t, postgrestest.Newest(), nil)
+	b := newRig(t, postgrestest.NewestVersion(), nil)
 	b.must(b.Clone(t.Context(), r.source(), nil))
 	up := postgres.Upstream{Name: "a", Host: "127.0.0.1", Port: r.port}
 	b.start(postgres.RoleReplica, s, up)

@@ -93,10 +93,10 @@ func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
 func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
-		st.Problems = slices.Concat(s.problems(), st.Problems, s.archiver.ForeignTimelines(s.observer.lifetimeCtx, st))
+		st.Problems = slices.Concat(s.loginAndSettingProblems(), st.Problems, s.archiver.PollForeignTimelines(s.observer.lifetimeCtx, st))
 		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
 	}
-	s.archiver.WatchRestore(st)
+	s.archiver.CheckForHungRestore(st)
 	if st.Responding && st.Role == postgres.RolePrimary {
 		s.wal.RecordFlushPosition(st.Position())
 	}
@@ -115,11 +115,11 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 // cachedDataDirState caches what was read from the data directory when the server last responded.
 type cachedDataDirState struct {
 	state       dataDirState
-	incarnation incarnation
+	incarnation serverRunID
 }
 
-// incarnation identifies one run of a server in one role. It changes when the server is restarted or promoted.
-type incarnation struct {
+// serverRunID identifies one run of a server in one role. It changes when the server is restarted or promoted.
+type serverRunID struct {
 	startedAt time.Time
 	role      postgres.Role
 	timeline  wal.Timeline
@@ -144,7 +144,7 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	}
 	effective, err := s.observer.observeStatus(ctx, s, &st)
 	var seen dataDirState
-	if known != nil && err == nil && known.incarnation == (incarnation{st.PostmasterStart, st.Role, st.Timeline}) {
+	if known != nil && err == nil && known.incarnation == (serverRunID{st.PostmasterStart, st.Role, st.Timeline}) {
 		seen = known.state
 	} else {
 		seen = <-startRead()
@@ -157,12 +157,12 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems}
 		st.Recovering = s.crashRecoveryPosition(ctx, st)
-		s.trackLockout(ctx, &st, s.isReady(context.WithoutCancel(ctx)))
+		s.trackLockout(ctx, &st, s.pidFileSaysReady(context.WithoutCancel(ctx)))
 		s.trackStreamingFailure(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
-		s.dataDirCache.Store(&cachedDataDirState{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
+		s.dataDirCache.Store(&cachedDataDirState{seen, serverRunID{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Responding = true
 	s.trackLockout(ctx, &st, true)
@@ -180,9 +180,9 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 }
 
 // observeStatus runs the status query, reconnecting once if the persistent connection is dead. It also returns the
-// effective values of pgconf.StandbyParameters.
+// effective values of pgconf.HotStandbyLimitParameters.
 func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
-	if err := l.acquire(ctx); err != nil {
+	if err := l.acquireConnections(ctx); err != nil {
 		return nil, err
 	}
 	defer func() { <-l.sem }()
@@ -214,7 +214,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	if row.Segment != 0 {
 		// A slow directory listing must not make the server appear unresponsive.
-		if at, err := s.archiver.ArchivedTo(ctx, st.Current, row.Segment); err == nil {
+		if at, err := s.archiver.FirstUnarchivedLSN(ctx, st.Current, row.Segment); err == nil {
 			l.archivedLSN = at
 		} else if l.archivedLSN == 0 {
 			return nil, err
@@ -223,7 +223,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
-	problems := append(row.durabilityProblems(), l.writeBlockingSettings(ctx, s, row)...)
+	problems := append(row.durabilityProblems(), l.writeBlockingProblems(ctx, s, row)...)
 	if p := l.suspendedPostmasterDetector.check(ctx, s); p.Code != "" {
 		problems = append(problems, p)
 	}
@@ -235,7 +235,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	s.settingProblems = problems
 	s.replicaAddrs = s.replicaAddrs[:0:0]
 	for _, w := range st.Walsenders {
-		if w.User == s.client.Credentials(pgclient.Replication).Username {
+		if w.User == s.client.WorkingCredentials(pgclient.Replication).Username {
 			s.replicaAddrs = append(s.replicaAddrs, w.ClientAddr)
 		}
 	}
@@ -245,8 +245,8 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	return row.Standby, nil
 }
 
-// acquire acquires the semaphore. The caller must release it.
-func (l *sqlObserver) acquire(ctx context.Context) error {
+// acquireConnections acquires the semaphore. The caller must release it.
+func (l *sqlObserver) acquireConnections(ctx context.Context) error {
 	select {
 	case l.sem <- struct{}{}:
 		return nil
@@ -285,7 +285,7 @@ func (l *sqlObserver) queryStatusRow(ctx context.Context, s *Server) (statusRow,
 		}
 		l.conn = conn
 	}
-	result := pgsql.Read(ctx, l.conn, func() *pgconn.ResultReader { return l.conn.ExecPrepared(ctx, "status", nil, nil, nil) })
+	result := pgsql.ReadWithReplayRetry(ctx, l.conn, func() *pgconn.ResultReader { return l.conn.ExecPrepared(ctx, "status", nil, nil, nil) })
 	if result.Err != nil {
 		if l.conn.IsClosed() {
 			l.conn = nil
@@ -331,10 +331,10 @@ func (l *sqlObserver) fillReplicaTimeline(ctx context.Context, s *Server, st *po
 
 // hasNoLaterTimeline reports whether pg_wal definitely has no history file of a later timeline.
 func hasNoLaterTimeline(ctx context.Context, dataDir string, timeline wal.Timeline) bool {
-	none, _ := op.RunCancellable(ctx, func() bool {
+	none, _ := op.RunOrAbandon(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
 		return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
-			tl, ok := wal.ParseHistoryName(e.Name())
+			tl, ok := wal.ParseHistoryFileName(e.Name())
 			return ok && tl > timeline
 		})
 	})
@@ -400,14 +400,14 @@ func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]s
 
 // timelineHistory returns the history of a timeline. It reads the file once per server start.
 func (l *sqlObserver) timelineHistory(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
-	if tip == 0 || l.acquire(ctx) != nil {
+	if tip == 0 || l.acquireConnections(ctx) != nil {
 		return wal.History{}
 	}
 	defer func() { <-l.sem }()
 	if l.history.history.Tip == tip && l.history.serverStartMicros == started.UnixMicro() {
 		return l.history.history
 	}
-	history, ok := op.RunCancellable(ctx, func() wal.History {
+	history, ok := op.RunOrAbandon(ctx, func() wal.History {
 		h, err := datadir.ReadTimelineHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)

@@ -33,14 +33,14 @@ type dataDirObserver struct {
 	s             *Server
 	sem           chan struct{}     // semaphore, held during a read
 	externalLinks map[string]string // the content of datadir.LinksFile; nil until it is read
-	installed     installedVersion
+	installed     installedVersionCache
 }
 
 // observe returns an observation that started after the call, or one with DataUnknown if ctx ends first.
 func (f *dataDirObserver) observe(ctx context.Context) dataDirState {
 	select {
 	case f.sem <- struct{}{}:
-		seen, ok := op.RunCancellable(ctx, func() dataDirState {
+		seen, ok := op.RunOrAbandon(ctx, func() dataDirState {
 			defer func() { <-f.sem }()
 			return f.s.observeDataDir()
 		})
@@ -58,9 +58,9 @@ func (s *Server) observeDataDir() dataDirState {
 	s.cloner.CleanUpAfterCrashOnce()
 	var seen dataDirState
 	seen.data, seen.dataProblem, seen.control = s.dir.State()
-	seen.problems = rewind.Problems(s.dir)
+	seen.problems = rewind.MissingFileProblems(s.dir)
 	if seen.data == postgres.DataReady {
-		seen.problems = append(seen.problems, s.dir.UnwritableDirectories(seen.control)...)
+		seen.problems = append(seen.problems, s.dir.UnwritableDirProblems(seen.control)...)
 		seen.missingParts = datadir.DescribeMissingParts(s.cfg.DataDir, seen.control)
 	}
 	if seen.data == postgres.DataReady && seen.missingParts == "" {
@@ -69,7 +69,7 @@ func (s *Server) observeDataDir() dataDirState {
 	seen.pidFile, _ = pgproc.ReadPIDFile(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pidFile.PID
 	seen.disks = s.dir.Disks(seen.control.SegmentSize)
-	seen.installedVersion = s.dataDirObserver.installed.get(s.programs, s.cfg.Now())
+	seen.installedVersion = s.dataDirObserver.installed.versionNumber(s.programs, s.cfg.Now())
 	s.serverLog.ScanAndRotate()
 	if !pgproc.IsPostmaster(seen.pidFile.PID, s.cfg.DataDir) {
 		seen.exitReason = s.serverLog.ExitReason()
@@ -82,7 +82,7 @@ func (s *Server) observeDataDir() dataDirState {
 func (s *Server) recordExternalLinks() {
 	links := datadir.ExternalLinks(s.cfg.DataDir)
 	if s.dataDirObserver.externalLinks == nil {
-		s.dataDirObserver.externalLinks = s.dir.RecordedLinks()
+		s.dataDirObserver.externalLinks = s.dir.RecordedExternalLinks()
 	}
 	// Record the links only while the data directory is intact. One that is being deleted has lost some of them, and
 	// the next clone needs the full list to restore the layout.

@@ -56,8 +56,8 @@ func (r *rig) requireStartRefused(role postgres.Role, up postgres.Upstream) {
 //
 //make:test
 func TestPagesAheadOfWAL(t *testing.T) {
-	a := newRig(t, postgrestest.Newest(), nil).primary()
-	b := newRig(t, postgrestest.Newest(), nil).follow(a)
+	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
 	b.must(b.Promote(t.Context(), ""))
 	a.sql("CREATE TABLE public.diverged ()")
 	rollBack := a.snapshotWAL()

@@ -44,7 +44,7 @@ func with(s postgres.Settings, pairs ...string) postgres.Settings {
 // TestPendingCommandLine checks that pending changes, including those of command line parameters, are reported with
 // their old and new values and are cleared by a restart.
 func TestPendingCommandLine(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	ctx := t.Context()
 	changed := with(r.settings(), "max_connections", "120", "shared_buffers", "20MB", "work_mem", "5MB")
 	done, err := r.Configure(ctx, changed, postgres.RolePrimary, postgres.Upstream{})
@@ -73,7 +73,7 @@ func TestPendingCommandLine(t *testing.T) {
 
 // TestRevertedChangeIsNotPending checks that a change that is reverted before a restart is no longer pending.
 func TestRevertedChangeIsNotPending(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.refused(r.configure(with(r.settings(), "logging_collector", "on", "wal_buffers", "4MB",
 		"max_files_per_process", "500")))
 	r.until("the settings are pending", func(st postgres.Status) bool { return len(st.PendingRestart) == 3 })

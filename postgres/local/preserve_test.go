@@ -25,7 +25,7 @@ func TestRewindPreservesFiles(t *testing.T) {
 	for name, damaged := range map[string]bool{"damaged": true, "intact": false} {
 		t.Run(name, func(t *testing.T) {
 			unprivileged := func(c *Config) { c.Rewind.Username, c.Rewind.Password = "rewinder", "canary-4713" }
-			a := newRig(t, postgrestest.Newest(), unprivileged).primary()
+			a := newRig(t, postgrestest.NewestVersion(), unprivileged).primary()
 			path := map[string]string{}
 			for _, table := range []string{"missing", "short", "dropped", "grown"} {
 				a.sql("CREATE TABLE public." + table + " AS SELECT generate_series(1, 1000) AS i")
@@ -34,7 +34,7 @@ func TestRewindPreservesFiles(t *testing.T) {
 			a.sql("CREATE UNLOGGED TABLE public.unlogged AS SELECT 1 AS i")
 			a.sql("CREATE DATABASE dropped")
 			a.sql("VACUUM (FREEZE, ANALYZE) public.missing, public.short")
-			b := newRig(t, postgrestest.Newest(), unprivileged).follow(a)
+			b := newRig(t, postgrestest.NewestVersion(), unprivileged).follow(a)
 			b.proc.Stop(syscall.SIGINT)
 			size := fsutil.FileSize(a.dir.Join(path["missing"]))
 			if damaged {

@@ -19,8 +19,8 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	history := probe.ChecksumHistory{VerifiedAt: s.verifier.VerifiedAt()}
 	brief, cancel := context.WithTimeout(ctx, time.Second) // A hung log disk must leave time for the probes.
 	defer cancel()
-	history.LoggedAt, _ = op.RunCancellable(brief, s.serverLog.ChecksumFailedAt)
-	results := probe.Run(ctx, s.client, s.dir, s.conf.TryStart, history, options)
+	history.LoggedAt, _ = op.RunOrAbandon(brief, s.serverLog.ChecksumFailedAt)
+	results := probe.Run(ctx, s.client, s.dir, s.conf.DryRunAppliedConfig, history, options)
 	// A lock on a system catalog can block logins although the status query works, because a login reads more catalogs.
 	// If no session could be opened, look for such a lock.
 	first := results[0]

@@ -88,22 +88,22 @@ const dependenciesSQL = `WITH used AS (SELECT * FROM pg_collation
 		UNION SELECT 'collations', CASE collprovider WHEN 'i' THEN 'icu' ELSE 'libc' END FROM used
 			WHERE collprovider IN ('c', 'i') AND collversion IS NOT NULL) u`
 
-// profileSessionSettings returns the session settings for the queries above. PostgreSQL translates the categories of
+// sessionSettingsForProfile returns the session settings for the queries above. PostgreSQL translates the categories of
 // parameters.
-func profileSessionSettings() map[string]string {
+func sessionSettingsForProfile() map[string]string {
 	return map[string]string{"statement_timeout": "5s", "lc_messages": "C", "jit": "off", "standard_conforming_strings": "on"}
 }
 
 // Profile implements postgres.Profiler. Only a standby looks inside its databases.
 func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	defer op.WrapError(&err, "profile")
-	conn, err := s.client.ConnectLocal(ctx, profileSessionSettings())
+	conn, err := s.client.ConnectLocal(ctx, sessionSettingsForProfile())
 	if err != nil {
 		return postgres.Profile{}, err
 	}
 	defer pgsql.Close(conn)
 	ownHost, _, _ := splitHostPort(s.cfg.Connect) // Open has validated it.
-	text, err := pgsql.QueryText(ctx, conn, profileSQL, ownHost, s.client.Credentials(pgclient.Replication).Username)
+	text, err := pgsql.QueryText(ctx, conn, profileSQL, ownHost, s.client.WorkingCredentials(pgclient.Replication).Username)
 	if err != nil {
 		return postgres.Profile{}, err
 	}
@@ -151,8 +151,8 @@ func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []postgres.De
 	return missing, nil
 }
 
-// databaseScan is the last result of dependenciesSQL in one database.
-type databaseScan struct {
+// dependencyScan is the last result of dependenciesSQL in one database.
+type dependencyScan struct {
 	attemptedAt time.Duration
 	replayed    string // the replay position before the last successful scan
 	uses        []postgres.Dependency
@@ -170,7 +170,7 @@ func (s *Server) databaseDependencies(ctx context.Context, databases []string, r
 	ctx, cancel := context.WithTimeout(ctx, scansTimeout)
 	defer cancel()
 	last := s.databaseScans
-	s.databaseScans = map[string]databaseScan{}
+	s.databaseScans = map[string]dependencyScan{}
 	slices.SortFunc(databases, func(a, b string) int { return cmp.Compare(last[a].attemptedAt, last[b].attemptedAt) })
 	attempts := 0
 	for _, name := range databases {
@@ -191,7 +191,7 @@ func (s *Server) databaseDependencies(ctx context.Context, databases []string, r
 }
 
 func (s *Server) queryDatabaseDependencies(ctx context.Context, name string) (uses []postgres.Dependency, _ error) {
-	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, profileSessionSettings())
+	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, sessionSettingsForProfile())
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.dir.IsPrimary() {
+	if s.dir.IsRunningAsPrimary() {
 		return nil
 	}
 	c, err := datadir.ReadFullControl(s.cfg.DataDir)
@@ -53,18 +53,18 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
-	defer s.archiver.WatchPromotion(ctx)()
-	if err := s.archiver.ReserveTimelines(ctx, timelines.Current(c)); err != nil {
+	defer s.archiver.WatchRestoreDuringPromotion(ctx)()
+	if err := s.archiver.ReserveArchivedTimelines(ctx, timelines.LatestInControl(c)); err != nil {
 		return err
 	}
-	if err := timelines.Label(s.dir, timelines.Current(c), id); err != nil {
+	if err := timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), id); err != nil {
 		return err
 	}
 	defer func() {
 		if err == nil {
 			// Remove the promotion ID from the old history file only after a success. After an error the promotion may
 			// still happen and need it; the next start removes it then.
-			_ = timelines.Label(s.dir, timelines.Current(c), "")
+			_ = timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), "")
 		}
 	}()
 	defer func() { _ = os.Remove(s.dir.Join("promote")) }() // the last request may have come after the promotion
@@ -72,7 +72,7 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 		return err
 	}
 	defer s.startUnblockingReplay(ctx)()
-	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsPrimary(); {
+	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsRunningAsPrimary(); {
 		if pgproc.HasExited(pid) {
 			return postgres.ErrNotRunning
 		}
@@ -107,7 +107,7 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go s.resumeCheckpointer(ctx)
+	go s.keepCheckpointerRunning(ctx)
 	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "0"})
 	if err != nil {
 		return err
@@ -119,8 +119,8 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	return err
 }
 
-// resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
-func (s *Server) resumeCheckpointer(ctx context.Context) {
+// keepCheckpointerRunning resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
+func (s *Server) keepCheckpointerRunning(ctx context.Context) {
 	var checkpointers []pgproc.Child
 	for op.Sleep(ctx, shutdown.PhaseGrace) == nil {
 		// Listing the children reads every process of the machine, which is too costly to repeat during a long
@@ -130,7 +130,7 @@ func (s *Server) resumeCheckpointer(ctx context.Context) {
 			if err != nil {
 				return
 			}
-			checkpointers = slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasType("checkpointer") })
+			checkpointers = slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasProcessType("checkpointer") })
 		}
 		for _, c := range pgproc.ResumeStopped(checkpointers) {
 			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.InnerPID)
@@ -141,7 +141,7 @@ func (s *Server) resumeCheckpointer(ctx context.Context) {
 // recordSuccessfulStart records the working settings, copies the configuration files for later clones, and records the
 // system identifier. The server is running, so failures are only logged.
 func (s *Server) recordSuccessfulStart(ctx context.Context) {
-	s.conf.RecordStart(ctx)
+	s.conf.RecordStartSuccess(ctx)
 	if err := s.dir.BackUpConfigFiles(); err != nil {
 		s.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
 	}

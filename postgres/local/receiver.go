@@ -34,7 +34,7 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 		return errors.New("primary_conninfo is still set")
 	}
 	defer s.startUnblockingReplay(ctx)()
-	defer s.archiver.InterruptRestores(ctx)()
+	defer s.archiver.StartInterruptingRestores(ctx)()
 	if _, err := pgsql.QueryText(ctx, conn, pauseAndResumeSQL); err != nil {
 		return fmt.Errorf("confirm that the startup process has reloaded its settings: %w", err)
 	}

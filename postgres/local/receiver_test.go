@@ -19,7 +19,7 @@ import (
 // TestStopReceiving checks that a replica receives no WAL after the call returns, despite a replay backlog and an
 // active primary, and that it can follow again afterwards.
 func TestStopReceiving(t *testing.T) {
-	for _, major := range []string{"15", postgrestest.Newest()} {
+	for _, major := range []string{"15", postgrestest.NewestVersion()} {
 		t.Run(major, func(t *testing.T) {
 			a := newRig(t, major, nil).primary()
 			b := newRig(t, major, nil).follow(a)
@@ -54,8 +54,8 @@ func TestStopReceiving(t *testing.T) {
 func TestStopReceivingWithoutReplay(t *testing.T) {
 	for _, waitEvent := range []string{"RecoveryPause", "RecoveryApplyDelay"} {
 		t.Run(waitEvent, func(t *testing.T) {
-			a := newRig(t, postgrestest.Newest(), nil).primary()
-			b := newRig(t, postgrestest.Newest(), nil).follow(a)
+			a := newRig(t, postgrestest.NewestVersion(), nil).primary()
+			b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
 			startupWaitsFor := func(event string) bool {
 				return b.sql("SELECT coalesce(wait_event, '') FROM pg_stat_activity WHERE backend_type = 'startup'") == event
 			}

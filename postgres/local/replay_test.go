@@ -44,7 +44,7 @@ func TestBlockedReplay(t *testing.T) {
 		{name: "apply delay", standby: []string{"ALTER SYSTEM SET recovery_min_apply_delay = '1h'",
 			"SELECT pg_reload_conf()"}, primary: []string{insert}, waitEvent: "RecoveryApplyDelay"},
 	}
-	a := newRig(t, postgrestest.Newest(), nil).primary()
+	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	a.sql("ALTER SYSTEM SET autovacuum = off") // A worker's snapshot would keep VACUUM from removing rows.
 	a.sql("SELECT pg_reload_conf()")
 	for _, c := range cases {
@@ -52,7 +52,7 @@ func TestBlockedReplay(t *testing.T) {
 			a.sql("DROP TABLE IF EXISTS public.t")
 			a.sql("CREATE TABLE public.t WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 10) AS i")
 			a.must(pgsql.Exec(t.Context(), a.openSession(nil), "BEGIN; "+insert+"; ROLLBACK")) // a dead row to vacuum
-			b := newRig(t, postgrestest.Newest(), nil).follow(a)
+			b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
 			b.sql("ALTER SYSTEM SET max_standby_streaming_delay = -1")
 			b.sql("ALTER SYSTEM SET max_standby_archive_delay = -1")
 			b.sql("SELECT pg_reload_conf()")

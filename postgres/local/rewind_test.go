@@ -326,8 +326,8 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 	promoteAgain("first")
 	b := newRig(t, "15", nil).follow(a)
 
-	a.must(timelines.Reserve(a.dir, 3))
-	a.must(timelines.Label(a.dir, 2, "aborted"))
+	a.must(timelines.ReserveNumber(a.dir, 3))
+	a.must(timelines.LabelNextPromotion(a.dir, 2, "aborted"))
 	promoteAgain("")
 	promoteAgain("third")
 	b.eventually("the standby has the IDs", func() bool { return hasIDs(b.Observe(t.Context()).History, "first", "", "third") })
@@ -338,7 +338,7 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 
 	// A standby that had replayed another version of timeline 2 does not take its upstream's word for it.
 	other := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 1, PromotionID: "other"}}}
-	b.must(os.WriteFile(b.dir.WALFile(wal.HistoryName(2)), []byte(other.String()), 0o600))
+	b.must(os.WriteFile(b.dir.WALFile(wal.HistoryFileName(2)), []byte(other.String()), 0o600))
 	b.proc.Stop(syscall.SIGINT)
 	if id := b.Observe(t.Context()).Control.TimelineHistory.PromotionID(2); id != "other" {
 		t.Errorf("timeline 2 of a standby with mixed WAL is attributed to %q", id)

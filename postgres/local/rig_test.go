@@ -24,8 +24,8 @@ type rig struct {
 func newRig(t *testing.T, major string, change func(*Config)) *rig {
 	t.Helper()
 	cfg := valid(t)
-	cfg.BinDir, cfg.BinNames = postgrestest.Binaries(t, major),
-		map[string]string{"initdb": postgrestest.Initdb(t, major)}
+	cfg.BinDir, cfg.BinNames = postgrestest.BinDir(t, major),
+		map[string]string{"initdb": postgrestest.CachingInitdb(t, major)}
 	cfg.Listen = net.JoinHostPort("127.0.0.1", strconv.Itoa(postgrestest.FreePort(t)))
 	cfg.Superuser.Password, cfg.Replication.Password = "canary-4711", "canary-4712"
 	cfg.InitdbOptions = []string{"auth=scram-sha-256", "locale=C", "no-instructions"}

@@ -74,8 +74,8 @@ type Server struct {
 	replicaAddrs    []string          // addresses from which replicas stream
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
-	databaseScans     map[string]databaseScan // used only by Profile, whose calls do not overlap
-	examiningCommands sync.Mutex              // held by findBrokenCommands
+	databaseScans     map[string]dependencyScan // used only by Profile, whose calls do not overlap
+	examiningCommands sync.Mutex                // held by findBrokenCommands
 
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }
@@ -89,7 +89,7 @@ func Open(cfg Config) (*Server, error) {
 	if !osproc.Supported {
 		return nil, fmt.Errorf("local: manage a PostgreSQL server: %w", osproc.ErrUnsupported)
 	}
-	cfg, err := cfg.withDefaults()
+	cfg, err := cfg.validatedWithDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -98,19 +98,19 @@ func Open(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, programs: programs.New(cfg.Log)}
 	s.streamGrace = streamGrace
-	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
+	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // validatedWithDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
 	s.createComponents()
-	if err := s.dir.CheckFormat(); err != nil {
+	if err := s.dir.CheckStateFormat(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	if err := s.upgrader.Load(cfg.BinDir, cfg.BinNames); err != nil {
+	if err := s.upgrader.LoadStateAndPrograms(cfg.BinDir, cfg.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	if err := s.checkDataDir(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	s.dataDirObserver.installed = newInstalledVersion(s.programs)
+	s.dataDirObserver.installed = newInstalledVersionCache(s.programs)
 	return s, nil
 }
 

@@ -15,7 +15,7 @@ import (
 // TestRejectedSessions covers catalog settings that block sessions, which a dry run cannot see. They must not prevent the
 // primary's next start, and are reported until they are reverted.
 func TestRejectedSessions(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.Superuser.Username = "postgres" }).primary()
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.Superuser.Username = "postgres" }).primary()
 	r.sql("CREATE ROLE app")
 	for _, c := range []struct{ in, statement, back, wantCause string }{
 		{"postgres", "ALTER ROLE postgres SET role = 'app'", "ALTER ROLE postgres RESET role", ""},

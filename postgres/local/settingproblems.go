@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// syncExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both
+// syncCommitExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both
 // fields are empty, it applies to all.
-type syncExemption struct{ Role, Database string }
+type syncCommitExemption struct{ Role, Database string }
 
-func (e syncExemption) String() string {
+func (e syncCommitExemption) String() string {
 	var parts []string
 	if e.Role != "" {
 		parts = append(parts, "role "+e.Role)
@@ -32,7 +32,7 @@ func (e syncExemption) String() string {
 }
 
 // resetSQL returns the statement that removes the exemption.
-func (e syncExemption) resetSQL() string {
+func (e syncCommitExemption) resetSQL() string {
 	object := "ROLE ALL"
 	switch {
 	case e.Role != "" && e.Database != "":
@@ -85,9 +85,9 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 	return found
 }
 
-// writeBlockingSettings returns the settings in effect that keep every client from writing on a primary. It uses
+// writeBlockingProblems returns the settings in effect that keep every client from writing on a primary. It uses
 // the server's values, because ALTER SYSTEM and pg_reload_conf change them without the agent.
-func (l *sqlObserver) writeBlockingSettings(ctx context.Context, s *Server, row statusRow) []problem.Problem {
+func (l *sqlObserver) writeBlockingProblems(ctx context.Context, s *Server, row statusRow) []problem.Problem {
 	var found []problem.Problem
 	if row.Recovery {
 		return found
@@ -102,7 +102,7 @@ func (l *sqlObserver) writeBlockingSettings(ctx context.Context, s *Server, row 
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// Report only a value that the operator has set. The HA loop reports on the value that it sets with
 		// SetSyncStandbys.
-		if file := l.parameterSourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFile() {
+		if file := l.parameterSourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFileName() {
 			found = append(found, problem.Problem{
 				Code: problem.SyncStandbyNamesUnmet,
 				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
@@ -152,8 +152,8 @@ func lacksSyncStandbys(names string, senders []postgres.Walsender) bool {
 // syncStandbyCountPattern matches the number of standbys in synchronous_standby_names. The default is one.
 var syncStandbyCountPattern = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
 
-// problems returns the problems with passwords, sessions and the last observed settings.
-func (s *Server) problems() []problem.Problem {
+// loginAndSettingProblems returns the problems with passwords, sessions and the last observed settings.
+func (s *Server) loginAndSettingProblems() []problem.Problem {
 	all := s.client.PasswordProblems()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 
 // TestDurabilityRisksAreReported checks that settings that can lose acknowledged commits are reported (hazards B5 and B15).
 func TestDurabilityRisksAreReported(t *testing.T) {
-	for _, major := range []string{"15", postgrestest.Newest()} {
+	for _, major := range []string{"15", postgrestest.NewestVersion()} {
 		r := newRig(t, major, nil).primary()
 		for _, sql := range []string{
 			"CREATE ROLE loader", "ALTER ROLE loader SET synchronous_commit = off", "CREATE ROLE app",
@@ -55,7 +55,7 @@ func TestDurabilityRisksAreReported(t *testing.T) {
 
 // TestWriteBlockers checks that a primary reports settings that block all writes, wherever they are set.
 func TestWriteBlockers(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
 	r.sql("ALTER SYSTEM SET default_transaction_read_only = on")
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
@@ -76,7 +76,7 @@ func TestWriteBlockers(t *testing.T) {
 }
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
-	all := []syncExemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
+	all := []syncCommitExemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
 	text := statusRow{Exempt: all}.durabilityProblems()[0].Cause
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
@@ -85,7 +85,7 @@ func TestManyExemptionsAreNotAllNamed(t *testing.T) {
 // destination (hazard B3).
 func TestCancelledWaitsAreCounted(t *testing.T) {
 	for _, collector := range []string{"off", "on"} {
-		r := newRig(t, postgrestest.Newest(), nil)
+		r := newRig(t, postgrestest.NewestVersion(), nil)
 		r.must(r.Initdb(t.Context(), nil))
 		settings := with(r.settings(), "logging_collector", collector)
 		settings.Parameters["log_destination"] = "csvlog,stderr"
@@ -116,7 +116,7 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 // TestWriteBlockersFollowAlterSystem checks that ALTER SYSTEM with pg_reload_conf, which bypasses the agent, raises and
 // clears the problem.
 func TestWriteBlockersFollowAlterSystem(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	for name, value := range map[string]string{"synchronous_standby_names": "gone", "default_transaction_read_only": "on"} {
 		reported := func() bool {
 			return strings.Contains(strings.Join(problem.Texts(r.Observe(t.Context()).Problems), "\n"), name)
@@ -129,7 +129,7 @@ func TestWriteBlockersFollowAlterSystem(t *testing.T) {
 		require.Eventually(t, func() bool { return !reported() }, time.Minute, 20*time.Millisecond, name)
 	}
 
-	r = newRig(t, postgrestest.Newest(), nil).primary()
+	r = newRig(t, postgrestest.NewestVersion(), nil).primary()
 	r.sql("ALTER ROLE CURRENT_USER SET default_transaction_read_only = on")
 	r.observer.closeConnections()
 	require.Empty(t, r.Observe(t.Context()).Problems, "a setting of the agent's role does not affect clients")

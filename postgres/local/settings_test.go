@@ -100,7 +100,7 @@ func TestSettingsThatBreakTheNextStart(t *testing.T) {
 
 // TestDryRunWithoutDevShm checks that the dry run works without a writable /dev/shm, as PostgreSQL itself can.
 func TestDryRunWithoutDevShm(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), func(c *Config) {
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) {
 		program := filepath.Join(t.TempDir(), "postgres")
 		text := fmt.Sprintf(`#!/bin/sh
 exec unshare --user --map-current-user --keep-caps --mount sh -c '
@@ -154,7 +154,7 @@ func TestLockoutIsReverted(t *testing.T) {
 
 // TestAgentSessionIgnoresClientLimits checks that limits meant for clients do not affect the agent's sessions.
 func TestAgentSessionIgnoresClientLimits(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	s := with(r.settings(), "statement_timeout", "1ms", "lock_timeout", "1ms", "idle_session_timeout", "1ms",
 		"default_transaction_read_only", "on")
 	r.refused(r.configure(s))
@@ -181,7 +181,7 @@ func TestOperatorsFiles(t *testing.T) {
 		}
 	}
 	write(custom, "work_mem = 5MB\nunix_socket_directories = ''\n")
-	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.CustomConf = custom }).primary()
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.CustomConf = custom }).primary()
 	hba := filepath.Join(t.TempDir(), "my_hba.conf")
 	write(hba, "host all all 127.0.0.1/32 scram-sha-256\nhost replication all 127.0.0.1/32 scram-sha-256\n")
 	s := with(r.settings(), "hba_file", hba)
@@ -227,7 +227,7 @@ func (r *rig) makeCertificate() (path string) {
 // TestFailedStart checks that a setting that fails only in a real start is excluded from the next one, as is a library
 // that has disappeared since it was accepted.
 func TestFailedStart(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	fails := func(s postgres.Settings) {
 		t.Helper()
 		r.proc.Stop(syscall.SIGINT)

@@ -48,7 +48,7 @@ func (r *rig) stalledStandby(name string) {
 }
 
 // fastShutdown requests a fast shutdown, and returns the result of ExpediteShutdown.
-func (r *rig) fastShutdown(ctx context.Context, plan postgres.Shutdown) <-chan []string {
+func (r *rig) fastShutdown(ctx context.Context, plan postgres.ShutdownPlan) <-chan []string {
 	r.t.Helper()
 	pid, err := r.dir.PostmasterPID()
 	r.must(err)
@@ -79,7 +79,7 @@ func (r *rig) fillSendBuffers(senders int) {
 //
 //make:test
 func TestExpediteShutdown(t *testing.T) {
-	a := newRig(t, postgrestest.Newest(), nil)
+	a := newRig(t, postgrestest.NewestVersion(), nil)
 	a.must(a.Initdb(t.Context(), nil))
 	settings := a.settings()
 	settings.Parameters["wal_level"] = "logical"
@@ -89,7 +89,7 @@ func TestExpediteShutdown(t *testing.T) {
 	settings.Parameters["archive_command"] = "sleep 120"
 	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
-	b := newRig(t, postgrestest.Newest(), nil).follow(a)
+	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
 
 	a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	a.sendOnly(a.openSession(map[string]string{"replication": "database"}), "START_REPLICATION SLOT cdc LOGICAL 0/0")
@@ -109,7 +109,7 @@ func TestExpediteShutdown(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	progressed := false
-	lingering := <-a.fastShutdown(ctx, postgres.Shutdown{Expendable: senders, OnProgress: func() { progressed = true }})
+	lingering := <-a.fastShutdown(ctx, postgres.ShutdownPlan{Expendable: senders, OnProgress: func() { progressed = true }})
 	require.True(t, progressed)
 	require.Equal(t, postgres.ControlShutDown, a.controlState())
 	require.Contains(t, strings.Join(lingering, "\n"), "archiver")
@@ -125,15 +125,15 @@ func TestExpediteShutdown(t *testing.T) {
 //
 //make:test
 func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
-	a := newRig(t, postgrestest.Newest(), nil).primary()
-	b := newRig(t, postgrestest.Newest(), nil).follow(a)
+	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
 	b.until("the replica streams", func(s postgres.Status) bool { return s.Streaming })
 	receiver, err := strconv.Atoi(b.sql("SELECT pid FROM pg_stat_wal_receiver"))
 	b.must(err)
 	b.must(syscall.Kill(receiver, syscall.SIGSTOP))
 	a.stalledStandby("other")
 	a.fillSendBuffers(2)
-	var plan postgres.Shutdown
+	var plan postgres.ShutdownPlan
 	for _, w := range a.until("two WAL senders", func(s postgres.Status) bool { return len(s.Walsenders) == 2 }).Walsenders {
 		if w.ApplicationName == "other" {
 			plan.Expendable = append(plan.Expendable, w)

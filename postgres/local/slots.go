@@ -26,7 +26,7 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missin
 func (s *Server) tryAdvancePhysicalSlots(ctx context.Context, w postgres.DesiredSlots) (done bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // this blocks the next observation
 	defer cancel()
-	if s.observer.acquire(ctx) != nil {
+	if s.observer.acquireConnections(ctx) != nil {
 		return false
 	}
 	defer func() { <-s.observer.sem }()

@@ -38,7 +38,7 @@ func TestSocketInDataDirectory(t *testing.T) {
 	settings := r.settings()
 	settings.Parameters["unix_socket_directories"] = "."
 	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
-	reason, err := r.conf.TryStart(t.Context())
+	reason, err := r.conf.DryRunAppliedConfig(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, reason)
 }

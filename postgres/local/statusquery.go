@@ -67,7 +67,7 @@ type statusRow struct {
 	LastReplay *int64            `json:"replayed_at"` // microseconds since 1970
 	File       string            `json:"file"`
 	ConnInfo   string            `json:"conninfo"`
-	Standby    map[string]int    `json:"standby"` // effective values of pgconf.StandbyParameters
+	Standby    map[string]int    `json:"standby"` // effective values of pgconf.HotStandbyLimitParameters
 	Pending    map[string]string `json:"pending"`
 
 	TLS certs.Settings `json:"tls"`
@@ -76,9 +76,9 @@ type statusRow struct {
 
 	ReadOnly bool `json:"read_only"` // default_transaction_read_only
 
-	Fsync          string          `json:"fsync"`
-	FullPageWrites string          `json:"full_page_writes"`
-	Exempt         []syncExemption `json:"exempt"` // set only on a primary with synchronous standbys
+	Fsync          string                `json:"fsync"`
+	FullPageWrites string                `json:"full_page_writes"`
+	Exempt         []syncCommitExemption `json:"exempt"` // set only on a primary with synchronous standbys
 }
 
 // fillStatus copies the row into st.

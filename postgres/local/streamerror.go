@@ -64,10 +64,10 @@ func (s *Server) trackStreamingFailure(ctx context.Context, st postgres.Status) 
 	case !expected || st.Streaming:
 	case e.logOffsets == nil:
 		e.disconnectedAt = st.At
-		e.logOffsets, _ = op.RunCancellable(ctx, s.serverLog.FileSizes)
+		e.logOffsets, _ = op.RunOrAbandon(ctx, s.serverLog.FileSizes)
 	case st.At-e.disconnectedAt >= s.streamGrace:
 		offsets := e.logOffsets
-		if message, _ := op.RunCancellable(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
+		if message, _ := op.RunOrAbandon(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
 			e.lastLoggedError = message
 		}
 	}

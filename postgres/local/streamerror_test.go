@@ -14,7 +14,7 @@ import (
 
 // TestIdleReplicaWithoutLoggedError covers a restore_command or WAL receiver that hangs, which logs nothing.
 func TestIdleReplicaWithoutLoggedError(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil)
+	r := newRig(t, postgrestest.NewestVersion(), nil)
 	st := postgres.Status{Responding: true, Role: postgres.RoleReplica, FollowsHost: "primary", FollowsPort: 5432}
 	problemAfter := func(d time.Duration) string {
 		st.At += d

@@ -31,7 +31,7 @@ func (w *suspendedPostmasterDetector) check(ctx context.Context, s *Server) prob
 	w.nextCheckAt = now + suspendCheckInterval
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	found, ok := op.RunCancellable(ctx, func() problem.Problem {
+	found, ok := op.RunOrAbandon(ctx, func() problem.Problem {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		stat, _ := os.ReadFile(pgproc.ProcPath(p.PID, "stat"))
 		state := stat[bytes.LastIndexByte(stat, ')')+1:]

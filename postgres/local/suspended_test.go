@@ -14,7 +14,7 @@ import (
 )
 
 func TestSuspendedPostmasterIsReported(t *testing.T) {
-	r := newRig(t, postgrestest.Newest(), nil).primary()
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	require.Empty(t, r.Observe(t.Context()).Problems)
 	pid, err := r.dir.PostmasterPID()
 	r.must(err)

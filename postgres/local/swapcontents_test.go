@@ -26,13 +26,13 @@ func locked(t *testing.T, dir string) {
 
 // A data directory and a WAL directory that cannot be renamed are still cloned, and keep their old contents inside.
 func TestCloneInFixedDirectories(t *testing.T) {
-	a := newRig(t, postgrestest.Newest(), nil).primary()
+	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	outer, state := t.TempDir(), t.TempDir()
 	data, wal := filepath.Join(outer, "data"), filepath.Join(outer, "wal")
 	a.must(os.Mkdir(data, 0o700))
 	a.must(os.Mkdir(wal, 0o700))
 	locked(t, outer)
-	b := newRig(t, postgrestest.Newest(), func(c *Config) {
+	b := newRig(t, postgrestest.NewestVersion(), func(c *Config) {
 		c.DataDir, c.StateDir, c.BasebackupOptions = data, filepath.Join(state, "state"), []string{"waldir=" + wal}
 	})
 	b.follow(a)

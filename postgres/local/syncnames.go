@@ -36,7 +36,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if names != "" {
 		content += "synchronous_standby_names = '" + pgconf.Escape(names) + "'\n"
 	}
-	if _, err := atomicfile.WriteIfChanged(s.dir.ResolveConfigPath(s.dir.SyncStandbysFile()), []byte(content), s.dir.FileMode()); err != nil {
+	if _, err := atomicfile.WriteIfChanged(s.dir.ResolveConfigPath(s.dir.SyncStandbysFileName()), []byte(content), s.dir.FileMode()); err != nil {
 		return 0, err
 	}
 	pid, err := s.dir.PostmasterPID()
@@ -71,7 +71,7 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	if names == "" {
 		s.syncVerifiedPID = 0
 	} else if s.syncVerifiedPID != pid {
-		if err := s.verifyCommitsWait(ctx, conn); err != nil {
+		if err := s.verifyCommitsWaitForStandby(ctx, conn); err != nil {
 			return 0, err
 		}
 		s.syncVerifiedPID = pid
@@ -113,9 +113,9 @@ func (s *Server) reloadAndConnect(ctx context.Context) (*pgconn.PgConn, error) {
 	}
 }
 
-// verifyCommitsWait returns once it has seen a commit wait for a standby. It commits repeatedly in a separate session, and
-// terminates that session as soon as it waits.
-func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) error {
+// verifyCommitsWaitForStandby returns once it has seen a commit wait for a standby. It commits repeatedly in a separate
+// session, and terminates that session as soon as it waits.
+func (s *Server) verifyCommitsWaitForStandby(ctx context.Context, watch *pgconn.PgConn) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("timed out verifying that commits wait for a "+
 		"synchronous standby"))
 	defer cancel()
@@ -132,7 +132,7 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 			_, ended = pgsql.QueryText(ctx, conn, emitMessageSQL)
 		}
 	}()
-	err = awaitSyncRepWait(ctx, conn.PID(), watch, done)
+	err = terminateOnceInSyncRepWait(ctx, conn.PID(), watch, done)
 	if err != nil {
 		cancel()
 	}
@@ -145,8 +145,8 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 
 var errSessionEnded = errors.New("the session that verifies synchronous replication was terminated")
 
-// awaitSyncRepWait polls until the session waits for a standby, and then terminates it.
-func awaitSyncRepWait(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
+// terminateOnceInSyncRepWait polls until the session waits for a standby, and then terminates it.
+func terminateOnceInSyncRepWait(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
 	pid := strconv.FormatUint(uint64(session), 10)
 	for {
 		event, err := pgsql.QueryText(ctx, watch, "SELECT wait_event FROM pg_stat_activity WHERE pid = $1", pid)

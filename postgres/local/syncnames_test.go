@@ -16,7 +16,7 @@ import (
 // TestSyncStandbys checks that a new value applies when the call returns and survives a restart, and that clearing it
 // restores the configured one.
 func TestSyncStandbys(t *testing.T) {
-	for _, major := range []string{"15", postgrestest.Newest()} {
+	for _, major := range []string{"15", postgrestest.NewestVersion()} {
 		r := newRig(t, major, nil).primary()
 		waits := func() bool { return r.commitWaits(300 * time.Millisecond) }
 		from, err := r.SetSyncStandbys(t.Context(), `ANY 1 ("b-1",c)`)

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootTime reads CLOCK_BOOTTIME, which cannot be set and keeps counting while the machine is suspended, so that no
+// timeSinceBoot reads CLOCK_BOOTTIME, which cannot be set and keeps counting while the machine is suspended, so that no
 // elapsed time is underestimated (hazard A6).
-func bootTime() time.Duration {
+func timeSinceBoot() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return 0

@@ -4,6 +4,6 @@ package local
 
 import "time"
 
-// bootTime only makes the package compile: Open fails on this system.
+// timeSinceBoot only makes the package compile: Open fails on this system.
 
-func bootTime() time.Duration { return 0 }
+func timeSinceBoot() time.Duration { return 0 }

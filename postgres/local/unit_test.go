@@ -25,7 +25,7 @@ func valid(t *testing.T) Config {
 	return Config{
 		Name: "a", Scope: "c", DataDir: filepath.Join(dir, "data"), PGPass: filepath.Join(dir, "pgpass"),
 		Listen: "127.0.0.1:5432",
-		BinDir: postgrestest.Binaries(t, "15"), Superuser: Credentials{Username: "admin", Password: "p"},
+		BinDir: postgrestest.BinDir(t, "15"), Superuser: Credentials{Username: "admin", Password: "p"},
 		Replication: Credentials{Username: "repl", Password: "q"},
 		Log:         slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
@@ -226,7 +226,7 @@ func TestHistoryAfterACopy(t *testing.T) {
 	}
 	start := time.Unix(1_800_000_000, 0)
 	begins := func(start time.Time) string {
-		at, _ := s.observer.timelineHistory(t.Context(), s, start, 2).Begin(2)
+		at, _ := s.observer.timelineHistory(t.Context(), s, start, 2).StartLSN(2)
 		return at.String()
 	}
 	write("0/3000100")

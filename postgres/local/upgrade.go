@@ -65,5 +65,5 @@ func (s *Server) FinishUpgrade(ctx context.Context) (warnings []string, err erro
 
 // RemoveOldVersion implements postgres.Upgrader.
 func (s *Server) RemoveOldVersion(ctx context.Context) error {
-	return s.upgrader.RemoveOld(ctx)
+	return s.upgrader.RemoveOldVersion(ctx)
 }

@@ -65,7 +65,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		t.Run(c.name+"-"+c.from+"-"+c.to, func(t *testing.T) {
 			major, _ := strconv.Atoi(c.to)
-			c.run(t, c.from, postgres.UpgradeTarget{Major: major, BinDir: postgrestest.Binaries(t, c.to)})
+			c.run(t, c.from, postgres.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, c.to)})
 		})
 	}
 }
@@ -601,7 +601,7 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 func testUpgradeOfUpgradedCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
 	r := newRig(t, "15", nil).primary()
 	major, _ := strconv.Atoi(from)
-	r.upgradeAlone(postgres.UpgradeTarget{Major: major, BinDir: postgrestest.Binaries(t, from)}, r.settings())
+	r.upgradeAlone(postgres.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, from)}, r.settings())
 	r.must(r.RemoveOldVersion(t.Context()))
 	check, err := r.CheckUpgrade(t.Context(), target)
 	require.NoError(t, err)

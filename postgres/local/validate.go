@@ -17,16 +17,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 )
 
-// withDefaults validates the configuration without running any program, and fills in the defaults.
-func (c Config) withDefaults() (Config, error) {
+// validatedWithDefaults validates the configuration without running any program, and fills in the defaults.
+func (c Config) validatedWithDefaults() (Config, error) {
 	c.Log = logqueue.New(c.Log)
 	if c.Now == nil {
-		c.Now = bootTime
+		c.Now = timeSinceBoot
 	}
 	c.Database = cmp.Or(c.Database, "postgres")
 	c.ConfigBaseName = cmp.Or(c.ConfigBaseName, "postgresql")
 	c.VerifyBackup = cmp.Or(c.VerifyBackup, "sizes")
-	checks := []func(*Config) error{checkConfigNames, checkPaths, checkAccounts, checkOptions, checkAddresses}
+	checks := []func(*Config) error{checkConfigNames, resolveAndCheckPaths, checkAccounts, checkOptions, checkAddresses}
 	for _, check := range checks {
 		if err := check(&c); err != nil {
 			return c, fmt.Errorf("local: %w", err)
@@ -56,9 +56,9 @@ func checkConfigNames(c *Config) error {
 	return nil
 }
 
-// checkPaths makes every path absolute and follows a symbolic link at DataDir, so that renaming replaces the
+// resolveAndCheckPaths makes every path absolute and follows a symbolic link at DataDir, so that renaming replaces the
 // directory and not the link to it (hazard D8).
-func checkPaths(c *Config) error {
+func resolveAndCheckPaths(c *Config) error {
 	if c.DataDir == "" {
 		return errors.New("DataDir is empty: set the absolute path of the data directory")
 	}
@@ -208,7 +208,7 @@ func checkAddresses(c *Config) error {
 		return fmt.Errorf("Config.Listen is %q, which has no host: expected host:port", c.Listen)
 	}
 	if c.Connect == "" {
-		host := peerHost(hosts)
+		host := advertisedHost(hosts)
 		if host == "" {
 			return fmt.Errorf("Config.Listen is %q, which has no address that other members can connect to: "+
 				"set Config.Connect to this machine's address, such as 10.0.0.5:%d", c.Listen, port)
@@ -221,15 +221,15 @@ func checkAddresses(c *Config) error {
 	return nil
 }
 
-// Port returns the port of a Config.Listen value, or 0 if the value is invalid.
-func Port(listen string) int {
+// ListenPort returns the port of a Config.Listen value, or 0 if the value is invalid.
+func ListenPort(listen string) int {
 	_, port, _ := splitListen(listen)
 	return port
 }
 
-// PatroniConnect returns the Config.Connect that Patroni derives from a Config.Listen value, or "" if the value is
+// DefaultConnectAddress returns the Config.Connect that Patroni derives from a Config.Listen value, or "" if the value is
 // invalid. For a wildcard address the host is localhost, which other machines cannot use.
-func PatroniConnect(listen string) string {
+func DefaultConnectAddress(listen string) string {
 	hosts, port, err := splitListen(listen)
 	if err != nil || len(hosts) == 0 {
 		return ""
@@ -274,10 +274,10 @@ func parsePort(text string) (int, error) {
 	return port, nil
 }
 
-// peerHost returns the host at which other members reach the server: the first address that is neither loopback nor a
-// wildcard. Failing that, it returns "" if there is a wildcard, and otherwise the loopback address, which suits a
+// advertisedHost returns the host at which other members reach the server: the first address that is neither loopback
+// nor a wildcard. Failing that, it returns "" if there is a wildcard, and otherwise the loopback address, which suits a
 // cluster on one machine.
-func peerHost(hosts []string) string {
+func advertisedHost(hosts []string) string {
 	all := false
 	for _, h := range hosts {
 		switch at, err := netip.ParseAddr(h); {

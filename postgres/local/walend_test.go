@@ -64,7 +64,7 @@ func TestWALEndMatchesFlushPosition(t *testing.T) {
 // complete record if the WAL ends in an incomplete one.
 func TestWALEndFromTail(t *testing.T) {
 	const size = 1 << 20
-	r := newRig(t, postgrestest.Newest(), func(c *Config) {
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) {
 		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
 	}).primary()
 	emit := func(bytes int) wal.LSN {
@@ -108,7 +108,7 @@ func TestWALEndFromTail(t *testing.T) {
 // read its WAL would be reinitialized.
 func TestWALEndWithPreallocatedSegments(t *testing.T) {
 	const size = 1 << 20
-	r := newRig(t, postgrestest.Newest(), func(c *Config) {
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) {
 		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
 	}).primary()
 	for name, write := range map[string]func() wal.LSN{

@@ -19,7 +19,7 @@ func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ 
 		data []byte
 		err  error
 	}
-	read, finished := op.RunCancellable(ctx, func() (r result) {
+	read, finished := op.RunOrAbandon(ctx, func() (r result) {
 		if r.err = s.checkWALIsServable(ctx, from.Timeline, to); r.err == nil {
 			r.data, r.err = s.wal.ReadRange(from, to)
 		}

@@ -27,40 +27,40 @@ func Versions() []string {
 	return versions
 }
 
-// Newest returns the last of Versions, for tests whose outcome does not depend on the version.
-func Newest() string {
+// NewestVersion returns the last of Versions, for tests whose outcome does not depend on the version.
+func NewestVersion() string {
 	all := Versions()
 	return all[len(all)-1]
 }
 
-// Binaries returns the bin directory of a PostgreSQL version. If it is not installed, the test is skipped, or fails if
+// BinDir returns the bin directory of a PostgreSQL version. If it is not installed, the test is skipped, or fails if
 // PGREGENT_REQUIRE is 1.
-func Binaries(t testing.TB, major string) string {
+func BinDir(t testing.TB, major string) string {
 	t.Helper()
 	requireLinux(t)
 	dir, found := findBinDir(major)
 	if !found {
-		Require(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin directory", major, major))
+		SkipOrFail(t, fmt.Sprintf("PostgreSQL %s is not installed: set PGREGENT_PG%s to its bin directory", major, major))
 	}
 	return dir
 }
 
-// Require skips the test because of a missing prerequisite. It fails the test instead if PGREGENT_REQUIRE is 1, as
+// SkipOrFail skips the test because of a missing prerequisite. It fails the test instead if PGREGENT_REQUIRE is 1, as
 // "make test" sets it.
-func Require(t testing.TB, missing string) {
+func SkipOrFail(t testing.TB, missing string) {
 	t.Helper()
-	if binariesRequired() {
+	if prerequisitesRequired() {
 		t.Fatal(missing)
 	}
 	t.Skip(missing)
 }
 
-func binariesRequired() bool { return os.Getenv("PGREGENT_REQUIRE") == "1" }
+func prerequisitesRequired() bool { return os.Getenv("PGREGENT_REQUIRE") == "1" }
 
 func requireLinux(t testing.TB) {
 	t.Helper()
 	if !osproc.Supported {
-		Require(t, "real PostgreSQL servers are supported only on Linux")
+		SkipOrFail(t, "real PostgreSQL servers are supported only on Linux")
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 // testBootstrap takes an empty directory to a running primary.
 func testBootstrap(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
-	n.must("initdb", n.caps.Bootstrap.Initdb(n.ctx(), nil))
-	st := n.ctl.Observe(n.ctx())
+	n.must("initdb", n.caps.Bootstrap.Initdb(n.callContext(), nil))
+	st := n.ctl.Observe(n.callContext())
 	if st.Data != postgres.DataReady || st.Responding || st.Control.State != postgres.ControlShutDown ||
 		st.Control.SystemID == "" {
 		t.Errorf("after initdb: %+v", st)
@@ -20,14 +20,14 @@ func testBootstrap(t *testing.T, h Harness) {
 	if !n.hasFile("standby.signal") {
 		t.Error("no standby.signal after initdb: a manually started server would accept writes")
 	}
-	if err := n.caps.Bootstrap.Initdb(n.ctx(), nil); !errors.Is(err, postgres.ErrDataDir) {
+	if err := n.caps.Bootstrap.Initdb(n.callContext(), nil); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("initdb over a cluster: %v", err)
 	}
 	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
-	n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.ctx()))
-	n.must("prepare cluster again", n.caps.Bootstrap.PrepareCluster(n.ctx()))
+	n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.callContext()))
+	n.must("prepare cluster again", n.caps.Bootstrap.PrepareCluster(n.callContext()))
 	n.queryValue("CREATE TABLE t AS SELECT 1 AS i")
-	checkPrimary(t, n)
+	checkPrimaryStatus(t, n)
 	if strings.Contains(n.srv.Log(), "SCRAM-SHA-256$") || strings.Contains(n.srv.Log(), n.setup.ReplicationPassword) {
 		t.Error("the server log contains a password")
 	}

@@ -6,12 +6,12 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// RunController runs the conformance suite for a Controller of real servers: the cases for the core, and those for
+// RunConformance runs the conformance suite for a Controller of real servers: the cases for the core, and those for
 // each capability that the controller declares. It creates clusters of up to three servers, and starts, promotes,
 // kills, freezes, disconnects and rejoins them. It takes a minute or two.
 //
 // There are cases for Bootstrap, Clone, Rewind and Slots. The other capabilities are not checked.
-func RunController(t *testing.T, h Harness) {
+func RunConformance(t *testing.T, h Harness) {
 	t.Helper()
 	caps := newNode(t, h, "probe").caps
 	for _, group := range conformanceGroups(caps) {
@@ -45,14 +45,14 @@ type conformanceCase struct {
 func conformanceGroups(caps postgres.Capabilities) []conformanceGroup {
 	return []conformanceGroup{
 		{"Core", true, []conformanceCase{
-			{"Primary", testPrimary, false},
-			{"Follow", testFollow, true},
-			{"Crash", testCrash, true},
+			{"Primary", testPrimaryStatus, false},
+			{"Follow", testFollowNewLeader, true},
+			{"Crash", testCrashDivergence, true},
 			{"NotRunning", testNotRunning, false},
-			{"Starting", testStarting, false},
+			{"Starting", testStuckStarting, false},
 			{"Frozen", testFrozen, false},
 			{"WrongPassword", testWrongPassword, false},
-			{"GarbagePID", testGarbagePID, false},
+			{"GarbagePID", testCorruptPIDFile, false},
 		}},
 		{"Bootstrap", caps.Bootstrap != nil, []conformanceCase{
 			{"Initdb", testBootstrap, true},
@@ -63,13 +63,13 @@ func conformanceGroups(caps postgres.Capabilities) []conformanceGroup {
 			{"ForeignCluster", testCloneForeignCluster, false},
 		}},
 		{"Rewind", caps.Rewind != nil, []conformanceCase{
-			{"Diverged", testDiverged, true},
+			{"Diverged", testRewindDiverged, true},
 			{"NotDiverged", testRewindNotNeeded, true},
 			{"ForeignCluster", testRewindForeignCluster, false},
 		}},
 		{"RewindAndClone", caps.Rewind != nil && caps.Clone != nil, []conformanceCase{
 			{"Interrupted", testRewindInterrupted, false},
-			{"SameTimeline", testSameTimeline, true},
+			{"SameTimeline", testConflictingTimeline, true},
 		}},
 		{"Slots", caps.Slots != nil, []conformanceCase{
 			{"Physical", testSlots, true},

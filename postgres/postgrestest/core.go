@@ -11,18 +11,18 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// testPrimary checks Observe and Command on the way from an empty directory to a running primary.
-func testPrimary(t *testing.T, h Harness) {
+// testPrimaryStatus checks Observe and Command on the way from an empty directory to a running primary.
+func testPrimaryStatus(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
-	st := n.ctl.Observe(n.ctx())
+	st := n.ctl.Observe(n.callContext())
 	if st.Data != postgres.DataEmpty || st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) {
 		t.Errorf("before initdb: %+v", st)
 	}
-	if _, err := n.ctl.Command(n.ctx(), postgres.RolePrimary); err == nil {
+	if _, err := n.ctl.Command(n.callContext(), postgres.RolePrimary); err == nil {
 		t.Error("Command without a cluster returned no error")
 	}
 	n.initdb()
-	st = n.ctl.Observe(n.ctx())
+	st = n.ctl.Observe(n.callContext())
 	if st.Data != postgres.DataReady || st.Responding || st.Control.State != postgres.ControlShutDown ||
 		st.Control.SystemID == "" {
 		t.Errorf("after initdb: %+v", st)
@@ -32,15 +32,15 @@ func testPrimary(t *testing.T, h Harness) {
 		t.Error("standby.signal exists after Command for a primary")
 	}
 	n.prepareCluster()
-	checkPrimary(t, n)
-	n.must("checkpoint", n.ctl.Checkpoint(n.ctx()))
-	n.must("promote a primary", n.ctl.Promote(n.ctx(), ""))
+	checkPrimaryStatus(t, n)
+	n.must("checkpoint", n.ctl.Checkpoint(n.callContext()))
+	n.must("promote a primary", n.ctl.Promote(n.callContext(), ""))
 }
 
-// checkPrimary checks the status of a running primary on timeline 1.
-func checkPrimary(t *testing.T, n *node) {
+// checkPrimaryStatus checks the status of a running primary on timeline 1.
+func checkPrimaryStatus(t *testing.T, n *node) {
 	t.Helper()
-	st := n.ctl.Observe(n.ctx())
+	st := n.ctl.Observe(n.callContext())
 	if !st.Responding || st.Role != postgres.RolePrimary || st.Timeline != 1 || st.Current == 0 || st.Err != nil {
 		t.Errorf("status of a primary: %+v", st)
 	}
@@ -56,8 +56,8 @@ func checkPrimary(t *testing.T, n *node) {
 	}
 }
 
-// checkReplica checks the status of the primary a and of its only replica b, both on timeline 1.
-func checkReplica(t *testing.T, a, b *node) {
+// checkReplicaStatus checks the status of the primary a and of its only replica b, both on timeline 1.
+func checkReplicaStatus(t *testing.T, a, b *node) {
 	t.Helper()
 	st := b.waitStreaming(a)
 	if st.Role != postgres.RoleReplica || st.Timeline != 1 || st.FollowsHost != a.setup.Host ||
@@ -73,12 +73,12 @@ func checkReplica(t *testing.T, a, b *node) {
 	}
 }
 
-// testFollow checks that after a promotion, a reload makes the other replica follow the new leader, and that
+// testFollowNewLeader checks that after a promotion, a reload makes the other replica follow the new leader, and that
 // Configure can keep and remove its upstream.
-func testFollow(t *testing.T, h Harness) {
+func testFollowNewLeader(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
-	checkReplica(t, a, b)
+	checkReplicaStatus(t, a, b)
 	c := newReplica(t, h, "c", a)
 	b.createSlots("c", "a")
 	a.queryValue("CREATE TABLE t AS SELECT 1 AS i")
@@ -88,10 +88,10 @@ func testFollow(t *testing.T, h Harness) {
 		t.Errorf("a replica that lost its upstream is on timeline %d", end.Timeline)
 	}
 	begin := time.Now()
-	b.must("promote", b.ctl.Promote(b.ctx(), "2-b/s"))
+	b.must("promote", b.ctl.Promote(b.callContext(), "2-b/s"))
 	t.Logf("promoted in %v", time.Since(begin))
 	b.queryValue("INSERT INTO t VALUES (2)")
-	st := b.ctl.Observe(b.ctx())
+	st := b.ctl.Observe(b.callContext())
 	if st.Role != postgres.RolePrimary || st.Timeline != 2 || st.History.Tip != 2 || len(st.History.Switches) != 1 {
 		t.Errorf("after the promotion: %+v", st)
 	}
@@ -100,7 +100,7 @@ func testFollow(t *testing.T, h Harness) {
 	}
 	pid := c.srv.PID()
 	begin = time.Now()
-	done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c))
+	done, err := c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, b.asUpstreamOf(c))
 	c.must("configure", err)
 	if !done.Changed || len(done.Rejected) > 0 {
 		t.Errorf("following another leader: %+v", done)
@@ -111,37 +111,37 @@ func testFollow(t *testing.T, h Harness) {
 	if got := c.queryValue("SELECT count(*) FROM t"); got != "2" || c.srv.PID() != pid {
 		t.Errorf("the follower has %s rows", got)
 	}
-	if done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c)); done.Changed ||
+	if done, err := c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, b.asUpstreamOf(c)); done.Changed ||
 		err != nil {
 		t.Errorf("applying the same configuration again: %+v, %v", done, err)
 	}
-	if info, err := a.ctl.Identify(a.ctx(), c.source()); err != nil || !info.Replica || info.Position.Timeline != 2 ||
+	if info, err := a.ctl.Identify(a.callContext(), c.asSource()); err != nil || !info.Replica || info.Position.Timeline != 2 ||
 		len(info.History.Switches) != 1 {
 		t.Errorf("a replica identifies as %+v, %v", info, err)
 	}
-	follower := c.ctl.Observe(c.ctx())
+	follower := c.ctl.Observe(c.callContext())
 	if follower.Timeline != 2 || follower.History.Tip != 2 {
 		t.Errorf("the follower is on timeline %d, history %+v", follower.Timeline, follower.History)
 	}
-	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{Keep: true})
+	_, err = c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, postgres.Upstream{Keep: true})
 	c.must("keep the upstream", err)
 	c.stop()
 	c.startAndWait(postgres.RoleReplica, postgres.Upstream{Keep: true})
 	c.waitStreaming(b)
-	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{})
+	_, err = c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, postgres.Upstream{})
 	c.must("remove the upstream", err)
 	c.waitFor("disconnected on timeline 2", func(st postgres.Status) bool {
 		return st.Responding && !st.Streaming && st.FollowsHost == "" && st.Timeline == 2
 	})
 	c.stop()
-	if _, err := c.ctl.Command(c.ctx(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
+	if _, err := c.ctl.Command(c.callContext(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("Command accepted a replica's directory as a primary without a promotion: %v", err)
 	}
 	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
-	if end, err := a.ctl.WALEnd(a.ctx()); err != nil || end != st.History.From(2) {
-		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.From(2))
+	if end, err := a.ctl.WALEnd(a.callContext()); err != nil || end != st.History.BranchPoint(2) {
+		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.BranchPoint(2))
 	}
-	a.startAndWait(postgres.RoleReplica, b.upstream(a))
+	a.startAndWait(postgres.RoleReplica, b.asUpstreamOf(a))
 	a.waitStreaming(b)
 }
 
@@ -155,7 +155,7 @@ func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	b.waitReplayed(a)
 	b.stop()
 	a.queryValue("INSERT INTO t VALUES (-1)")
-	end = a.ctl.Observe(a.ctx()).Current
+	end = a.ctl.Observe(a.callContext()).Current
 	a.srv.Kill()
 	// The guard keeps standby.signal in the data directory while a primary runs, so that a manual start after a crash
 	// cannot create a second primary (hazard A17). Do the same here.
@@ -163,16 +163,16 @@ func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 		t.Fatal(err)
 	}
 	b.startAndWait(postgres.RoleReplica, postgres.Upstream{})
-	b.must("promote", b.ctl.Promote(b.ctx(), ""))
+	b.must("promote", b.ctl.Promote(b.callContext(), ""))
 	b.queryValue("INSERT INTO t VALUES (-2)")
 	// pg_rewind reads the timeline from pg_control, which shows the promotion only after a checkpoint (hazard B11).
-	b.must("checkpoint", b.ctl.Checkpoint(b.ctx()))
+	b.must("checkpoint", b.ctl.Checkpoint(b.callContext()))
 	b.createSlots("a")
 	return a, b, end
 }
 
-// testCrash checks that WALEnd and Identify reveal that a killed primary has diverged from its successor.
-func testCrash(t *testing.T, h Harness) {
+// testCrashDivergence checks that WALEnd and Identify reveal that a killed primary has diverged from its successor.
+func testCrashDivergence(t *testing.T, h Harness) {
 	a, b, flushed := newDivergedCluster(t, h)
 	// The server may have written a few more records before it was killed.
 	if _, end := findFork(a, b); end.Timeline != 1 || end.LSN < flushed || end.LSN > flushed+1<<16 {
@@ -185,11 +185,11 @@ func testCrash(t *testing.T, h Harness) {
 func findFork(a, b *node) (fork, end wal.Position) {
 	t := a.t
 	t.Helper()
-	end, err := a.ctl.WALEnd(a.ctx())
+	end, err := a.ctl.WALEnd(a.callContext())
 	a.must("end of WAL", err)
-	info, err := a.ctl.Identify(a.ctx(), b.source())
+	info, err := a.ctl.Identify(a.callContext(), b.asSource())
 	a.must("identify", err)
-	st := b.ctl.Observe(b.ctx())
+	st := b.ctl.Observe(b.callContext())
 	if info.SystemID != st.SystemID || info.Position.Timeline != 2 || info.Replica ||
 		info.Position.LSN < st.Current-1<<20 || len(info.History.Switches) != 1 {
 		t.Fatalf("the new leader identifies as %+v, its status is %+v", info, st)

@@ -1,8 +1,8 @@
 // Package postgrestest provides test helpers for code that controls PostgreSQL:
 //   - Main runs a test binary as an unprivileged user.
 //   - Server is a real postmaster started from a postgres.Command.
-//   - RunController is the conformance suite for real Controllers and their capabilities.
+//   - RunConformance is the conformance suite for real Controllers and their capabilities.
 //
-// The package does not install PostgreSQL; Binaries locates an existing installation. It is not meant for production
+// The package does not install PostgreSQL; BinDir locates an existing installation. It is not meant for production
 // use.
 package postgrestest

@@ -13,8 +13,8 @@ import (
 // programs, and a TestMain that calls Main.
 func Example() {
 	var t *testing.T // the argument of the test function
-	bin := postgrestest.Binaries(t, postgrestest.Newest())
-	postgrestest.RunController(t, postgrestest.Harness{
+	bin := postgrestest.BinDir(t, postgrestest.NewestVersion())
+	postgrestest.RunConformance(t, postgrestest.Harness{
 		Open: func(t *testing.T, s postgrestest.Setup) postgres.Controller {
 			server, err := local.Open(local.Config{
 				Name:        s.Name,

@@ -84,12 +84,12 @@ func (n *node) openController() {
 	})
 }
 
-func (n *node) source() postgres.Source {
+func (n *node) asSource() postgres.Source {
 	return postgres.Source{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port}
 }
 
-// upstream returns this node as the upstream of follower, with the follower's slot if slots are supported.
-func (n *node) upstream(follower *node) postgres.Upstream {
+// asUpstreamOf returns this node as the upstream of follower, with the follower's slot if slots are supported.
+func (n *node) asUpstreamOf(follower *node) postgres.Upstream {
 	up := postgres.Upstream{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port}
 	if n.caps.Slots != nil {
 		up.Slot = follower.setup.Name
@@ -117,17 +117,17 @@ func (n *node) settings() postgres.Settings {
 // startAndWait configures and starts the server, and waits until it accepts connections.
 func (n *node) startAndWait(role postgres.Role, up postgres.Upstream) {
 	n.t.Helper()
-	n.launch(role, up)
-	ctx := n.ctx()
+	n.configureAndStart(role, up)
+	ctx := n.callContext()
 	if err := n.ctl.WaitAccepting(ctx); err != nil {
 		n.t.Fatalf("%s: wait: %v\n%s", n.setup.Name, err, n.srv.LogTail())
 	}
 }
 
-// launch configures the server and starts it.
-func (n *node) launch(role postgres.Role, up postgres.Upstream) {
+// configureAndStart configures the server and starts it.
+func (n *node) configureAndStart(role postgres.Role, up postgres.Upstream) {
 	n.t.Helper()
-	ctx := n.ctx()
+	ctx := n.callContext()
 	if _, err := n.ctl.Configure(ctx, n.settings(), role, up); err != nil {
 		n.t.Fatalf("%s: configure: %v", n.setup.Name, err)
 	}
@@ -138,8 +138,8 @@ func (n *node) launch(role postgres.Role, up postgres.Upstream) {
 	n.srv = Start(n.t, command)
 }
 
-// ctx returns a context for one call.
-func (n *node) ctx() context.Context {
+// callContext returns a context for one call.
+func (n *node) callContext() context.Context {
 	ctx, cancel := context.WithTimeout(n.t.Context(), callTimeout)
 	n.t.Cleanup(cancel)
 	return ctx
@@ -169,7 +169,7 @@ func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 	n := newNode(t, h, name)
 	from.createSlots(name)
 	n.cloneFrom(from)
-	n.startAndWait(postgres.RoleReplica, from.upstream(n))
+	n.startAndWait(postgres.RoleReplica, from.asUpstreamOf(n))
 	n.waitStreaming(from)
 	return n
 }
@@ -179,7 +179,7 @@ func (n *node) waitFor(what string, condition func(postgres.Status) bool) postgr
 	n.t.Helper()
 	deadline := time.Now().Add(callTimeout / 2)
 	for {
-		st := n.ctl.Observe(n.ctx())
+		st := n.ctl.Observe(n.callContext())
 		if condition(st) {
 			return st
 		}
@@ -205,7 +205,7 @@ func (n *node) waitStreaming(from *node) postgres.Status {
 // waitReplayed waits until the node has replayed what another has written.
 func (n *node) waitReplayed(from *node) {
 	n.t.Helper()
-	to := from.ctl.Observe(from.ctx())
+	to := from.ctl.Observe(from.callContext())
 	n.waitFor(fmt.Sprintf("at %X", uint64(to.Current)), func(st postgres.Status) bool {
 		return st.Replayed >= to.Current
 	})
@@ -214,7 +214,7 @@ func (n *node) waitReplayed(from *node) {
 // queryValue runs a statement as superuser and returns the first column of the last row.
 func (n *node) queryValue(statement string) string {
 	n.t.Helper()
-	ctx := n.ctx()
+	ctx := n.callContext()
 	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=%s dbname=postgres sslmode=disable", n.setup.Host,
 		n.setup.Port, n.setup.Superuser))
 	n.must("connection settings", err)

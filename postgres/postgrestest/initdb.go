@@ -17,12 +17,12 @@ import (
 	"testing"
 )
 
-// Initdb returns the path of a caching replacement for a version's initdb, which takes a second of CPU time per run.
-// Use it in tests that need a cluster but do not test initdb. The real initdb runs once per set of arguments and test
-// process; later calls copy its result and assign a new system identifier. The test binary must have called Main.
-func Initdb(t testing.TB, major string) string {
+// CachingInitdb returns the path of a caching replacement for a version's initdb, which takes a second of CPU time per
+// run. Use it in tests that need a cluster but do not test initdb. The real initdb runs once per set of arguments and
+// test process; later calls copy its result and assign a new system identifier. The test binary must have called Main.
+func CachingInitdb(t testing.TB, major string) string {
 	t.Helper()
-	real := filepath.Join(Binaries(t, major), "initdb")
+	real := filepath.Join(BinDir(t, major), "initdb")
 	initdbTemplates.Lock()
 	defer initdbTemplates.Unlock()
 	if initdbTemplates.dir == "" {
@@ -50,8 +50,8 @@ var initdbTemplates struct {
 	dir string
 }
 
-// withTemplates runs f with a temporary template directory.
-func withTemplates(f func() int) (code int, err error) {
+// withInitdbTemplateDir runs f with a temporary template directory.
+func withInitdbTemplateDir(f func() int) (code int, err error) {
 	dir, err := os.MkdirTemp("", "templates")
 	if err != nil {
 		return 0, err
@@ -71,7 +71,7 @@ func initdbOrCopy(program string, args []string) int {
 		initdb.Path = target
 	}
 	initdb.Stdout, initdb.Stderr = os.Stdout, os.Stderr
-	data, template := templateFor(filepath.Dir(program), args)
+	data, template := initdbTemplatePaths(filepath.Dir(program), args)
 	if data == "" {
 		return exitCode(initdb.Run())
 	}
@@ -92,9 +92,9 @@ func initdbOrCopy(program string, args []string) int {
 	return 0
 }
 
-// templateFor returns the target data directory and the cache path for these arguments, password and environment. Both
-// are empty if the result cannot be cached, for example with an external WAL directory.
-func templateFor(dir string, args []string) (data, template string) {
+// initdbTemplatePaths returns the target data directory and the cache path for these arguments, password and
+// environment. Both are empty if the result cannot be cached, for example with an external WAL directory.
+func initdbTemplatePaths(dir string, args []string) (data, template string) {
 	same := sha256.New()
 	for _, arg := range args {
 		name, value, _ := strings.Cut(arg, "=")

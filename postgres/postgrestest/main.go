@@ -43,8 +43,8 @@ const (
 	privilegedEnv         = "PGREGENT_TEST_PRIVILEGED"
 )
 
-// Privileged reports whether this process was started by MainPrivileged.
-func Privileged() bool { return os.Getenv(privilegedEnv) != "" }
+// IsPrivilegedRun reports whether this process was started by MainPrivileged.
+func IsPrivilegedRun() bool { return os.Getenv(privilegedEnv) != "" }
 
 // MainPrivileged runs the tests whose names begin with TestPrivileged, with the given privileges. Call it before Main,
 // which runs the others:

@@ -31,7 +31,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 		return initdbOrCopy(os.Args[0], os.Args[1:])
 	}
 	if os.Geteuid() != 0 || isFuzzing(os.Args[1:]) {
-		if Privileged() {
+		if IsPrivilegedRun() {
 			if err := LoopbackUp(); err != nil {
 				fmt.Fprintln(os.Stderr, "postgrestest: the loopback interface:", err)
 				return 2
@@ -44,7 +44,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 			fmt.Fprintln(os.Stderr, "postgrestest: become a child subreaper:", err)
 			return 2
 		}
-		code, err := withTemplates(m.Run)
+		code, err := withInitdbTemplateDir(m.Run)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "postgrestest: create a template directory:", err)
 			return 2
@@ -55,8 +55,8 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 		fmt.Fprintln(os.Stderr, "postgrestest: still root after changing the user")
 		return 2
 	}
-	code, err := runAsUser(p, change)
-	if err != nil && len(p.Caps) > 0 && !binariesRequired() { // Root in a container often lacks these privileges.
+	code, err := reexecAsUnprivilegedUser(p, change)
+	if err != nil && len(p.Caps) > 0 && !prerequisitesRequired() { // Root in a container often lacks these privileges.
 		fmt.Fprintln(os.Stderr, "postgrestest: skipping the privileged tests:", err)
 		return 0
 	}
@@ -79,10 +79,10 @@ func isFuzzing(args []string) bool {
 	return false
 }
 
-// runAsUser runs a copy of this binary as the unprivileged user. The original is in a directory that only the user of
-// "go test" can access.
-func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
-	cred, err := testUser()
+// reexecAsUnprivilegedUser runs a copy of this binary as the unprivileged user. The original is in a directory that
+// only the user of "go test" can access.
+func reexecAsUnprivilegedUser(p Privileges, change func(*exec.Cmd)) (int, error) {
+	cred, err := lookUpUnprivilegedUser()
 	if err != nil {
 		return 0, err
 	}
@@ -107,7 +107,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	cmd := exec.Command(binary, args...) // needs no context, because "go test" enforces its own timeout
 	cmd.Env = append(os.Environ(), reexecutedEnv+"=1", "HOME="+dir, "TMPDIR="+dir)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.SysProcAttr = userAttr(cred)
+	cmd.SysProcAttr = procAttrForUser(cred)
 	if len(p.Caps) > 0 {
 		switch own := testRunPattern(args); {
 		case own == "":
@@ -128,7 +128,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	runtime.LockOSThread() // Pdeathsig fires when the forking thread exits
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()
-	if err := copyProfile(filepath.Join(dir, "cover.out"), profile); err != nil {
+	if err := copyCoverageProfile(filepath.Join(dir, "cover.out"), profile); err != nil {
 		return 0, err
 	}
 	var exit *exec.ExitError
@@ -141,8 +141,8 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	return 0, nil
 }
 
-// copyProfile copies the coverage profile to the requested path, if any.
-func copyProfile(from, to string) error {
+// copyCoverageProfile copies the coverage profile to the requested path, if any.
+func copyCoverageProfile(from, to string) error {
 	data, err := os.ReadFile(from)
 	if to == "" || err != nil {
 		return nil
@@ -167,8 +167,8 @@ func testRunPattern(args []string) string {
 	return ""
 }
 
-// testUser looks up the unprivileged user.
-func testUser() (*syscall.Credential, error) {
+// lookUpUnprivilegedUser looks up the unprivileged user.
+func lookUpUnprivilegedUser() (*syscall.Credential, error) {
 	chosen := os.Getenv("PGREGENT_TEST_USER")
 	name := cmp.Or(chosen, "postgres")
 	u, err := user.Lookup(name)
@@ -277,8 +277,8 @@ func LoopbackUp() error {
 	return unix.IoctlIfreq(s, unix.SIOCSIFFLAGS, r)
 }
 
-// userAttr changes the user, and has the kernel kill the tests when "go test" kills this process.
-func userAttr(cred *syscall.Credential) *syscall.SysProcAttr {
+// procAttrForUser changes the user, and has the kernel kill the tests when "go test" kills this process.
+func procAttrForUser(cred *syscall.Credential) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 }
 
@@ -296,9 +296,9 @@ func fastTempDir() string {
 // becomeSubreaper makes orphaned descendants children of this process, so that it can wait for them.
 func becomeSubreaper() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// reap waits for an orphaned child of a postmaster. Main makes this process a child subreaper, so it inherits such
+// reapOrphan waits for an orphaned child of a postmaster. Main makes this process a child subreaper, so it inherits such
 // orphans. Without Main there is nothing to collect.
-func reap(pid int) {
+func reapOrphan(pid int) {
 	for range 3000 {
 		_, err := syscall.Wait4(pid, nil, syscall.WNOHANG, nil)
 		if errors.Is(err, syscall.ECHILD) && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {

@@ -15,7 +15,7 @@ import (
 func (n *node) initdb() {
 	n.t.Helper()
 	if n.caps.Bootstrap != nil {
-		n.must("initdb", n.caps.Bootstrap.Initdb(n.ctx(), nil))
+		n.must("initdb", n.caps.Bootstrap.Initdb(n.callContext(), nil))
 		return
 	}
 	passwordFile := filepath.Join(n.setup.Home, "initdb-password")
@@ -28,7 +28,7 @@ func (n *node) initdb() {
 func (n *node) prepareCluster() {
 	n.t.Helper()
 	if n.caps.Bootstrap != nil {
-		n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.ctx()))
+		n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.callContext()))
 		return
 	}
 	n.queryValue(fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s'", n.setup.Replication, n.setup.ReplicationPassword))
@@ -38,7 +38,7 @@ func (n *node) prepareCluster() {
 func (n *node) cloneFrom(from *node) {
 	n.t.Helper()
 	if n.caps.Clone != nil {
-		n.must("clone", n.caps.Clone.Clone(n.ctx(), from.source(), nil))
+		n.must("clone", n.caps.Clone.Clone(n.callContext(), from.asSource(), nil))
 		return
 	}
 	n.runProgram("pg_basebackup", "--host", from.setup.Host, "--port", strconv.Itoa(from.setup.Port),
@@ -52,7 +52,7 @@ func (n *node) runProgram(program string, args ...string) {
 		n.t.Fatalf("Harness.BinDir is not set: the suite needs %s, because the controller lacks a capability", program)
 	}
 	args = append(args, "--pgdata", n.setup.DataDir, "--no-sync")
-	cmd := exec.CommandContext(n.ctx(), filepath.Join(n.h.BinDir, program), args...)
+	cmd := exec.CommandContext(n.callContext(), filepath.Join(n.h.BinDir, program), args...)
 	cmd.Env = append(os.Environ(), "PGPASSWORD="+n.setup.ReplicationPassword)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		n.t.Fatalf("%s: %s: %v\n%s", n.setup.Name, program, err, out)

@@ -107,7 +107,7 @@ func (s *Server) Kill() {
 	}
 	s.waitExit()
 	for _, child := range children {
-		reap(child)
+		reapOrphan(child)
 	}
 	for _, path := range memory {
 		_ = os.Remove(path) // only a restart of the server would remove it
@@ -121,7 +121,7 @@ func (s *Server) KillPostmaster() {
 	_ = osproc.Kill(s.PID(), syscall.SIGKILL)
 	s.waitExit()
 	for _, child := range children {
-		reap(child)
+		reapOrphan(child)
 	}
 }
 

@@ -14,7 +14,7 @@ func (n *node) syncSlots(at map[string]wal.LSN) error {
 	for name, at := range at {
 		w.Wanted[name] = postgres.DesiredSlot{At: at}
 	}
-	_, err := n.caps.Slots.SyncSlots(n.ctx(), w)
+	_, err := n.caps.Slots.SyncSlots(n.callContext(), w)
 	return err
 }
 
@@ -48,11 +48,11 @@ func testSlots(t *testing.T, h Harness) {
 	}
 	a.queryValue("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
 	b.waitReplayed(a)
-	to := b.ctl.Observe(b.ctx()).Replayed
+	to := b.ctl.Observe(b.callContext()).Replayed
 	for _, n := range []*node{a, b} {
 		n.must("advance", n.syncSlots(map[string]wal.LSN{"c": to, "d": to + 1<<40, "b": 0}))
 		slots := map[string]postgres.Slot{}
-		for _, s := range n.ctl.Observe(n.ctx()).Slots {
+		for _, s := range n.ctl.Observe(n.callContext()).Slots {
 			slots[s.Name] = s
 		}
 		if slots["c"].RestartLSN < to || slots["d"].RestartLSN < to {
@@ -62,7 +62,7 @@ func testSlots(t *testing.T, h Harness) {
 	a.openController() // slot ownership survives an agent restart
 	a.must("drop", a.syncSlots(map[string]wal.LSN{"c": 0}))
 	names := map[string]bool{}
-	for _, s := range a.ctl.Observe(a.ctx()).Slots {
+	for _, s := range a.ctl.Observe(a.callContext()).Slots {
 		names[s.Name] = true
 	}
 	if !names["c"] || !names["b"] || !names["operators"] || len(names) != 3 {

@@ -19,11 +19,11 @@ import (
 // testNotRunning checks that calls that need a server return ErrNotRunning without one.
 func testNotRunning(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
-	if _, err := n.ctl.WALEnd(n.ctx()); err == nil {
+	if _, err := n.ctl.WALEnd(n.callContext()); err == nil {
 		t.Error("WALEnd of a running server returned no error")
 	}
 	n.stop()
-	ctx := n.ctx()
+	ctx := n.callContext()
 	errs := map[string]error{"promote": n.ctl.Promote(ctx, ""), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx)}
 	if n.caps.Slots != nil {
 		errs["slots"] = n.syncSlots(map[string]wal.LSN{"b": 0})
@@ -42,7 +42,7 @@ func testNotRunning(t *testing.T, h Harness) {
 		t.Errorf("status of a stopped server: %+v", st)
 	}
 	// WaitAccepting must notice that the server has exited.
-	n.launch(postgres.RolePrimary, postgres.Upstream{})
+	n.configureAndStart(postgres.RolePrimary, postgres.Upstream{})
 	done := make(chan error, 1)
 	n.must("wait", n.ctl.WaitAccepting(ctx))
 	n.srv.KillPostmaster()
@@ -61,8 +61,8 @@ func testNotRunning(t *testing.T, h Harness) {
 	}
 }
 
-// testStarting checks that a replica that cannot reach consistency is reported as starting indefinitely.
-func testStarting(t *testing.T, h Harness) {
+// testStuckStarting checks that a replica that cannot reach consistency is reported as starting indefinitely.
+func testStuckStarting(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
 	b.cloneFrom(a)
@@ -75,29 +75,29 @@ func testStarting(t *testing.T, h Harness) {
 			t.Fatal(err)
 		}
 	}
-	b.launch(postgres.RoleReplica, postgres.Upstream{})
+	b.configureAndStart(postgres.RoleReplica, postgres.Upstream{})
 	st := b.waitFor("starting", func(st postgres.Status) bool { return errors.Is(st.Err, postgres.ErrStarting) })
 	if st.Responding || st.Role != postgres.RoleUnknown {
 		t.Errorf("status of a starting server: %+v", st)
 	}
-	ctx, cancel := context.WithTimeout(b.ctx(), 300*time.Millisecond)
+	ctx, cancel := context.WithTimeout(b.callContext(), 300*time.Millisecond)
 	defer cancel()
 	if err := b.ctl.WaitAccepting(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("waiting for a server that is still starting: %v", err)
 	}
 	// It becomes consistent once a reload gives it an upstream.
-	done, err := b.ctl.Configure(b.ctx(), b.settings(), postgres.RoleReplica,
+	done, err := b.ctl.Configure(b.callContext(), b.settings(), postgres.RoleReplica,
 		postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
 	if err != nil || !done.Changed {
 		t.Fatalf("configure: %+v %v", done, err)
 	}
-	b.must("wait", b.ctl.WaitAccepting(b.ctx()))
+	b.must("wait", b.ctl.WaitAccepting(b.callContext()))
 }
 
 // testFrozen checks that a hung server does not block Observe beyond its context.
 func testFrozen(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
-	if st := n.ctl.Observe(n.ctx()); !st.Responding {
+	if st := n.ctl.Observe(n.callContext()); !st.Responding {
 		t.Fatalf("not responding: %v", st.Err)
 	}
 	n.srv.Freeze()
@@ -105,7 +105,7 @@ func testFrozen(t *testing.T, h Harness) {
 	// read within the short timeout, so later attempts may succeed instead.
 	sawFiles := false
 	for attempt := 0; attempt < 3 || !sawFiles && attempt < 50; attempt++ {
-		ctx, cancel := context.WithTimeout(n.ctx(), 400*time.Millisecond)
+		ctx, cancel := context.WithTimeout(n.callContext(), 400*time.Millisecond)
 		begin := time.Now()
 		st := n.ctl.Observe(ctx)
 		took := time.Since(begin)
@@ -125,7 +125,7 @@ func testFrozen(t *testing.T, h Harness) {
 	n.waitFor("answering", func(st postgres.Status) bool { return st.Responding })
 	n.srv.Stop(syscall.SIGQUIT)
 	n.startAndWait(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
-	if st := n.ctl.Observe(n.ctx()); !st.Responding {
+	if st := n.ctl.Observe(n.callContext()); !st.Responding {
 		t.Errorf("the first Observe after a restart: %v", st.Err)
 	}
 }
@@ -137,29 +137,29 @@ func testWrongPassword(t *testing.T, h Harness) {
 	b.setup.ReplicationPassword, b.setup.SuperuserPassword = "wrong1", "wrong2"
 	b.openController()
 	errs := map[string]error{}
-	_, errs["identify"] = b.ctl.Identify(b.ctx(), a.source())
+	_, errs["identify"] = b.ctl.Identify(b.callContext(), a.asSource())
 	if b.caps.Clone != nil {
-		errs["clone"] = b.caps.Clone.Clone(b.ctx(), a.source(), nil)
+		errs["clone"] = b.caps.Clone.Clone(b.callContext(), a.asSource(), nil)
 	}
 	for what, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "password") || strings.Contains(err.Error(), "wrong1") {
 			t.Errorf("%s with a wrong password: %v", what, err)
 		}
 	}
-	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataEmpty {
+	if st := b.ctl.Observe(b.callContext()); st.Data != postgres.DataEmpty {
 		t.Errorf("a clone with a wrong password left %v", st.Data)
 	}
 	a.setup.SuperuserPassword = "wrong3"
 	a.openController()
-	st := a.ctl.Observe(a.ctx())
+	st := a.ctl.Observe(a.callContext())
 	if st.Responding || st.Err == nil || !strings.Contains(st.Err.Error(), "password") ||
 		errors.Is(st.Err, postgres.ErrNotRunning) {
 		t.Errorf("Observe with a wrong password: %+v", st)
 	}
 }
 
-// testGarbagePID checks that a corrupt postmaster.pid is reported, and neither trusted nor removed.
-func testGarbagePID(t *testing.T, h Harness) {
+// testCorruptPIDFile checks that a corrupt postmaster.pid is reported, and neither trusted nor removed.
+func testCorruptPIDFile(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
 	n.initdb()
 	path := filepath.Join(n.setup.DataDir, "postmaster.pid")
@@ -168,26 +168,26 @@ func testGarbagePID(t *testing.T, h Harness) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		st := n.ctl.Observe(n.ctx())
+		st := n.ctl.Observe(n.callContext())
 		if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Data != postgres.DataReady {
 			t.Errorf("with postmaster.pid %q: %+v", content, st)
 		}
-		if err := n.ctl.Reload(n.ctx()); !errors.Is(err, postgres.ErrNotRunning) {
+		if err := n.ctl.Reload(n.callContext()); !errors.Is(err, postgres.ErrNotRunning) {
 			t.Errorf("reload with postmaster.pid %q: %v", content, err)
 		}
 	}
 	if err := os.WriteFile(path, []byte("hello\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.ctl.Configure(n.ctx(), n.settings(), postgres.RolePrimary, postgres.Upstream{}); err != nil {
+	if _, err := n.ctl.Configure(n.callContext(), n.settings(), postgres.RolePrimary, postgres.Upstream{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.ctl.Command(n.ctx(), postgres.RolePrimary); err == nil ||
+	if _, err := n.ctl.Command(n.callContext(), postgres.RolePrimary); err == nil ||
 		!strings.Contains(err.Error(), "postmaster.pid") {
 		t.Errorf("Command with a damaged postmaster.pid: %v", err)
 	}
 	// A PID reused by another process of this user, as after a container restart, must not prevent the start.
-	other := exec.CommandContext(n.ctx(), "cat")
+	other := exec.CommandContext(n.callContext(), "cat")
 	stdin, err := other.StdinPipe()
 	n.must("start another process", errors.Join(err, other.Start()))
 	defer func() {

@@ -111,7 +111,7 @@ func TestForkAgainstModel(t *testing.T) {
 		for _, remote := range all {
 			for _, end := range ends(local) {
 				want, wantOK := modelFork(local, remote, end)
-				got, ok := local.Fork(remote, end)
+				got, ok := local.ForkPoint(remote, end)
 				if wantOK != ok || want != got {
 					t.Fatalf("fork of timeline %d ending at %v from timeline %d: %v %v, the model says %v %v\nmine:\n%vtheirs:\n%v",
 						local.Tip, end, remote.Tip, got, ok, want, wantOK, local, remote)
@@ -126,19 +126,19 @@ func TestForkAgainstModel(t *testing.T) {
 func TestForkOfTruncatedHistories(t *testing.T) {
 	full := History{Tip: 3, Switches: []Switch{{1, 100, "", ""}, {2, 200, "", ""}}}
 	cut := History{Tip: 2} // its history file is gone
-	got, ok := cut.Fork(full, Position{2, 250})
+	got, ok := cut.ForkPoint(full, Position{2, 250})
 	require.True(t, ok)
 	require.Equal(t, Position{2, 200}, got)
 
-	_, ok = full.Fork(cut, Position{3, 250})
+	_, ok = full.ForkPoint(cut, Position{3, 250})
 	require.False(t, ok, "what came before timeline 2 is not known to be the same")
 	for _, end := range []Position{{4, 10}, {1, 101}, {}} {
-		_, ok = full.Fork(full, end)
+		_, ok = full.ForkPoint(full, end)
 		require.False(t, ok, "%v is not on the history itself", end)
 	}
-	_, ok = full.Fork(History{}, Position{3, 250})
+	_, ok = full.ForkPoint(History{}, Position{3, 250})
 	require.False(t, ok)
-	_, ok = History{}.Fork(full, Position{})
+	_, ok = History{}.ForkPoint(full, Position{})
 	require.False(t, ok)
 }
 

@@ -54,7 +54,7 @@ func (p Position) Compare(q Position) int {
 }
 
 // ParseHistory parses a timeline history file (PostgreSQL documentation, "Timelines"). Each line has the number of an
-// earlier timeline, its switch point and a reason. Blank lines and comments other than a PromotionComment are ignored.
+// earlier timeline, its switch point and a reason. Blank lines and comments other than a PromotionCommentLine are ignored.
 // tip is the
 // timeline that the file is named after, at least 1. A malformed line, or timelines that do not ascend toward tip, are
 // an error, because a partial history could hide a divergence.
@@ -104,19 +104,19 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 	return h, nil
 }
 
-// PromotionCommentPrefix starts a PromotionComment.
+// PromotionCommentPrefix starts a PromotionCommentLine.
 const PromotionCommentPrefix = "# pgregent promotion "
 
-// PromotionComment returns the line of a history file that attributes the next entry to a promotion. Two promotions can
-// have the same timeline ID and switch point, so nothing else in the file tells them apart. PostgreSQL ignores comments,
-// but copies them to standbys, backups and the history files of all later timelines.
-func PromotionComment(id string) string {
+// PromotionCommentLine returns the line of a history file that attributes the next entry to a promotion. Two promotions
+// can have the same timeline ID and switch point, so nothing else in the file tells them apart. PostgreSQL ignores
+// comments, but copies them to standbys, backups and the history files of all later timelines.
+func PromotionCommentLine(id string) string {
 	return PromotionCommentPrefix + strconv.QuoteToASCII(id) + "\n"
 }
 
 // PromotionID returns the ID of the promotion that created tl, or "" if it has none or tl is not part of h.
 func (h History) PromotionID(tl Timeline) (id string) {
-	if _, on := h.endOf(tl); !on {
+	if _, on := h.endLSN(tl); !on {
 		return ""
 	}
 	for _, s := range h.Switches {
@@ -167,7 +167,7 @@ func (h History) String() string {
 	var b strings.Builder
 	for _, s := range h.Switches {
 		if s.PromotionID != "" {
-			b.WriteString(PromotionComment(s.PromotionID))
+			b.WriteString(PromotionCommentLine(s.PromotionID))
 		}
 		fmt.Fprintf(&b, "%d\t%v\t%s\n", s.Timeline, s.LSN, s.Reason)
 	}
@@ -177,8 +177,8 @@ func (h History) String() string {
 // Known reports whether h is a known history, as opposed to the zero value.
 func (h History) Known() bool { return h.Tip != 0 }
 
-// endOf returns the LSN at which tl ends, and whether tl is part of h. The tip ends at the maximum LSN.
-func (h History) endOf(tl Timeline) (at LSN, on bool) {
+// endLSN returns the LSN at which tl ends, and whether tl is part of h. The tip ends at the maximum LSN.
+func (h History) endLSN(tl Timeline) (at LSN, on bool) {
 	if tl == h.Tip && tl != 0 {
 		return ^LSN(0), true
 	}
@@ -189,16 +189,16 @@ func (h History) endOf(tl Timeline) (at LSN, on bool) {
 	return h.Switches[i].LSN, true
 }
 
-// Begin returns the LSN at which tl begins, or 0 for the first timeline. ok is false if tl is not part of h.
-func (h History) Begin(tl Timeline) (at LSN, ok bool) {
-	if _, ok = h.endOf(tl); ok {
-		at = h.From(tl).LSN
+// StartLSN returns the LSN at which tl begins, or 0 for the first timeline. ok is false if tl is not part of h.
+func (h History) StartLSN(tl Timeline) (at LSN, ok bool) {
+	if _, ok = h.endLSN(tl); ok {
+		at = h.BranchPoint(tl).LSN
 	}
 	return at, ok
 }
 
-// From returns the parent timeline of tl and the LSN at which tl branched off.
-func (h History) From(tl Timeline) (at Position) {
+// BranchPoint returns the parent timeline of tl and the LSN at which tl branched off.
+func (h History) BranchPoint(tl Timeline) (at Position) {
 	for _, s := range h.Switches {
 		if s.Timeline < tl {
 			at = Position{Timeline: s.Timeline, LSN: s.LSN}
@@ -210,17 +210,17 @@ func (h History) From(tl Timeline) (at Position) {
 // Contains reports whether WAL that ends at p is part of this history. That is true for any position on the tip, and
 // for positions on an earlier timeline up to and including its switch point.
 func (h History) Contains(p Position) bool {
-	at, on := h.endOf(p.Timeline)
+	at, on := h.endLSN(p.Timeline)
 	return on && p.LSN <= at
 }
 
-// Fork returns the last position that WAL with history h, ending at end, has in common with the other history. It
+// ForkPoint returns the last position that WAL with history h, ending at end, has in common with the other history. It
 // returns end if the WAL has not diverged. ok is false if the histories share no timeline or end is not part of h. Only
 // timeline IDs and switch points are compared, so two promotions that agree in both are indistinguishable.
 //
 // If h does not start at timeline 1, its beginning has been lost. Its first timeline is then assumed to be the other
 // history's timeline with the same ID.
-func (h History) Fork(other History, end Position) (at Position, ok bool) {
+func (h History) ForkPoint(other History, end Position) (at Position, ok bool) {
 	if !h.Contains(end) {
 		return Position{}, false
 	}

@@ -40,13 +40,13 @@ func ParseSegmentName(name string, size uint64) (tl Timeline, start LSN, err err
 	return tl, start, nil
 }
 
-// HistoryName returns the name of a timeline's history file.
-func HistoryName(tl Timeline) string { return fmt.Sprintf("%08X.history", uint32(tl)) }
+// HistoryFileName returns the name of a timeline's history file.
+func HistoryFileName(tl Timeline) string { return fmt.Sprintf("%08X.history", uint32(tl)) }
 
-// ParseHistoryName returns the timeline of a history file. ok is false if name is not such a file name.
-func ParseHistoryName(name string) (tl Timeline, ok bool) {
+// ParseHistoryFileName returns the timeline of a history file. ok is false if name is not such a file name.
+func ParseHistoryFileName(name string) (tl Timeline, ok bool) {
 	_, err := fmt.Sscanf(name, "%8X", &tl)
-	return tl, err == nil && tl != 0 && HistoryName(tl) == name
+	return tl, err == nil && tl != 0 && HistoryFileName(tl) == name
 }
 
 // MaxTransfer is the most WAL, in bytes, that the agent of a crashed primary sends to a standby.

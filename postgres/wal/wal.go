@@ -3,7 +3,7 @@
 //
 // [ParseLSN] reads an LSN as PostgreSQL prints it, and [ParseHistory] reads a timeline history file. An LSN alone does
 // not identify a point in the WAL after a promotion, so compare a [Position] with a [History]: [History.Contains]
-// reports whether a server can follow another, and [History.Fork] finds where their WAL diverged.
+// reports whether a server can follow another, and [History.ForkPoint] finds where their WAL diverged.
 package wal
 
 // LSN is a byte position in the write-ahead log (PostgreSQL documentation, pg_lsn). Zero means unknown.
@@ -23,7 +23,7 @@ type Switch struct {
 	Timeline Timeline
 	LSN      LSN
 	Reason   string // as PostgreSQL wrote it into the history file
-	// PromotionID identifies the promotion that made the switch; see PromotionComment. It is empty if another tool did.
+	// PromotionID identifies the promotion that made the switch; see PromotionCommentLine. It is empty if another tool did.
 	PromotionID string `json:",omitempty"`
 }
 

@@ -92,13 +92,13 @@ func TestHistory(t *testing.T) {
 	require.False(t, h.Contains(Position{1, 0x3000159}))
 	require.True(t, h.Contains(Position{3, 1 << 60}))
 	require.False(t, h.Contains(Position{4, 1}))
-	begin, ok := h.Begin(2)
+	begin, ok := h.StartLSN(2)
 	require.True(t, ok)
 	require.EqualValues(t, 0x3000158, begin)
 
 	_, err = ParseHistory(0, nil)
 	require.Error(t, err, "timeline 0")
-	_, ok = h.Begin(4)
+	_, ok = h.StartLSN(4)
 	require.False(t, ok)
 	require.True(t, h.Known())
 	require.False(t, History{}.Known())
@@ -167,15 +167,15 @@ func TestFork(t *testing.T) {
 		{Position{2, 250}, Position{2, 200}}, // the other history switched earlier
 		{Position{1, 90}, Position{1, 90}},
 	} {
-		got, ok := local.Fork(remote, c.end)
+		got, ok := local.ForkPoint(remote, c.end)
 		require.True(t, ok)
 		require.Equal(t, c.want, got)
 	}
 	other := History{Tip: 2, Switches: []Switch{{1, 80, "", ""}}}
-	got, ok := local.Fork(other, Position{2, 150})
+	got, ok := local.ForkPoint(other, Position{2, 150})
 	require.True(t, ok)
 	require.Equal(t, Position{1, 80}, got, "the same timeline ID with a different switch point")
-	_, ok = History{Tip: 7}.Fork(remote, Position{7, 1})
+	_, ok = History{Tip: 7}.ForkPoint(remote, Position{7, 1})
 	require.False(t, ok)
 }
 
@@ -197,13 +197,13 @@ func TestSegments(t *testing.T) {
 		_, _, err := ParseSegmentName(bad, DefaultSegmentSize)
 		require.Error(t, err, bad)
 	}
-	tl, ok := ParseHistoryName(HistoryName(10))
+	tl, ok := ParseHistoryFileName(HistoryFileName(10))
 	require.True(t, ok)
 	require.EqualValues(t, 10, tl)
-	require.Equal(t, "0000000A.history", HistoryName(10))
+	require.Equal(t, "0000000A.history", HistoryFileName(10))
 	for _, bad := range []string{"", ".history", "0000000a.history", "00000000.history", "0000000A.history.tmp",
 		"00000000A.history", "+000000A.history"} {
-		_, ok := ParseHistoryName(bad)
+		_, ok := ParseHistoryFileName(bad)
 		require.False(t, ok, bad)
 	}
 }
@@ -217,8 +217,8 @@ func FuzzSegmentNames(f *testing.F) {
 			require.Equal(t, name, SegmentName(tl, start, size))
 			require.Equal(t, name, SegmentName(tl, start+LSN(size-1), size))
 		}
-		if tl, ok := ParseHistoryName(name); ok {
-			require.Equal(t, name, HistoryName(tl))
+		if tl, ok := ParseHistoryFileName(name); ok {
+			require.Equal(t, name, HistoryFileName(tl))
 		}
 	})
 }

@@ -57,7 +57,7 @@ func withPrograms(run func() int) int {
 func runBench(t *testing.T, args ...string) (jsonReport, []byte) {
 	t.Helper()
 	if _, err := lab.EtcdProgram(); err != nil {
-		postgrestest.Require(t, err.Error())
+		postgrestest.SkipOrFail(t, err.Error())
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -65,7 +65,7 @@ func runBench(t *testing.T, args ...string) (jsonReport, []byte) {
 	}
 	out := filepath.Join(t.TempDir(), "out.json")
 	cmd := exec.Command(self, append(args, "-n", "1", "-bin", os.Getenv(programs), "-pg",
-		postgrestest.Binaries(t, "15"), "-json", out)...)
+		postgrestest.BinDir(t, "15"), "-json", out)...)
 	cmd.Env = append(os.Environ(), asProgram+"=1")
 	output, err := cmd.CombinedOutput()
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // TestPrivilegedCascade checks that a delayed cascading replica in the second site keeps its data while the sites swap
 // roles twice, and when its upstream then fails.
 func TestPrivilegedCascade(t *testing.T) {
-	east, west := twoSites(t, postgrestest.Newest())
+	east, west := twoSites(t, postgrestest.NewestVersion())
 	upstream := west.OtherNodes(west.standbyLeader())[0]
 	last := west.NewNode("pg3")
 	last.ReplaceInConfig("bootstrap:\n", "tags: {replicatefrom: "+upstream.Name+", nofailover: true}\nbootstrap:\n")

@@ -140,7 +140,7 @@ func (n *libNode) exec(t *testing.T, sql string) {
 // TestLibraryAdoptsRunningServer checks that the guard adopts and fences a manually started primary, even with a wrapped
 // Controller.
 func TestLibraryAdoptsRunningServer(t *testing.T) {
-	bin := postgrestest.Binaries(t, "15")
+	bin := postgrestest.BinDir(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())
 	nodes := []*libNode{startLib(t, srv.Open("/service/demo"), "pg1", root, bin),
@@ -170,7 +170,7 @@ func TestLibraryAdoptsRunningServer(t *testing.T) {
 
 // TestLibrary runs three embedded nodes on the in-memory DCS through bootstrap, switchover and graceful shutdown.
 func TestLibrary(t *testing.T) {
-	bin := postgrestest.Binaries(t, "15")
+	bin := postgrestest.BinDir(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())
 	began := time.Now()

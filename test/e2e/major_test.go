@@ -19,7 +19,7 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 		t.Run(pair[1]+" joins "+pair[0], func(t *testing.T) {
 			c := rig.New(t, rig.Options{PGVersion: pair[0], Nodes: 2, BootstrapDCS: fastConfig})
 			leader, other := c.Nodes[0], c.Nodes[1]
-			right, wrong := "bin_dir: "+c.PGBinDir, "bin_dir: "+postgrestest.Binaries(t, pair[1])
+			right, wrong := "bin_dir: "+c.PGBinDir, "bin_dir: "+postgrestest.BinDir(t, pair[1])
 			other.ReplaceInConfig(right, wrong)
 			leader.Start()
 			rig.Eventually(t, 60*time.Second, "the first member is the leader", leader.IsPrimary)

@@ -47,7 +47,7 @@ func maxConnections(n int) map[string]any {
 // TestOperateNodes tests operator requests on embedded nodes with real PostgreSQL: a restart causes no second primary
 // and no new timeline, max_connections follows the rules for standbys, old data is preserved, and pause is respected.
 func TestOperateNodes(t *testing.T) {
-	bin := postgrestest.Binaries(t, "15")
+	bin := postgrestest.BinDir(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())
 	var nodes []*libNode

@@ -30,7 +30,7 @@ type externalUpgrade struct {
 func newExternalUpgrade(t *testing.T, nodes int) *externalUpgrade {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: nodes, BootstrapDCS: fastConfig + "\n    synchronous_mode: quorum"})
 	c.StartAll()
-	u := &externalUpgrade{Cluster: c, t: t, newBin: postgrestest.Binaries(t, "17")}
+	u := &externalUpgrade{Cluster: c, t: t, newBin: postgrestest.BinDir(t, "17")}
 	u.switchOver()
 	u.sql(u.primary, "CREATE TABLE kept AS SELECT 1 AS n")
 	runPgregent(t, u.primary, "pause", "--wait")
@@ -226,7 +226,7 @@ func TestUpgradeByOtherTools(t *testing.T) {
 	t.Run("OldPrimary", func(t *testing.T) {
 		c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
 		c.StartAll()
-		u := &externalUpgrade{Cluster: c, t: t, newBin: postgrestest.Binaries(t, "17")}
+		u := &externalUpgrade{Cluster: c, t: t, newBin: postgrestest.BinDir(t, "17")}
 		old := u.AwaitReady()
 		old.KillMachine()
 		u.primary = u.AwaitLeader()

@@ -118,7 +118,7 @@ func (c clients) lost() (lost, acked int) {
 // TestPrivilegedTwoSites runs the two-site runbook of docs/tasks/two-sites.md verbatim. With PROVE=full the roles are swapped
 // 20 times, one site is unreachable for three minutes before the operator acts, and one site loses its machines.
 func TestPrivilegedTwoSites(t *testing.T) {
-	east, west := twoSites(t, postgrestest.Newest())
+	east, west := twoSites(t, postgrestest.NewestVersion())
 	var all clients
 	for range 4 {
 		all = append(all, east.StartWriterOn(append(slices.Clone(east.Nodes), west.Nodes...)))

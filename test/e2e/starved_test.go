@@ -14,7 +14,7 @@ import (
 
 // TestReplicaWithoutItsWAL checks that a replica is reinitialized when the leader has removed WAL that it still needs.
 func TestReplicaWithoutItsWAL(t *testing.T) {
-	bin := postgrestest.Binaries(t, "15")
+	bin := postgrestest.BinDir(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())
 	slotless := map[string]any{"postgresql": map[string]any{"use_slots": false,

@@ -15,7 +15,7 @@ import (
 // TestInitClusterIsUpgraded runs a rolling restart and a major upgrade on a cluster with TLS and the embedded DCS, whose
 // configuration files stay as init and join wrote them. The cluster must then survive a failover and admit a member.
 func TestInitClusterIsUpgraded(t *testing.T) {
-	newBin := postgrestest.Binaries(t, "17")
+	newBin := postgrestest.BinDir(t, "17")
 	c := initrig.New(t)
 	pg1 := c.Init("pg1")
 	c.Join("pg2")

@@ -38,7 +38,7 @@ type upgradeCluster struct {
 // newUpgradeCluster starts the cluster. UPGRADE_MB is the size of the table, by default 2.
 func newUpgradeCluster(t *testing.T, from, to, extraConfig string, configure ...func(*rig.Node)) *upgradeCluster {
 	t.Helper()
-	postgrestest.Binaries(t, to)
+	postgrestest.BinDir(t, to)
 	c := &upgradeCluster{t: t, to: to,
 		Cluster: rig.New(t, rig.Options{PGVersion: from, Nodes: 3, ExtraConfig: extraConfig,
 			BootstrapDCS: upgradeConfig})}
@@ -96,14 +96,14 @@ func (c *upgradeCluster) mustUpgrade(args ...string) string {
 
 // target returns the arguments that name the new version.
 func (c *upgradeCluster) target(more ...string) []string {
-	return append([]string{"--to", c.to, "--bin-dir", postgrestest.Binaries(c.t, c.to)}, more...)
+	return append([]string{"--to", c.to, "--bin-dir", postgrestest.BinDir(c.t, c.to)}, more...)
 }
 
 // begin requests the upgrade through the REST API, and does not wait for it.
 func (c *upgradeCluster) begin(via *rig.Node) {
 	c.t.Helper()
 	c.AwaitReady()
-	code, text := via.Post("/upgrade", fmt.Sprintf(`{"to": %s, "bin_dir": %q}`, c.to, postgrestest.Binaries(c.t, c.to)))
+	code, text := via.Post("/upgrade", fmt.Sprintf(`{"to": %s, "bin_dir": %q}`, c.to, postgrestest.BinDir(c.t, c.to)))
 	require.Equal(c.t, 202, code, text)
 }
 
@@ -140,7 +140,7 @@ func (c *upgradeCluster) requireConsistent(version, checksum string, members ...
 	for _, d := range members {
 		require.Equal(c.t, version, c.queryText(d, `SELECT (current_setting('server_version_num')::int / 10000)::text`), d.Name)
 		require.Equal(c.t, checksum, c.queryText(d, payloadChecksumSQL), d.Name)
-		out, errOut, err := tool("", filepath.Join(postgrestest.Binaries(c.t, version), "pg_amcheck"),
+		out, errOut, err := tool("", filepath.Join(postgrestest.BinDir(c.t, version), "pg_amcheck"),
 			"--host", d.Host, "--port", fmt.Sprint(d.PGPort), "--heapallindexed", "postgres")
 		require.NoError(c.t, err, "%s: %s%s", d.Name, out, errOut)
 	}

@@ -112,7 +112,7 @@ func TestHandwrittenAlertRules(t *testing.T) {
 func promtool(t *testing.T, args ...string) {
 	program := os.Getenv("PGREGENT_PROMTOOL")
 	if program == "" {
-		postgrestest.Require(t, "promtool is not installed: run make deps or set PGREGENT_PROMTOOL")
+		postgrestest.SkipOrFail(t, "promtool is not installed: run make deps or set PGREGENT_PROMTOOL")
 	}
 	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)

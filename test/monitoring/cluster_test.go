@@ -89,7 +89,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			n.handler = n.Handler(rest.Options{Username: "member", Password: "secret"})
 			c.nodes[name], fakes[name] = n, fake
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		for _, n := range c.nodes {
 			ctx, cancel := context.WithCancel(t.Context())
 			n.cancel = cancel

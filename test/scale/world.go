@@ -59,7 +59,7 @@ func startClusters(ctx context.Context, addr, dir string, n int, times map[strin
 			fakes[m.name], w.members[m.name] = m.fakePostgres, m
 			g.members = append(g.members, m)
 		}
-		fakepg.Connect(fakes)
+		fakepg.ConnectPeers(fakes)
 		w.clusters = append(w.clusters, g)
 		for _, m := range g.members {
 			if err := w.openMember(ctx, m, addr, fmt.Sprintf("/service/c%d", i), filepath.Join(dir, m.name),

@@ -45,7 +45,7 @@ func buildFence(r *configfile.Reader) Fence {
 		f.Required = choice("fence.mode", "automatic", "automatic", "required") == "required"
 		f.Options.Cgroup = choice("fence.cgroup", "automatic", "automatic", "off") == "automatic"
 		if choice("fence.admission", "off", "automatic", "off") == "automatic" {
-			f.Options.AdmissionPort = local.Port(r.Text("postgresql.listen"))
+			f.Options.AdmissionPort = local.ListenPort(r.Text("postgresql.listen"))
 		}
 		f.Options.PIDNamespace = r.Bool("fence.pid_namespace")
 		if r.Text("fence.await_agent") == "0" {

@@ -12,7 +12,7 @@ import (
 // agent.
 func postgresProgramArgs(r *configfile.Reader, path, program string) []string {
 	var out []string
-	for _, option := range postgres.Options(unquoteOptions(r.Value(path))) {
+	for _, option := range postgres.ProgramOptions(unquoteOptions(r.Value(path))) {
 		if err := local.CheckOption(program, option); err != nil {
 			r.Warnf("%s: an option is ignored: %v", path, err)
 			continue

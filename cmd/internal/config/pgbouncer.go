@@ -19,7 +19,7 @@ func buildPoolers(r *configfile.Reader) *pgbouncer.Poolers {
 	o := pgbouncer.Options{Consoles: r.List("pgbouncer.consoles"), Server: r.Text("pgbouncer.server"),
 		DrainTimeout: r.Seconds("pgbouncer.pause_timeout", 0)}
 	if all := r.List("vip.addresses"); len(all) > 0 {
-		port := strconv.Itoa(local.Port(r.Text("postgresql.listen")))
+		port := strconv.Itoa(local.ListenPort(r.Text("postgresql.listen")))
 		if prefix, err := netip.ParsePrefix(all[0]); err == nil {
 			o.Server = cmp.Or(o.Server, net.JoinHostPort(prefix.Addr().String(), port))
 		}

@@ -51,7 +51,7 @@ func buildPostgreSQL(r *configfile.Reader) local.Config {
 		p.Superuser.Username, p.Superuser.NoPassword = defaultSuperuser(), p.Superuser.Password == ""
 	}
 	if p.Connect == "" {
-		p.Connect = local.PatroniConnect(p.Listen)
+		p.Connect = local.DefaultConnectAddress(p.Listen)
 	}
 	if p.PostBootstrap == "" {
 		p.PostBootstrap = r.Text("bootstrap.post_init")

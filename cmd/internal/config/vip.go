@@ -22,7 +22,7 @@ func buildVIPs(r *configfile.Reader) (all []vip.Options) {
 		all = append(all, o)
 		if listen := r.Text("postgresql.listen"); !listensOn(listen, ip) {
 			r.Warnf("postgresql.listen is %q, so PostgreSQL does not listen on the virtual address %v; set it to *:%d",
-				listen, ip, local.Port(listen))
+				listen, ip, local.ListenPort(listen))
 		}
 	}
 	if len(r.List("vip.addresses")) == 0 && r.Value("vip") != nil {

@@ -164,7 +164,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 
 // stablePrimaryAddress returns an address that follows the primary across failovers.
 func (s *session) stablePrimaryAddress(given string) string {
-	port := local.Port(s.config.PostgreSQL.Listen)
+	port := local.ListenPort(s.config.PostgreSQL.Listen)
 	switch c := s.config; {
 	case given != "":
 		return given

@@ -41,7 +41,7 @@ walk(schema, [])
 func askPatroni(t *testing.T, script string, atLeast int) []string {
 	patroni := os.Getenv("PGREGENT_PATRONI")
 	if patroni == "" {
-		postgrestest.Require(t, "Patroni is missing: PGREGENT_PATRONI is not set; run make deps")
+		postgrestest.SkipOrFail(t, "Patroni is missing: PGREGENT_PATRONI is not set; run make deps")
 	}
 	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", "-c", script)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1",

@@ -44,7 +44,7 @@ func Run(change func(*ha.Config)) {
 	machine, _, err := net.SplitHostPort(api)
 	Must(err)
 	server, err := local.Open(local.Config{Name: name, Scope: scope, DataDir: data, Listen: listen,
-		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.Port(listen))), // Listen may be a wildcard address
+		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.ListenPort(listen))), // Listen may be a wildcard address
 		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)

@@ -54,7 +54,7 @@ func Start(t testing.TB, args ...string) *Program {
 	defer func() { _ = out.Close() }()
 	p := &Program{t: t, cmd: exec.Command(self, args...), outputFile: out.Name(), done: make(chan error, 1)}
 	p.cmd.Env = append(os.Environ(), runExampleEnv+"=1", "PGPASSWORD=secret", "API_PASSWORD=secret",
-		"PATH="+postgrestest.Binaries(t, "15")+string(filepath.ListSeparator)+os.Getenv("PATH"))
+		"PATH="+postgrestest.BinDir(t, "15")+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	p.cmd.Stdout, p.cmd.Stderr = out, out
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -335,7 +335,7 @@ func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context) error {
 	end, err := r.postgres.WALEnd(ctx)
 	var flushEnd wal.LSN
 	if err == nil {
-		flushEnd, err = r.postgres.FlushEnd(ctx, end)
+		flushEnd, err = r.postgres.FlushedWALEnd(ctx, end)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()

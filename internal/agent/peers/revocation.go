@@ -249,7 +249,7 @@ func (r *LeaseRevoker) ApplyToView(v *policy.View, c policy.Config) {
 // commitsWaitForStandbys reports whether synchronous_commit makes commits wait for standbys. If not, the leader
 // acknowledges commits until its deadline even without any standby.
 func (r *LeaseRevoker) commitsWaitForStandbys() bool {
-	return cluster.WaitsForStandbys(r.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"])
+	return cluster.WaitsForStandbys(r.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
 // MarkDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.

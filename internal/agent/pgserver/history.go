@@ -33,7 +33,7 @@ func (s *Server) HistoryKeyUpdate() []byte {
 		if o, ok := old[sw.Timeline]; ok && o.LSN == sw.LSN {
 			l.At, l.NewLeader = o.At, o.NewLeader
 		}
-		if sw.Timeline == s.History.From(s.Timeline).Timeline && l.NewLeader == "" && s.Role == postgres.RolePrimary {
+		if sw.Timeline == s.History.BranchPoint(s.Timeline).Timeline && l.NewLeader == "" && s.Role == postgres.RolePrimary {
 			l.At, l.NewLeader = s.host.Date().Format("2006-01-02T15:04:05.000000-07:00"), s.self.Name
 		}
 		lines = append(lines, l)

@@ -19,14 +19,14 @@ const walSenderQueryTimeout = 250 * time.Millisecond
 //
 // Safety: the candidate needs the shutdown checkpoint (invariant I15), so its WAL sender is protected. If another
 // cluster takes over, its name is unknown, so every physical WAL sender is protected that does not serve a member.
-func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.Shutdown {
+func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.ShutdownPlan {
 	call, cancel := s.host.WithTimeout(ctx, walSenderQueryTimeout)
 	defer cancel()
 	status := s.store.WithMemberNames(s.postgres.ObserveCached(call))
 	if !status.Responding {
 		status = s.Status
 	}
-	var plan postgres.Shutdown
+	var plan postgres.ShutdownPlan
 	for _, w := range status.Walsenders {
 		_, isMember := s.store.Member(w.ApplicationName)
 		isCandidate := candidate != "" && w.ApplicationName == candidate
@@ -53,7 +53,7 @@ const (
 //
 // Safety: waiting does not extend the lease. The loop renews it meanwhile, and the guard stops a primary at its
 // deadline regardless of a shutdown in progress.
-func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.Shutdown, timeout time.Duration,
+func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.ShutdownPlan, timeout time.Duration,
 	drained func(lingering []string)) (shutdown context.Context, cancel context.CancelFunc) {
 	shutdown, cancel = s.host.WithTimeout(ctx, cmp.Or(timeout, maxShutdownDuration))
 	var progressed atomic.Bool // The controller sets it outside the host.

@@ -128,7 +128,7 @@ func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	a.cancel = cancel
 	a.host.Go(func() {
 		defer cancel()
-		missing, err := a.postgres.Archive(call, from, seen.History)
+		missing, err := a.postgres.ArchiveInheritedWAL(call, from, seen.History)
 		a.inbox.Post(func() { a.handleResult(of, missing, err) })
 	})
 }

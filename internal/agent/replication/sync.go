@@ -266,7 +266,7 @@ func (c *Sync) CommitsAreBlocked() bool {
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
 	standbysAbsent := len(w.Active) == 0 && !c.keepsWaitingForStandby()
-	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
+	level := c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
 		p.Code = problem.SynchronousCommitOff
@@ -500,7 +500,7 @@ func (c *Sync) eligibleStandbys() []eligibleStandby {
 
 // commitLSNSelector returns a function that selects the standby position that synchronous_commit waits for.
 func (c *Sync) commitLSNSelector() func(postgres.Walsender) wal.LSN {
-	switch c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"] {
+	switch c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"] {
 	case "remote_apply":
 		return func(s postgres.Walsender) wal.LSN { return s.Replayed }
 	case "remote_write":

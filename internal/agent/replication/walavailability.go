@@ -127,7 +127,7 @@ func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 func (s *WALRemovalDetector) checkWALRemoved(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
 	noCopy error) {
 	for _, src := range sources {
-		if err := s.postgres.CheckWAL(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
+		if err := s.postgres.CheckWALAvailable(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
 			return false, nil
 		}
 	}

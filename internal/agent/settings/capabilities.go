@@ -28,7 +28,7 @@ func (r capabilityRequirement) String() string {
 
 // UnmetRequirements returns the settings of the merged configuration that need a missing capability.
 func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d dynconfig.Dynamic) (unmet []capabilityRequirement) {
-	s := pgsettings.Merge(local, d.PostgreSQL).For(cluster.RolePrimary)
+	s := pgsettings.Merge(local, d.PostgreSQL).ForRole(cluster.RolePrimary)
 	if d.SynchronousMode != "" && caps.SyncReplication == nil {
 		unmet = append(unmet, capabilityRequirement{"synchronous_mode", "SyncReplication", true})
 	}

@@ -32,5 +32,5 @@ func (c *Config) CanCloneWithoutLeader() bool {
 	if c.StandbyCluster && !c.store.Initialize.Valid() {
 		order = c.Remote.Methods
 	}
-	return len(postgres.WithoutLeader(known.Named(order))) > 0
+	return len(postgres.NoLeaderMethods(known.Named(order))) > 0
 }

@@ -34,7 +34,7 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 
 // ExpediteShutdown reports the progress of a slow shutdown checkpoint. The model has no processes that could delay a
 // shutdown.
-func (c *controller) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
+func (c *controller) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
 	c.a.checkHasYielded("Controller.ExpediteShutdown")
 	n := c.n
 	if n.checkpointSlowdown == 0 {

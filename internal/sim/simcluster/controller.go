@@ -207,8 +207,8 @@ func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 	return c.n.disk.walTip.position(), nil
 }
 
-func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
-	c.a.checkHasYielded("Controller.FlushEnd")
+func (c *controller) FlushedWALEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
+	c.a.checkHasYielded("Controller.FlushedWALEnd")
 	return end.LSN, nil
 }
 
@@ -237,16 +237,16 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 	return info, nil
 }
 
-func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {
-	c.a.checkHasYielded("Controller.CheckWAL")
+func (c *controller) CheckWALAvailable(context.Context, postgres.Source, wal.Position) error {
+	c.a.checkHasYielded("Controller.CheckWALAvailable")
 	if c.n.walRemoved {
 		return postgres.ErrWALRemoved
 	}
 	return nil
 }
 
-func (c *controller) Archive(context.Context, wal.LSN, wal.History) ([]string, error) {
-	c.a.checkHasYielded("Controller.Archive")
+func (c *controller) ArchiveInheritedWAL(context.Context, wal.LSN, wal.History) ([]string, error) {
+	c.a.checkHasYielded("Controller.ArchiveInheritedWAL")
 	return nil, nil
 }
 

@@ -63,11 +63,11 @@ type disk struct {
 	checkpointLSN      wal.LSN      // the last checkpoint of a primary; see redo
 	upstreamHost       string       // the host in primary_conninfo
 	upstreamPort       int
-	hasBackupLabel     bool             // a base backup that has not been started yet
-	restore            postgres.Restore // a backup was restored into it
-	hasPatroniMixedWAL bool             // a Patroni member has mixed its WAL, or that of its source; see checkStream
-	hasMixedWAL        bool             // it has WAL or blocks from two branches, which must never happen
-	branchBeforeMix    *walBranch       // the branch that it was on when it streamed from the other one
+	hasBackupLabel     bool                    // a base backup that has not been started yet
+	restore            postgres.PendingRestore // a backup was restored into it
+	hasPatroniMixedWAL bool                    // a Patroni member has mixed its WAL, or that of its source; see checkStream
+	hasMixedWAL        bool                    // it has WAL or blocks from two branches, which must never happen
+	branchBeforeMix    *walBranch              // the branch that it was on when it streamed from the other one
 }
 
 // history returns the timeline history according to pg_wal. A WAL receiver does not replace history files, so a server
@@ -75,9 +75,9 @@ type disk struct {
 func (d *disk) history() wal.History {
 	h := d.walTip.branch.history
 	for b := d.branchBeforeMix; b != nil; b = b.parent {
-		if _, on := h.Begin(b.tli); on && b.parent != nil {
+		if _, on := h.StartLSN(b.tli); on && b.parent != nil {
 			h.Switches = slices.Clone(h.Switches)
-			i := slices.IndexFunc(h.Switches, func(s wal.Switch) bool { return s.Timeline == h.From(b.tli).Timeline })
+			i := slices.IndexFunc(h.Switches, func(s wal.Switch) bool { return s.Timeline == h.BranchPoint(b.tli).Timeline })
 			h.Switches[i].PromotionID = b.history.PromotionID(b.tli)
 		}
 	}

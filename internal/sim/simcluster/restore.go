@@ -15,7 +15,7 @@ func restoreBackup(a *arguments) {
 		panic(commandError{fmt.Errorf("%s must be stopped and have data", n.host)})
 	}
 	n.wasRestored = true
-	r := postgres.Restore{Prepared: true}
+	r := postgres.PendingRestore{Prepared: true}
 	tip := n.disk.walTip
 	if to := a.nextOrEmpty(); to != "" {
 		for at := must(wal.ParseLSN(to)); tip.parent != nil && tip.lsn > at; {
@@ -48,5 +48,5 @@ func (d *disk) finishRecovery() {
 		h := &d.walTip.branch.history
 		h.Restored, h.Switches[len(h.Switches)-1].Reason = h.Tip, "before WAL location (LSN)"
 	}
-	d.restore = postgres.Restore{}
+	d.restore = postgres.PendingRestore{}
 }

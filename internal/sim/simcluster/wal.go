@@ -121,7 +121,7 @@ func conflictingTimeline(local, remote *walRecord) wal.Timeline {
 	}
 	for b := remote.branch; b != nil; b = b.parent {
 		for a := local.branch; a != nil; a = a.parent {
-			if a.tli != b.tli || a.parent == nil || a.history.From(a.tli) != b.history.From(b.tli) {
+			if a.tli != b.tli || a.parent == nil || a.history.BranchPoint(a.tli) != b.history.BranchPoint(b.tli) {
 				continue
 			}
 			if unlabeled := a.history.PromotionID(a.tli)+b.history.PromotionID(b.tli) == ""; unlabeled && a != b {

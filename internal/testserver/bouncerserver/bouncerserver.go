@@ -48,7 +48,7 @@ type Server struct {
 func New(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_PGBOUNCER") == "" {
-		postgrestest.Require(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
+		postgrestest.SkipOrFail(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
 	}
 	s := &Server{Port: postgrestest.FreePort(t), t: t, dir: t.TempDir()}
 	t.Cleanup(s.Kill)

@@ -49,7 +49,7 @@ func at(o any, path ...any) any {
 // Standard, that a member becomes the leader with only its service account's permissions, and that the Service points
 // to it.
 func TestExample(t *testing.T) {
-	bin := postgrestest.Binaries(t, "17")
+	bin := postgrestest.BinDir(t, "17")
 	api := kubernetesserver.Start(t, 1)
 	api.MustRequest(http.MethodPost, "namespaces", object{"metadata": object{"name": "demo",
 		"labels": object{"pod-security.kubernetes.io/enforce": "restricted"}}}, nil)

@@ -15,7 +15,7 @@ import (
 // TestDemo runs the tour, which fails if it loses a write, and checks that it leaves nothing behind.
 func TestDemo(t *testing.T) {
 	tmp := initrig.New(t).RootDir
-	cmd := exec.Command(rig.ProgramPath("pgregent"), "demo", "--bin-dir", postgrestest.Binaries(t, "15"))
+	cmd := exec.Command(rig.ProgramPath("pgregent"), "demo", "--bin-dir", postgrestest.BinDir(t, "15"))
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "PATRONI_SCOPE=production")
 	out, err := cmd.CombinedOutput()
 	t.Logf("\n%s", out)

@@ -207,7 +207,7 @@ func ownDisk(t *testing.T, o *rig.Options) {
 	t.Helper()
 	disk := os.Getenv(diskEnv)
 	if disk == "" {
-		postgrestest.Require(t, "a loop device: start the tests as root")
+		postgrestest.SkipOrFail(t, "a loop device: start the tests as root")
 	}
 	dir, err := os.MkdirTemp(disk, "node")
 	require.NoError(t, err)

@@ -126,7 +126,7 @@ func (f variant) options(t *testing.T) rig.Options {
 	}
 	group := os.Getenv(nodesEnv)
 	if group == "" {
-		postgrestest.Require(t, "a delegated cgroup: start the tests as root, where cgroup2 is mounted")
+		postgrestest.SkipOrFail(t, "a delegated cgroup: start the tests as root, where cgroup2 is mounted")
 	}
 	dir, err := os.Open(group)
 	require.NoError(t, err)

@@ -90,7 +90,7 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 	t.Helper()
 	program := os.Getenv("PGREGENT_PGBOUNCER")
 	if program == "" {
-		postgrestest.Require(t, "PgBouncer (.ci/deps installs it)")
+		postgrestest.SkipOrFail(t, "PgBouncer (.ci/deps installs it)")
 	}
 	port, dir := postgrestest.FreePort(t), t.TempDir()
 	users := filepath.Join(dir, "users")

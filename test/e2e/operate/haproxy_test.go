@@ -31,7 +31,7 @@ func startBalancer(t *testing.T, c *rig.Cluster) *balancer {
 	program, err := exec.LookPath("haproxy")
 	if err != nil {
 		if program = "/usr/sbin/haproxy"; !exists(program) {
-			postgrestest.Require(t, "HAProxy (.ci/deps installs it)")
+			postgrestest.SkipOrFail(t, "HAProxy (.ci/deps installs it)")
 		}
 	}
 	b := &balancer{t: t, primary: postgrestest.FreePort(t), replicas: postgrestest.FreePort(t)}

@@ -71,7 +71,7 @@ type tab struct {
 func startBrowser(t *testing.T) tab {
 	program := os.Getenv("PGREGENT_CHROMIUM")
 	if program == "" {
-		postgrestest.Require(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
+		postgrestest.SkipOrFail(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]),
 		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.NoSandbox, chromedp.WSURLReadTimeout(2*time.Minute))...)

@@ -40,7 +40,7 @@ type Cluster struct {
 // New returns a cluster without members. Its processes are killed when the test ends.
 func New(t testing.TB) *Cluster {
 	t.Helper()
-	binDir := postgrestest.Binaries(t, "15")
+	binDir := postgrestest.BinDir(t, "15")
 	root, err := os.MkdirTemp("", "init") // shorter than t.TempDir, for the paths of sockets
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(root) })

@@ -62,7 +62,7 @@ func New(t testing.TB, o Options) *Cluster {
 	if o.MaxConnections == 0 {
 		o.MaxConnections = 50
 	}
-	c := &Cluster{T: t, RootDir: t.TempDir(), PGBinDir: postgrestest.Binaries(t, o.PGVersion),
+	c := &Cluster{T: t, RootDir: t.TempDir(), PGBinDir: postgrestest.BinDir(t, o.PGVersion),
 		Scope:        cmp.Or(o.Scope, "demo"),
 		BootstrapDCS: o.BootstrapDCS, options: o}
 	c.Store = newStore(t, o, c.Scope)

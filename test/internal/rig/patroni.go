@@ -28,7 +28,7 @@ func PatroniPath(t testing.TB, name string) string {
 	cache := os.Getenv("PGREGENT_CACHE")
 	path := filepath.Join(cache, "bin", name)
 	if _, err := os.Stat(path); cache == "" || err != nil {
-		postgrestest.Require(t, "Patroni: PGREGENT_CACHE/bin/"+name+" (.ci/deps installs it)")
+		postgrestest.SkipOrFail(t, "Patroni: PGREGENT_CACHE/bin/"+name+" (.ci/deps installs it)")
 	}
 	return path
 }

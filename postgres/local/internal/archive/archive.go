@@ -35,11 +35,11 @@ type Archiver struct {
 	log      *slog.Logger
 
 	listingInProgress atomic.Bool // archive_status is being read
-	survey            survey
+	survey            foreignTimelineSearch
 	restoreWatch      restoreWatch
 
 	mu       sync.Mutex
-	archived archivedFiles // progress of ArchiveInheritedWAL
+	archived inheritedFileTracker // progress of ArchiveInheritedWAL
 }
 
 // New returns an Archiver. It does no I/O.
@@ -79,7 +79,7 @@ func (a *Archiver) ArchiveUpToFork(ctx context.Context, c datadir.Control, fork 
 		if isAfterFork(file, fork, c.SegmentSize) || !fsutil.Exists(a.dir.WALFile(file)) {
 			continue
 		}
-		if err = a.runArchiveCommand(ctx, command, file); err != nil && a.inArchive(ctx, file) {
+		if err = a.runArchiveCommand(ctx, command, file); err != nil && a.isInArchive(ctx, file) {
 			err = nil // the new primary archived it first
 		}
 		if err == nil {
@@ -98,7 +98,7 @@ func (a *Archiver) ArchiveUpToFork(ctx context.Context, c datadir.Control, fork 
 // timeline, whose name may belong to a timeline in the archive that another promotion created (hazard B10), and the
 // partial segment left by a promotion.
 func isAfterFork(file string, fork wal.Position, size uint64) bool {
-	if tl, ok := wal.ParseHistoryName(file); ok {
+	if tl, ok := wal.ParseHistoryFileName(file); ok {
 		return tl > fork.Timeline
 	}
 	name, rest, _ := strings.Cut(file, ".")
@@ -112,14 +112,14 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 	return t > fork.Timeline || start+wal.LSN(size) > fork.LSN
 }
 
-// ArchivedTo returns the start of the first segment that awaits archiving, at most that of the segment containing end.
-// end must be queried first: a segment is marked ready before the server reports a position beyond it.
-func (a *Archiver) ArchivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
+// FirstUnarchivedLSN returns the start of the first segment that awaits archiving, at most that of the segment
+// containing end. end must be queried first: a segment is marked ready before the server reports a position beyond it.
+func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
 	if !a.listingInProgress.CompareAndSwap(false, true) {
 		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
-	first, ok := op.RunCancellable(ctx, func() wal.LSN {
+	first, ok := op.RunOrAbandon(ctx, func() wal.LSN {
 		defer a.listingInProgress.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
@@ -138,7 +138,7 @@ func (a *Archiver) ArchivedTo(ctx context.Context, end wal.LSN, size uint64) (wa
 	return first, failed
 }
 
-// ArchiveInheritedWAL implements local.Server.Archive, which documents it.
+// ArchiveInheritedWAL implements local.Server.ArchiveInheritedWAL, which documents it.
 func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	defer op.WrapError(&err, "archive WAL of previous primaries")
 	c, err := datadir.ReadFullControl(a.dir.Path)
@@ -181,11 +181,11 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 			return nil, context.Cause(ctx)
 		case errors.Is(refusal, errCollision):
 			return nil, fmt.Errorf("archive WAL file %s: %w", file, refusal)
-		case here && !a.inArchive(ctx, file):
+		case here && !a.isInArchive(ctx, file):
 			refused, why = append(refused, file), refusal
 		case here:
 			done(file)
-		case !a.inArchive(ctx, file):
+		case !a.isInArchive(ctx, file):
 			missing = append(missing, file)
 		}
 	}
@@ -195,7 +195,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	for _, file := range refused {
 		done(file)
 	}
-	if len(missing) > 0 && a.hasBackupOn(history.Tip) {
+	if len(missing) > 0 && a.hasBackupOnTimeline(history.Tip) {
 		a.log.WarnContext(ctx, "the WAL archive has a gap, but a later base backup does not need it",
 			"first", missing[0], "last", missing[len(missing)-1])
 		return nil, err
@@ -215,9 +215,9 @@ func (a *Archiver) markForkSegmentsArchived(history wal.History, size uint64) (e
 	return err
 }
 
-// archivedFiles tracks the files of earlier timelines that ArchiveInheritedWAL has handled, so that none is uploaded
-// repeatedly.
-type archivedFiles struct {
+// inheritedFileTracker tracks the files of earlier timelines that ArchiveInheritedWAL has handled, so that none is
+// uploaded repeatedly.
+type inheritedFileTracker struct {
 	timeline   wal.Timeline
 	files      map[string]bool
 	rejections map[string]int // number of rejections by file
@@ -244,7 +244,7 @@ func (a *Archiver) withoutHandledFiles(tip wal.Timeline, files []string) []strin
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.archived.timeline != tip {
-		a.archived = archivedFiles{timeline: tip, files: map[string]bool{}, rejections: map[string]int{}}
+		a.archived = inheritedFileTracker{timeline: tip, files: map[string]bool{}, rejections: map[string]int{}}
 	}
 	return slices.DeleteFunc(files, func(file string) bool { return a.archived.files[file] })
 }
@@ -259,7 +259,7 @@ func inheritedWALFiles(history wal.History, from wal.LSN, size uint64) (files []
 			files = append(files, wal.SegmentName(ended.Timeline, start, size))
 		}
 		if ended.LSN >= from && i+1 < len(history.Switches) {
-			files = append(files, wal.HistoryName(history.Switches[i+1].Timeline))
+			files = append(files, wal.HistoryFileName(history.Switches[i+1].Timeline))
 		}
 	}
 	return files
@@ -276,9 +276,9 @@ func (a *Archiver) setArchiveStatus(file, from, to string) error {
 	return err
 }
 
-// inArchive reports whether restore_command, if configured, can fetch the file.
-func (a *Archiver) inArchive(ctx context.Context, file string) bool {
-	command := a.conf.Archive().RestoreCommand
+// isInArchive reports whether restore_command, if configured, can fetch the file.
+func (a *Archiver) isInArchive(ctx context.Context, file string) bool {
+	command := a.conf.ArchiveAccess().RestoreCommand
 	if command == "" || a.isOnForeignTimeline(ctx, file) {
 		return false
 	}

@@ -12,9 +12,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// hasBackupOn reports whether a base backup of this server was completed on the timeline. Whatever the tool, a primary keeps
-// the history file of its latest backup in pg_wal. A clone does not count, because nothing can be restored from it.
-func (a *Archiver) hasBackupOn(timeline wal.Timeline) bool {
+// hasBackupOnTimeline reports whether a base backup of this server was completed on the timeline. Whatever the tool, a
+// primary keeps the history file of its latest backup in pg_wal. A clone does not count, because nothing can be
+// restored from it.
+func (a *Archiver) hasBackupOnTimeline(timeline wal.Timeline) bool {
 	pattern := fmt.Sprintf("%08X*.backup", uint32(timeline))
 	paths, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(a.dir.Join("pg_wal")), pattern))
 	return slices.ContainsFunc(paths, func(path string) bool {

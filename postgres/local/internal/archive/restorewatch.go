@@ -43,10 +43,11 @@ type restoreWatch struct {
 	upstream    string
 }
 
-// WatchRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It does not block.
-func (a *Archiver) WatchRestore(st postgres.Status) {
+// CheckForHungRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It
+// does not block.
+func (a *Archiver) CheckForHungRestore(st postgres.Status) {
 	w := &a.restoreWatch
-	if !a.conf.Archive().Filtered() || !w.mu.TryLock() {
+	if !a.conf.ArchiveAccess().HidesHistoryFiles() || !w.mu.TryLock() {
 		return
 	}
 	go func() { // The disk may hang.
@@ -63,8 +64,9 @@ func (a *Archiver) WatchRestore(st postgres.Status) {
 	}()
 }
 
-// WatchPromotion is like WatchRestore, but makes no allowance for a slow archive. It runs until stop is called.
-func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
+// WatchRestoreDuringPromotion is like CheckForHungRestore, but makes no allowance for a slow archive. It runs until
+// stop is called.
+func (a *Archiver) WatchRestoreDuringPromotion(ctx context.Context) (stop func()) {
 	return startPolling(ctx, func() {
 		if w := &a.restoreWatch; w.mu.TryLock() {
 			defer w.mu.Unlock()
@@ -73,9 +75,9 @@ func (a *Archiver) WatchPromotion(ctx context.Context) (stop func()) {
 	})
 }
 
-// InterruptRestores keeps restore_command from occupying the startup process for more than a moment, until stop is called.
-// The archive is not bypassed, so a later promotion still replays the WAL that it has.
-func (a *Archiver) InterruptRestores(ctx context.Context) (stop func()) {
+// StartInterruptingRestores keeps restore_command from occupying the startup process for more than a moment, until stop
+// is called. The archive is not bypassed, so a later promotion still replays the WAL that it has.
+func (a *Archiver) StartInterruptingRestores(ctx context.Context) (stop func()) {
 	return startPolling(ctx, func() { interruptRestoreCommand(a.findInterruptibleRestore(), timelines.InterruptSignal) })
 }
 
@@ -117,7 +119,7 @@ func (a *Archiver) bypassArchiveIfRestoreHangs(timeout time.Duration) {
 
 // findInterruptibleRestore returns the running restore_command if it may be interrupted, and otherwise the zero value.
 func (a *Archiver) findInterruptibleRestore() pgproc.RecoveryCommand {
-	if !a.conf.Archive().Filtered() || !fsutil.Exists(a.dir.Join("standby.signal")) {
+	if !a.conf.ArchiveAccess().HidesHistoryFiles() || !fsutil.Exists(a.dir.Join("standby.signal")) {
 		return pgproc.RecoveryCommand{}
 	}
 	postmaster, err := a.dir.PostmasterPID()

@@ -31,13 +31,13 @@ const (
 	hangTimeout = 15 * time.Second
 )
 
-// ReserveTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
-func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) error {
-	if !a.conf.Archive().Filtered() {
+// ReserveArchivedTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
+func (a *Archiver) ReserveArchivedTimelines(ctx context.Context, current wal.Timeline) error {
+	if !a.conf.ArchiveAccess().HidesHistoryFiles() {
 		return nil // PostgreSQL can see the archive's history files, and skips their numbers itself.
 	}
-	first := timelines.Newest(a.dir, current) + 1
-	for tl := first; tl < first+maxReserved; tl = timelines.Newest(a.dir, tl) + 1 {
+	first := timelines.LatestInWALDir(a.dir, current) + 1
+	for tl := first; tl < first+maxReserved; tl = timelines.LatestInWALDir(a.dir, tl) + 1 {
 		call, cancel := context.WithTimeout(ctx, reserveTimeout)
 		taken := a.archiveHasTimeline(call, tl)
 		cancel()
@@ -51,7 +51,7 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 			break
 		}
 		a.log.WarnContext(ctx, "skipping a timeline number that the WAL archive already has", "timeline", uint32(tl))
-		if err := timelines.Reserve(a.dir, tl); err != nil {
+		if err := timelines.ReserveNumber(a.dir, tl); err != nil {
 			return err
 		}
 	}
@@ -62,14 +62,14 @@ func (a *Archiver) ReserveTimelines(ctx context.Context, current wal.Timeline) e
 func (a *Archiver) archiveHasTimeline(ctx context.Context, tl wal.Timeline) bool {
 	fetched := "pg_wal/pgregent." + rand.Text()
 	defer os.Remove(a.dir.Join(fetched))
-	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.Archive().RestoreCommand,
-		"%p", fetched, "%f", wal.HistoryName(tl), "%r", timelines.NoRestartPoint)
+	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.ArchiveAccess().RestoreCommand,
+		"%p", fetched, "%f", wal.HistoryFileName(tl), "%r", timelines.NoRestartPoint)
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
 // isOnForeignTimeline reports whether the timeline number of a WAL file belongs to another server's timeline in the archive.
 func (a *Archiver) isOnForeignTimeline(ctx context.Context, file string) bool {
-	if a.conf.Archive().RestoreCommand == "" {
+	if a.conf.ArchiveAccess().RestoreCommand == "" {
 		return false
 	}
 	err := a.programs.RunShell(ctx, a.dir.Path, "exec /bin/sh "+timelines.FilterScript+" verify %f", "%f", file)
@@ -77,8 +77,9 @@ func (a *Archiver) isOnForeignTimeline(ctx context.Context, file string) bool {
 	return errors.As(err, &exit) && exit.ExitCode() == timelines.CollisionStatus
 }
 
-// survey is the state of the periodic search of the archive for timelines that servers outside this cluster created.
-type survey struct {
+// foreignTimelineSearch is the state of the periodic search of the archive for timelines that servers outside this
+// cluster created.
+type foreignTimelineSearch struct {
 	mu       sync.Mutex
 	running  bool
 	dueAt    time.Duration
@@ -87,11 +88,11 @@ type survey struct {
 	problems []problem.Problem
 }
 
-// ForeignTimelines returns the result of the last search for other servers' timelines in the archive, which also
+// PollForeignTimelines returns the result of the last search for other servers' timelines in the archive, which also
 // notices a restore_command that hangs. It does not block, and starts the next search in the background when that is due.
 // ctx ends that search.
-func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []problem.Problem {
-	if !a.conf.Archive().Filtered() {
+func (a *Archiver) PollForeignTimelines(ctx context.Context, st postgres.Status) []problem.Problem {
+	if !a.conf.ArchiveAccess().HidesHistoryFiles() {
 		return nil
 	}
 	s := &a.survey
@@ -101,7 +102,7 @@ func (a *Archiver) ForeignTimelines(ctx context.Context, st postgres.Status) []p
 		// Keep reporting a restore_command that hangs, because it may be the reason why the server does not start.
 		return slices.DeleteFunc(slices.Clone(s.problems), func(p problem.Problem) bool { return p.Code != problem.RestoreCommandHangs })
 	}
-	command := a.conf.Archive().RestoreCommand
+	command := a.conf.ArchiveAccess().RestoreCommand
 	if isDue := st.At >= s.dueAt || command != s.command; isDue && !s.running {
 		s.running = true
 		s.command = command
@@ -147,7 +148,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	// Some archive tools let another server overwrite a history file. Remove the copy that the wrapper script
 	// (timelines.FilterScript) has cached, so that the check below fetches the file again.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
-	if a.isOnForeignTimeline(ctx, wal.HistoryName(st.Timeline)) {
+	if a.isOnForeignTimeline(ctx, wal.HistoryFileName(st.Timeline)) {
 		found = append(found, problem.Problem{
 			Code: problem.TimelineCollision,
 			Cause: fmt.Sprintf("timeline %d in the WAL archive belongs to another server, so the cluster's timeline %[1]d "+

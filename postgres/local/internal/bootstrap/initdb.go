@@ -148,12 +148,12 @@ func (b *Bootstrapper) runInitdb(ctx context.Context, dir string) error {
 	if hba == nil {
 		// Other members need these lines to clone this one. initdb's default is to trust all local connections.
 		hba = []string{"host all all all scram-sha-256", "host replication all all scram-sha-256"}
-		if len(options) == 0 && b.client.Credentials(pgclient.Superuser).Password != "" {
+		if len(options) == 0 && b.client.WorkingCredentials(pgclient.Superuser).Password != "" {
 			options = []string{"--auth=scram-sha-256", "--data-checksums"}
 		}
 	}
-	args := append([]string{"--pgdata=" + dir, "--username=" + b.client.Credentials(pgclient.Superuser).Username}, options...)
-	if password := b.client.Credentials(pgclient.Superuser).Password; password != "" {
+	args := append([]string{"--pgdata=" + dir, "--username=" + b.client.WorkingCredentials(pgclient.Superuser).Username}, options...)
+	if password := b.client.WorkingCredentials(pgclient.Superuser).Password; password != "" {
 		path, remove, err := b.dir.CreateSecretFile(password + "\n")
 		if err != nil {
 			return err

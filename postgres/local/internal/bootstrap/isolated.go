@@ -23,13 +23,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
-// recoverIsolated runs PostgreSQL until the backup in the data directory is recovered, then performs a fast shutdown. The
-// server is isolated: it listens only on a socket in the data directory, rejects all logins, and leaves archiving to
-// the regular server.
+// recoverInIsolatedServer runs PostgreSQL until the backup in the data directory is recovered, then performs a fast
+// shutdown. The server is isolated: it listens only on a socket in the data directory, rejects all logins, and leaves
+// archiving to the regular server.
 //
 // If recovery is non-nil, even if empty, WAL is restored from an archive and a new timeline begins. If it is nil, only
 // the WAL in the backup is replayed.
-func (b *Bootstrapper) recoverIsolated(ctx context.Context, c datadir.Control, recovery map[string]string) error {
+func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Control, recovery map[string]string) error {
 	parameters := map[string]string{
 		"listen_addresses": "", "unix_socket_directories": b.dir.Path, "port": strconv.Itoa(b.cfg.Port), "ssl": "off",
 		"hot_standby": "off", "archive_mode": "on", "archive_command": "", "wal_level": "replica", "autovacuum": "off",
@@ -127,10 +127,10 @@ func (b *Bootstrapper) prepareIsolatedServerArgs(parameters map[string]string) (
 }
 
 // resetSuperuserPassword sets the configured superuser's password in single-user mode, because a restored cluster has the
-// passwords of the original. If other is true, it also disables subscriptions, which would consume changes meant for
-// the original cluster.
-func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, other bool) error {
-	a := b.client.Credentials(pgclient.Superuser)
+// passwords of the original. If disableSubscriptions is true, it also disables subscriptions, which would consume
+// changes meant for the original cluster.
+func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, disableSubscriptions bool) error {
+	a := b.client.WorkingCredentials(pgclient.Superuser)
 	create := fmt.Sprintf("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s; END IF; END",
 		pgsql.QuoteLiteral(a.Username), pgsql.QuoteIdent(a.Username))
 	alter := "ALTER ROLE " + pgsql.QuoteIdent(a.Username) + " WITH SUPERUSER LOGIN"
@@ -138,7 +138,7 @@ func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, other bool) e
 		alter += " PASSWORD " + pgsql.QuoteLiteral(a.Password)
 	}
 	sql := "DO " + pgsql.QuoteLiteral(create) + ";\n" + alter + ";\n"
-	if other {
+	if disableSubscriptions {
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
 	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.

@@ -21,18 +21,18 @@ func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 		return err
 	}
 	defer pgsql.Close(conn)
-	if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
+	if err := b.ensureRole(ctx, conn, b.client.WorkingCredentials(pgclient.Superuser), "SUPERUSER LOGIN"); err != nil {
 		return fmt.Errorf("cannot set up the superuser: %w", err)
 	}
 	if err := b.runPostBootstrap(ctx); err != nil {
 		return err
 	}
-	if b.client.Credentials(pgclient.Replication).Username != b.client.Credentials(pgclient.Superuser).Username {
-		if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
+	if b.client.WorkingCredentials(pgclient.Replication).Username != b.client.WorkingCredentials(pgclient.Superuser).Username {
+		if err := b.ensureRole(ctx, conn, b.client.WorkingCredentials(pgclient.Replication), "REPLICATION LOGIN"); err != nil {
 			return fmt.Errorf("cannot set up the replication user: %w", err)
 		}
 	}
-	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Superuser).Username {
+	if b.client.WorkingCredentials(pgclient.Rewind).Username != b.client.WorkingCredentials(pgclient.Superuser).Username {
 		if err := b.prepareRewindUser(ctx, conn); err != nil {
 			return fmt.Errorf("cannot set up the rewind user: %w", err)
 		}
@@ -72,12 +72,12 @@ func (b *Bootstrapper) ensureRole(ctx context.Context, conn *pgconn.PgConn, a pg
 // prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the
 // replication user, only the grants are added.
 func (b *Bootstrapper) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) error {
-	if b.client.Credentials(pgclient.Rewind).Username != b.client.Credentials(pgclient.Replication).Username {
-		if err := b.ensureRole(ctx, conn, b.client.Credentials(pgclient.Rewind), "LOGIN"); err != nil {
+	if b.client.WorkingCredentials(pgclient.Rewind).Username != b.client.WorkingCredentials(pgclient.Replication).Username {
+		if err := b.ensureRole(ctx, conn, b.client.WorkingCredentials(pgclient.Rewind), "LOGIN"); err != nil {
 			return err
 		}
 	}
-	return pgsql.Exec(ctx, conn, b.client.RewindGrants())
+	return pgsql.Exec(ctx, conn, b.client.RewindGrantSQL())
 }
 
 // runPostBootstrap runs the operator's script with a connection string, without a password, as its last argument.
@@ -90,13 +90,13 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
 	}
 	host, port := b.client.LocalAddress(b.cfg.UseUnixSocket)
-	env, remove, err := b.client.CreateScriptPassFile(b.client.Credentials(pgclient.Superuser), host, port)
+	env, remove, err := b.client.CreateScriptPassFile(b.client.WorkingCredentials(pgclient.Superuser), host, port)
 	if err != nil {
 		return err
 	}
 	defer remove()
 	env = append(env, "PGOPTIONS=-c synchronous_commit=local -c statement_timeout=0")
-	args := append(words[1:], b.client.ScriptConnInfo(b.client.Credentials(pgclient.Superuser), host, port))
+	args := append(words[1:], b.client.ScriptConnInfo(b.client.WorkingCredentials(pgclient.Superuser), host, port))
 	ctx, cancel := exec.WithTimeout(ctx, b.cfg.PostBootstrapTimeout)
 	defer cancel()
 	if _, err := b.programs.Run(ctx, programs.Invocation{Program: words[0], Args: args, Env: env, Dir: ".", IsUserProgram: true, EchoOutput: true}); err != nil {

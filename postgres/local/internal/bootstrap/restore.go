@@ -100,7 +100,7 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
 			c.CatalogMajor, b.programs.Major())
 	}
-	other := b.needsNewIdentity(m)
+	other := b.needsNewSystemID(m)
 	if err := errors.Join(datadir.RestrictPermissions(b.dir.Path), b.dir.RestoreConfigFiles()); err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	if _, err := atomicfile.WriteIfChanged(auto, nil, b.dir.FileMode()); err != nil {
 		return err
 	}
-	if err := b.recoverIsolated(ctx, c, recovery); err != nil {
+	if err := b.recoverInIsolatedServer(ctx, c, recovery); err != nil {
 		return err
 	}
 	if other {
@@ -158,7 +158,7 @@ func (b *Bootstrapper) unmarkGeneratedHBAAndIdent() error {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		if err != nil || !pgconf.IsGenerated(string(content)) {
+		if err != nil || !pgconf.HasGeneratedHeader(string(content)) {
 			continue // the file is missing or was written by a person
 		}
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
@@ -180,7 +180,7 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 		delete(given, name)
 	}
 	args := clone.ScriptArgs(given)
-	if !m.Has("no_params") {
+	if !m.HasFlag("no_params") {
 		args = append([]string{"--scope=" + b.cfg.Scope, "--datadir=" + b.dir.Path}, args...)
 	}
 	if err := b.cloner.RunUserCommand(ctx, m.Command(), args, nil); err != nil {
@@ -207,7 +207,7 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 			}
 		}
 		return out, nil
-	case m.Has("keep_existing_recovery_conf") && prepared:
+	case m.HasFlag("keep_existing_recovery_conf") && prepared:
 		if err := b.dir.RestoreConfigFiles(); err != nil {
 			return nil, err
 		}
@@ -216,12 +216,12 @@ func (b *Bootstrapper) restoreWithScript(ctx context.Context, m postgres.Method)
 	return nil, nil
 }
 
-// needsNewIdentity reports whether the restored data must get a new identity. The original cluster may still be running, and
-// only it may write to its archive. A script may instead be restoring a lost cluster, which is recognized by an
-// unchanged cluster_name.
-func (b *Bootstrapper) needsNewIdentity(m postgres.Method) bool {
+// needsNewSystemID reports whether the restored data must get a new identity. The original cluster may still be
+// running, and only it may write to its archive. A script may instead be restoring a lost cluster, which is recognized
+// by an unchanged cluster_name.
+func (b *Bootstrapper) needsNewSystemID(m postgres.Method) bool {
 	if m.Command() == "" {
-		return !m.Has("same_cluster")
+		return !m.HasFlag("same_cluster")
 	}
 	for _, name := range []string{".conf", ".conf.backup"} {
 		content, err := os.ReadFile(b.dir.Join(b.dir.ConfigBaseName + name))

@@ -63,7 +63,7 @@ type Watcher struct {
 	expiresAt        time.Time         // of the server certificate at that time; zero: unknown
 	loadErr          error             // why the files cannot be loaded now
 	changeCount      uint64
-	takenChangeCount uint64 // the value of changes at the last TakeFilesChanged
+	takenChangeCount uint64 // the value of changes at the last ConsumeChangeFlag
 }
 
 // NewWatcher returns a watcher for the server in dataDir. now is a monotonic clock.
@@ -84,16 +84,16 @@ func (w *Watcher) Poll(s Settings) {
 	w.polling = true
 	go func() {
 		loadedAt := time.UnixMicro(int64(s.LoadedAt * 1e6))
-		if w.update(s.tlsFiles, readTLSFiles(w.dataDir, s.tlsFiles), loadedAt) {
+		if w.recordFileState(s.tlsFiles, readTLSFiles(w.dataDir, s.tlsFiles), loadedAt) {
 			w.log.Info("TLS files changed; reloading PostgreSQL", "ssl_cert_file", s.Cert)
 		}
 	}()
 }
 
-// update records the state of files and reports whether the server, which last loaded its configuration at loadedAt,
-// needs a reload. Files that PostgreSQL would reject, such as a new certificate whose key has not arrived yet, cause
-// none.
-func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (changed bool) {
+// recordFileState records the state of files and reports whether the server, which last loaded its configuration at
+// loadedAt, needs a reload. Files that PostgreSQL would reject, such as a new certificate whose key has not arrived
+// yet, cause none.
+func (w *Watcher) recordFileState(files tlsFiles, state tlsState, loadedAt time.Time) (changed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.polling = false
@@ -115,8 +115,8 @@ func (w *Watcher) update(files tlsFiles, state tlsState, loadedAt time.Time) (ch
 	return changed
 }
 
-// TakeFilesChanged reports whether the files have changed since its last call.
-func (w *Watcher) TakeFilesChanged() bool {
+// ConsumeChangeFlag reports whether the files have changed since its last call.
+func (w *Watcher) ConsumeChangeFlag() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	changed := w.takenChangeCount != w.changeCount

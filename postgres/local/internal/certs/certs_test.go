@@ -40,10 +40,10 @@ func TestCertificateWatcher(t *testing.T) {
 	var w Watcher
 	check := func(step string, reload, problem bool, expiry time.Time) {
 		t.Helper()
-		w.update(files, readTLSFiles(dir, files), now)
+		w.recordFileState(files, readTLSFiles(dir, files), now)
 		st := postgres.Status{Responding: true, Data: postgres.DataReady}
 		w.FillStatus(&st, now)
-		require.Equal(t, reload, w.TakeFilesChanged(), step)
+		require.Equal(t, reload, w.ConsumeChangeFlag(), step)
 		require.Equal(t, problem, len(st.Problems) > 0, step)
 		require.Equal(t, expiry, st.CertificateExpiry["ssl_cert_file"], step)
 	}

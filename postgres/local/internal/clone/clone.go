@@ -47,7 +47,7 @@ type Cloner struct {
 	log      *slog.Logger
 
 	crashCleanup       sync.Once      // runs cleanUpAfterCrash
-	backgroundRemovals sync.WaitGroup // background deletions started by cleanUpAfterCrash and Replace
+	backgroundRemovals sync.WaitGroup // background deletions started by cleanUpAfterCrash and ReplaceWithBaseBackup
 }
 
 // New returns a Cloner. It does no I/O.
@@ -85,17 +85,17 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 	if err := cl.cloneWithFallback(ctx, from, progress); err != nil {
 		return err
 	}
-	cl.warnOfLostLinks(relocated)
+	cl.warnAboutLostLinks(relocated)
 	for _, name := range []string{datadir.CloneMarker, datadir.RewindMarker, datadir.InitdbMarker, datadir.OutdatedMarker} {
 		err = errors.Join(err, cl.dir.RemoveMarker(name))
 	}
 	return errors.Join(err, cl.dir.SaveSystemID())
 }
 
-// methodsOf returns the methods that apply to a source.
-func methodsOf(from postgres.Source) []postgres.Method {
+// cloneMethodsFor returns the methods that apply to a source.
+func cloneMethodsFor(from postgres.Source) []postgres.Method {
 	if from.Host == "" {
-		return postgres.WithoutLeader(from.Methods)
+		return postgres.NoLeaderMethods(from.Methods)
 	}
 	if len(from.Methods) == 0 {
 		return postgres.Methods{}.Named(nil)
@@ -107,7 +107,7 @@ func methodsOf(from postgres.Source) []postgres.Method {
 func (cl *Cloner) cloneWithFallback(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	err := errors.New("no source server is available, and no method in create_replica_methods has no_leader set")
 	failed := ""
-	for i, m := range methodsOf(from) {
+	for i, m := range cloneMethodsFor(from) {
 		report := func(p postgres.Progress) {
 			if progress != nil {
 				p.Method, p.Failed = m.Name, failed
@@ -227,14 +227,14 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	if err != nil {
 		return external, err
 	}
-	env, remove, err := cl.client.CreateToolPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+	env, remove, err := cl.client.CreateToolPassFile(cl.client.WorkingCredentials(pgclient.Replication), from.Host, from.Port)
 	if err != nil {
 		return external, err
 	}
 	defer remove()
 	// Do not use the member's name. pg_basebackup's WAL streamer reports its flush position, and would acknowledge
 	// commits for a standby that does not exist yet and may never exist.
-	info := cl.client.ConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port, "").
+	info := cl.client.ConnInfo(cl.client.WorkingCredentials(pgclient.Replication), from.Host, from.Port, "").
 		With("application_name", "pg_basebackup")
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
 		"--label=" + datadir.CloneLabel}
@@ -248,7 +248,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	}
 	args = append(args, external.basebackupOptions()...)
 	reader := programs.NewProgressParser(progress)
-	env = append(env, pgclient.OptionsEnv(cl.client.SessionSettingsFor(pgclient.Target{Replication: true})))
+	env = append(env, pgclient.PGOptionsEnv(cl.client.SessionSettingsFor(pgclient.Target{Replication: true})))
 	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
 		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
 		return external, explainNoSpace(err, dir)

@@ -46,7 +46,7 @@ func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (Ext
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		source := locations[oid]
-		at := cmp.Or(cl.mappedTablespace(source), cl.localExternalDir(filepath.Join("pg_tblspc", oid)), source)
+		at := cmp.Or(cl.mappedTablespace(source), cl.currentExternalDir(filepath.Join("pg_tblspc", oid)), source)
 		dirs = append(dirs, externalDir{path: filepath.Clean(at),
 			basebackupOption: "--tablespace-mapping=" + escapeEquals(source) + "="})
 	}
@@ -63,7 +63,7 @@ func (cl *Cloner) externalWALDir() string {
 	if dir := programs.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
 		return filepath.Clean(dir)
 	}
-	return cl.localExternalDir("pg_wal")
+	return cl.currentExternalDir("pg_wal")
 }
 
 // overridesOption reports whether the plan takes the place of a configured option of pg_basebackup.
@@ -92,7 +92,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 			return nil, err
 		}
 		// The directory counts as empty if it holds only the staging directories of an interrupted clone.
-		unlinked := !ours[d.path] && !fsutil.HasNoContent(d.path, InnerStagingDir, InnerOldDir, innerMovingDir)
+		unlinked := !ours[d.path] && !fsutil.IsEmptyExcept(d.path, InnerStagingDir, InnerOldDir, innerMovingDir)
 		if unlinked && !cl.belongsToEarlierDataDir(d.path, systemID) {
 			return nil, fmt.Errorf(
 				"clone target %s is not empty and does not belong to %s: move its contents elsewhere, or choose another directory with the "+
@@ -103,7 +103,7 @@ func (cl *Cloner) planExternalDirs(dirs []externalDir, systemID string) (Externa
 				return nil, err
 			}
 		}
-		d.stagingPath, d.preservedPath = stagingPaths(d.path)
+		d.stagingPath, d.preservedPath = stagingAndOldPaths(d.path)
 		if unlinked {
 			d.preservedPath = preservedLeftoverName(d.preservedPath)
 			d.holdsLeftovers = true
@@ -149,7 +149,7 @@ func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (
 	}
 	defer pgsql.Close(conn)
 	const sql = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1"
-	result := pgsql.Read(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, nil, nil, nil, nil) })
+	result := pgsql.ReadWithReplayRetry(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, nil, nil, nil, nil) })
 	if result.Err != nil {
 		return nil, result.Err
 	}

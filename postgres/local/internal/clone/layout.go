@@ -12,15 +12,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// localExternalDir returns the external directory where this member keeps pg_wal or pg_tblspc/OID, or "" if it has none.
-func (cl *Cloner) localExternalDir(name string) string {
+// currentExternalDir returns the external directory where this member keeps pg_wal or pg_tblspc/OID, or "" if it has none.
+func (cl *Cloner) currentExternalDir(name string) string {
 	_, swapping := cl.dir.ReadMarker(datadir.CloneMarker)
 	if fsutil.Exists(cl.dir.Join(name)) && !swapping {
 		return datadir.ExternalLinks(cl.dir.Path)[name]
 	}
 	// The data directory has no such link, or an interrupted clone has pointed it at the preserved old data. Use the
 	// target that was recorded in the state directory.
-	if target := cl.dir.RecordedLinks()[name]; fsutil.Exists(target) || swapping {
+	if target := cl.dir.RecordedExternalLinks()[name]; fsutil.Exists(target) || swapping {
 		return target
 	}
 	return ""
@@ -29,9 +29,9 @@ func (cl *Cloner) localExternalDir(name string) string {
 // belongsToEarlierDataDir reports whether the directory dir, to which the data directory has no link, holds files of an
 // earlier data directory of this member.
 func (cl *Cloner) belongsToEarlierDataDir(dir, systemID string) bool {
-	recorded := slices.Contains(slices.Collect(maps.Values(cl.dir.RecordedLinks())), dir)
+	recorded := slices.Contains(slices.Collect(maps.Values(cl.dir.RecordedExternalLinks())), dir)
 	ownWAL := dir == cl.externalWALDir() && datadir.HoldsWALOf(dir, systemID)
-	return (recorded || ownWAL) && !datadir.UsedByRunningServer(dir)
+	return (recorded || ownWAL) && !datadir.IsLinkedByRunningServer(dir)
 }
 
 // preservedLeftoverName returns the name under which a leftover directory is preserved, given the usual name old. An existing
@@ -50,7 +50,7 @@ func (cl *Cloner) restoreWALLink(location string) error {
 	if location == "" || fsutil.IsSymlink(pgWAL) {
 		return nil
 	}
-	if !fsutil.HasNoContent(location) {
+	if !fsutil.IsEmptyExcept(location) {
 		cl.log.Warn("pg_wal stays in the data directory because its former location is not empty", "location", location)
 		return nil
 	}
@@ -73,8 +73,8 @@ func (cl *Cloner) linkedOrMountedDirs() []string {
 	return names
 }
 
-// warnOfLostLinks logs the directories that were relocated before a clone and no longer are.
-func (cl *Cloner) warnOfLostLinks(before []string) {
+// warnAboutLostLinks logs the directories that were relocated before a clone and no longer are.
+func (cl *Cloner) warnAboutLostLinks(before []string) {
 	after := cl.linkedOrMountedDirs()
 	lost := slices.DeleteFunc(before, func(name string) bool { return slices.Contains(after, name) })
 	if len(lost) > 0 {

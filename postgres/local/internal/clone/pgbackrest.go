@@ -56,7 +56,7 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 		err = cl.restoreBackup(ctx, b, last, dir, external, progress, "--type=none")
 	}
 	if err == nil {
-		err = external.moveWAL(dir)
+		err = external.moveWALToExternalDir(dir)
 	}
 	if err == nil {
 		err = cl.prepareAsReplica(ctx, dir, from, b.RestoreCommand(cl.dir.Path))
@@ -107,8 +107,8 @@ func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last p
 	return explainNoSpace(err, dir)
 }
 
-// moveWAL moves pg_wal to the external WAL directory, if there is one.
-func (o ExternalDirs) moveWAL(dir string) error {
+// moveWALToExternalDir moves pg_wal to the external WAL directory, if there is one.
+func (o ExternalDirs) moveWALToExternalDir(dir string) error {
 	for _, d := range o {
 		if d.basebackupOption != "" {
 			continue // a tablespace
@@ -143,5 +143,5 @@ func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
 	}
 	last.Label = "" // pgBackRest selects the backup by the recovery target
 	b.Recovery["restore_command"] = b.RestoreCommand(cl.dir.Path)
-	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.TargetOptions()...)
+	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.RecoveryTargetOptions()...)
 }

@@ -22,7 +22,7 @@ func (cl *Cloner) CheckClone(ctx context.Context, from postgres.Source) error {
 		return err
 	}
 	var all []error
-	for _, m := range methodsOf(from) {
+	for _, m := range cloneMethodsFor(from) {
 		err := cl.checkMethod(ctx, m, from)
 		if err == nil {
 			return nil
@@ -57,7 +57,7 @@ func (cl *Cloner) checkClonePreconditions(ctx context.Context, from postgres.Sou
 // checkMethod checks what one method needs. The space for pgBackRest is checked in cloneWithBackRest.
 func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	if m.Command() != "" {
-		if err := cl.checkScript(m); err != nil || m.Has("keep_data") {
+		if err := cl.checkScript(m); err != nil || m.HasFlag("keep_data") {
 			return err
 		}
 		return cl.checkSpaceForSource(ctx, from)

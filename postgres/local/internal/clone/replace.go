@@ -14,9 +14,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// CheckCanReplaceRewind returns nil if Replace can take the place of pg_rewind, and otherwise the reason why not. It accepts
-// only the cases in which the base backup is fast and leaves the same layout as pg_rewind would.
-func (cl *Cloner) CheckCanReplaceRewind(ctx context.Context, from postgres.Source) error {
+// CheckBaseBackupCanReplaceRewind returns nil if ReplaceWithBaseBackup can take the place of pg_rewind, and otherwise
+// the reason why not. It accepts only the cases in which the base backup is fast and leaves the same layout as
+// pg_rewind would.
+func (cl *Cloner) CheckBaseBackupCanReplaceRewind(ctx context.Context, from postgres.Source) error {
 	options := cl.cfg.BasebackupOptions
 	if programs.OptionValue(options, "max-rate") != "" || programs.OptionValue(options, "checkpoint") == "spread" {
 		return errors.New("the basebackup option max-rate or checkpoint slows a base backup down")
@@ -81,17 +82,18 @@ func (cl *Cloner) checkRenameExchange() error {
 	return nil
 }
 
-// Replace replaces the data directory with a base backup, in place of pg_rewind. CheckCanReplaceRewind must have succeeded.
+// ReplaceWithBaseBackup replaces the data directory with a base backup, in place of pg_rewind.
+// CheckBaseBackupCanReplaceRewind must have succeeded.
 //
 // Like pg_rewind and unlike Clone, it discards the old data, so the caller must have preserved the diverged WAL. It
 // leaves the copy that an earlier Clone preserved alone. At every moment the data directory is either unchanged or
 // the complete backup.
-func (cl *Cloner) Replace(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+func (cl *Cloner) ReplaceWithBaseBackup(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if err := cl.RemoveStagingLeftovers(); err != nil {
 		return err
 	}
 	staging := cl.newStagingPath()
-	if err := cl.stageReplacement(ctx, from, staging, progress); err != nil {
+	if err := cl.stageBaseBackup(ctx, from, staging, progress); err != nil {
 		return errors.Join(err, os.RemoveAll(staging))
 	}
 	if err := atomicfile.Exchange(staging, cl.dir.Path); err != nil {
@@ -109,8 +111,8 @@ func (cl *Cloner) Replace(ctx context.Context, from postgres.Source, progress fu
 	return nil
 }
 
-// stageReplacement takes a base backup in the new directory staging, which gets the mode of the data directory.
-func (cl *Cloner) stageReplacement(ctx context.Context, from postgres.Source, staging string,
+// stageBaseBackup takes a base backup in the new directory staging, which gets the mode of the data directory.
+func (cl *Cloner) stageBaseBackup(ctx context.Context, from postgres.Source, staging string,
 	progress func(postgres.Progress)) error {
 	info, err := os.Stat(cl.dir.Path)
 	if err != nil {

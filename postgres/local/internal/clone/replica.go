@@ -40,7 +40,7 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 		kept.Recovery["restore_command"] = restore
 	}
 	if kept.Replica {
-		if err := cl.checkBackupHistory(ctx, dir, c, from, restore); err != nil {
+		if err := cl.checkBackupOnSourceHistory(ctx, dir, c, from, restore); err != nil {
 			return err
 		}
 	}
@@ -54,13 +54,13 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 	return errors.Join(atomicfile.Remove(filepath.Join(dir, "recovery.signal")), atomicfile.Sync(dir), datadir.RestrictPermissions(dir))
 }
 
-// checkBackupHistory checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
-// timeline, which backups rarely contain and later comparisons need.
+// checkBackupOnSourceHistory checks that a backup is on the source's timeline history. It also fetches the history file
+// of the backup's timeline, which backups rarely contain and later comparisons need.
 //
 // If the source became unreachable during the restore, the data is kept. It is compared with the next leader before it
 // follows, and the history file comes from the archive.
-func (cl *Cloner) checkBackupHistory(ctx context.Context, dir string, c datadir.Control, from postgres.Source, restore string) error {
-	name := wal.HistoryName(c.Checkpoint.Timeline)
+func (cl *Cloner) checkBackupOnSourceHistory(ctx context.Context, dir string, c datadir.Control, from postgres.Source, restore string) error {
+	name := wal.HistoryFileName(c.Checkpoint.Timeline)
 	path := filepath.Join(dir, "pg_wal", name)
 	known := c.Checkpoint.Timeline == 1 || fsutil.Exists(path)
 	line, err := cl.remote.Identify(ctx, from)

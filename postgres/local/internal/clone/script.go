@@ -46,8 +46,8 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	if err != nil {
 		return err
 	}
-	walLocation := cl.localExternalDir("pg_wal")
-	over := m.Has("keep_data") && !empty
+	walLocation := cl.currentExternalDir("pg_wal")
+	over := m.HasFlag("keep_data") && !empty
 	switch {
 	case over:
 		if err = cl.preserveDivergedWALBeforeScript(ctx, from); err == nil {
@@ -111,7 +111,7 @@ func (cl *Cloner) checkScript(m postgres.Method) error {
 	if err := ValidateMethod(m); err != nil {
 		return err
 	}
-	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil || empty || m.Has("keep_data") {
+	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil || empty || m.HasFlag("keep_data") {
 		return err
 	}
 	for dir := range cl.externalDirsInUse() {
@@ -147,17 +147,17 @@ func (cl *Cloner) MoveOldDataAside() error {
 	if err := os.Rename(cl.dir.Path, aside); err != nil {
 		return err
 	}
-	for link := range datadir.ExternalTargets(aside) {
-		if err := moveExternalDir(aside, link); err != nil {
+	for link := range datadir.ExternalLinkTargets(aside) {
+		if err := moveExternalDirAside(aside, link); err != nil {
 			return errors.Join(fmt.Errorf("cannot move the previous contents of %s aside: %w", link, err), cl.rollBackScript())
 		}
 	}
 	return atomicfile.Sync(filepath.Dir(cl.dir.Path))
 }
 
-// moveExternalDir renames the directory at, a tablespace or pg_wal outside dataDir, to at + ".old". The link in dataDir
-// is changed first, so that it tells restoreExternalDir what to undo after an interruption.
-func moveExternalDir(dataDir, at string) error {
+// moveExternalDirAside renames the directory at, a tablespace or pg_wal outside dataDir, to at + ".old". The link in
+// dataDir is changed first, so that it tells restoreExternalDir what to undo after an interruption.
+func moveExternalDirAside(dataDir, at string) error {
 	if !fsutil.Exists(at) {
 		return datadir.RetargetLinks(dataDir, at, at+missingSuffix)
 	}
@@ -171,7 +171,7 @@ func moveExternalDir(dataDir, at string) error {
 	return os.Rename(at, old)
 }
 
-// restoreExternalDir undoes moveExternalDir for the link of dataDir that points to target.
+// restoreExternalDir undoes moveExternalDirAside for the link of dataDir that points to target.
 func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
 	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
 		// The directory was missing before the script ran, so it probably holds the script's partial output, which the
@@ -245,7 +245,7 @@ func (cl *Cloner) restoreOldData() error {
 	if err := os.Rename(cl.dir.Path, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	for link := range datadir.ExternalTargets(aside) {
+	for link := range datadir.ExternalLinkTargets(aside) {
 		if err := cl.restoreExternalDir(aside, link); err != nil {
 			return fmt.Errorf("cannot move the previous contents of %s back into place: %w", link, err)
 		}
@@ -272,7 +272,7 @@ func (cl *Cloner) preserveDivergedWALBeforeScript(ctx context.Context, from post
 		cl.log.WarnContext(ctx, "failed to find the end of WAL; diverged WAL is not preserved", "error", err)
 		return nil
 	}
-	if fork, ok := c.TimelineHistory.Fork(line.History, end); ok && fork.LSN < end.LSN {
+	if fork, ok := c.TimelineHistory.ForkPoint(line.History, end); ok && fork.LSN < end.LSN {
 		_, err = cl.wal.PreserveDiverged(ctx, fork, end)
 	}
 	return err
@@ -282,7 +282,7 @@ func (cl *Cloner) preserveDivergedWALBeforeScript(ctx context.Context, from post
 // unless no_params is set, the standard arguments. It runs in the agent's working directory.
 func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	given, without := maps.Clone(m.Section), []string{"command"}
-	if m.Has("no_params") {
+	if m.HasFlag("no_params") {
 		without = append(without, "no_params", "no_leader", "keep_data")
 	}
 	maps.DeleteFunc(given, func(name string, _ any) bool { return slices.Contains(without, name) })
@@ -290,14 +290,14 @@ func (cl *Cloner) runMethodScript(ctx context.Context, m postgres.Method, from p
 	env := []string(nil)
 	connection := ""
 	if from.Host != "" {
-		pass, remove, err := cl.client.CreateScriptPassFile(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+		pass, remove, err := cl.client.CreateScriptPassFile(cl.client.WorkingCredentials(pgclient.Replication), from.Host, from.Port)
 		if err != nil {
 			return err
 		}
 		defer remove()
-		env, connection = pass, cl.client.ScriptConnInfo(cl.client.Credentials(pgclient.Replication), from.Host, from.Port)
+		env, connection = pass, cl.client.ScriptConnInfo(cl.client.WorkingCredentials(pgclient.Replication), from.Host, from.Port)
 	}
-	if !m.Has("no_params") {
+	if !m.HasFlag("no_params") {
 		always = []string{"--scope=" + cl.cfg.Scope, "--role=replica", "--datadir=" + cl.dir.Path,
 			"--connstring=" + connection}
 		for _, name := range []string{"scope", "role", "datadir", "connstring"} {

@@ -50,7 +50,7 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(cl.cfg.CopyStallTimeout, scriptServerStopTimeout))
 	defer cancel()
 	_ = osproc.Kill(pid, syscall.SIGINT) // it may have exited
-	for cl.dir.IsRunning() {
+	for cl.dir.MayBeRunning() {
 		if err := op.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return true, fmt.Errorf("stop the server that the script left running (PID %d): %w", pid, err)
 		}
@@ -63,7 +63,7 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 func (cl *Cloner) KillScriptProcesses() error {
 	const timeout = 10 * time.Second
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		left := pgproc.FindByEnv(cl.scriptTagEnv())
+		left := pgproc.FindPIDsByEnv(cl.scriptTagEnv())
 		if len(left) == 0 {
 			return nil
 		}

@@ -28,8 +28,8 @@ const (
 	markerMovingIn  = "moving in"
 )
 
-// stagingPaths returns where the replacement for dir is staged and where the old contents are kept.
-func stagingPaths(dir string) (fresh, old string) {
+// stagingAndOldPaths returns where the replacement for dir is staged and where the old contents are kept.
+func stagingAndOldPaths(dir string) (fresh, old string) {
 	if fsutil.IsUnmovable(dir) || fsutil.IsSymlink(dir) { // Renaming a link would move the directory off its file system.
 		return filepath.Join(dir, InnerStagingDir), filepath.Join(dir, InnerOldDir)
 	}

@@ -40,7 +40,7 @@ func DescribeMissingParts(dir string, c Control) string {
 			missing = append(missing, why)
 		}
 	}
-	if base := filepath.Join(dir, "base"); !fsutil.IsSymlink(base) && fsutil.Exists(base) && fsutil.HasNoContent(base) {
+	if base := filepath.Join(dir, "base"); !fsutil.IsSymlink(base) && fsutil.Exists(base) && fsutil.IsEmptyExcept(base) {
 		missing = append(missing, base+" is empty")
 	}
 	return strings.Join(missing, "; ")
@@ -59,7 +59,7 @@ func missingTablespaces(dir string, c Control) []string {
 		}
 		if _, err := os.Stat(filepath.Join(link, version)); err != nil {
 			missing = append(missing, fmt.Sprintf("tablespace %s: %s: %v", oid, filepath.Join(location, version),
-				fsutil.StripPath(err)))
+				fsutil.StripPathFromError(err)))
 		}
 	}
 	return missing
@@ -81,9 +81,9 @@ func describeBrokenLink(dir, name string, mayBeEmpty bool) string {
 		return ""
 	}
 	if _, err := os.Stat(link); err != nil {
-		return fmt.Sprintf("%s: %s: %v", name, target, fsutil.StripPath(err))
+		return fmt.Sprintf("%s: %s: %v", name, target, fsutil.StripPathFromError(err))
 	}
-	if !mayBeEmpty && fsutil.HasNoContent(link) {
+	if !mayBeEmpty && fsutil.IsEmptyExcept(link) {
 		return fmt.Sprintf("%s: %s is empty", name, target)
 	}
 	return ""

@@ -84,6 +84,6 @@ func (d *Dir) BaseConfigFile() string {
 	return filepath.Join(d.ConfigDir, d.ConfigBaseName+".base.conf")
 }
 
-// SyncStandbysFile returns the name of the included file that holds only synchronous_standby_names. A separate file
+// SyncStandbysFileName returns the name of the included file that holds only synchronous_standby_names. A separate file
 // lets the value change without a dry run and survive restarts of the agent and the server.
-func (d *Dir) SyncStandbysFile() string { return d.ConfigBaseName + ".sync.conf" }
+func (d *Dir) SyncStandbysFileName() string { return d.ConfigBaseName + ".sync.conf" }

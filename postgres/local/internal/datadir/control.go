@@ -43,7 +43,7 @@ const (
 // controlLayout holds the version-dependent offsets in pg_control.
 type controlLayout struct {
 	minRecoveryOffset     int // the LSN, followed by the timeline
-	settingsOffset        int // pgconf.StandbyParameters, preceded by wal_log_hints
+	settingsOffset        int // pgconf.HotStandbyLimitParameters, preceded by wal_log_hints
 	segmentSizeOffset     int
 	checksumVersionOffset int
 	CRCOffset             int // covers everything before it
@@ -79,7 +79,7 @@ func ReadControl(dataDir string) (Control, error) {
 			return c, nil
 		}
 	}
-	return Control{}, fmt.Errorf("%s: %w", path, torn)
+	return Control{}, fmt.Errorf("parse %s: %w", path, torn)
 }
 
 // ParseControl decodes the contents of pg_control.
@@ -112,7 +112,7 @@ func ParseControl(data []byte) (Control, error) {
 	c.WALLogHints = data[at.settingsOffset-4] != 0
 	c.DataChecksums = u32(at.checksumVersionOffset) == checksumsOn
 	c.Settings = map[string]int{}
-	for i, name := range pgconf.StandbyParameters() {
+	for i, name := range pgconf.HotStandbyLimitParameters() {
 		c.Settings[name] = int(int32(u32(at.settingsOffset + 4*i)))
 	}
 	if n := c.SegmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {

@@ -62,7 +62,7 @@ func (d *Dir) stateIgnoringUpgrade() (postgres.DataState, string, Control) {
 			c, _ := ReadFullControl(d.Path)
 			// The interrupted pg_rewind or pg_basebackup may have written backup_label. That must not be mistaken for a
 			// backup that an operator has restored.
-			c.Restore = postgres.Restore{}
+			c.Restore = postgres.PendingRestore{}
 			return postgres.DataInterrupted, what, c
 		case !errors.Is(err, fs.ErrNotExist):
 			return postgres.DataUnknown, fmt.Sprintf("the state directory cannot be read: %v", err), Control{}
@@ -112,7 +112,7 @@ func ReadFullControl(dir string) (Control, error) {
 	if h, err := ReadTimelineHistory(dir, tip); err == nil {
 		c.TimelineHistory = h
 	}
-	c.ReceivedHistory = readReceivedHistory(dir, tip, c.SegmentSize)
+	c.ReceivedHistory = readReceivedTimelineHistory(dir, tip, c.SegmentSize)
 	return c, nil
 }
 

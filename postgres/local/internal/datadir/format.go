@@ -18,12 +18,12 @@ const formatFile = "controller.json"
 
 var storedFormat = versioned.Format{Name: formatFile, Version: 1}
 
-// CheckFormat returns an error if the controller's files have a format that this release does not support. Without a readable
-// formatFile the directory is new or has been lost, and the format is taken to be the current one.
+// CheckStateFormat returns an error if the controller's files have a format that this release does not support. Without
+// a readable formatFile the directory is new or has been lost, and the format is taken to be the current one.
 //
 // Safety: the markers record unfinished rewinds, clones, restores and upgrades. A controller that overlooked one could start
 // a server on inconsistent data, so it must not be created.
-func (d *Dir) CheckFormat() error {
+func (d *Dir) CheckStateFormat() error {
 	content, _ := fsutil.ReadHead(filepath.Join(d.StateDir, formatFile), fsutil.SmallFileLimit)
 	if err := storedFormat.Check(content); err != nil {
 		return fmt.Errorf("in %s, %w", d.StateDir, err)
@@ -31,8 +31,9 @@ func (d *Dir) CheckFormat() error {
 	return nil
 }
 
-// recordFormat writes formatFile unless it is up to date. A failure is harmless, because a missing file means this version.
-func (d *Dir) recordFormat() {
+// recordStateFormat writes formatFile unless it is up to date. A failure is harmless, because a missing file means this
+// version.
+func (d *Dir) recordStateFormat() {
 	if content, err := storedFormat.Marshal(struct{}{}); err == nil {
 		_, _ = atomicfile.WriteIfChanged(filepath.Join(d.StateDir, formatFile), append(content, '\n'), 0o600)
 	}

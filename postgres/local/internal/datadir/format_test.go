@@ -12,13 +12,13 @@ import (
 
 func TestCheckFormat(t *testing.T) {
 	d := &Dir{StateDir: filepath.Join(t.TempDir(), "state")}
-	require.NoError(t, d.CheckFormat(), "a new directory")
+	require.NoError(t, d.CheckStateFormat(), "a new directory")
 
 	require.NoError(t, d.WriteMarker(RewindMarker, ""))
 	path := filepath.Join(d.StateDir, formatFile)
 	require.FileExists(t, path)
-	require.NoError(t, d.CheckFormat())
+	require.NoError(t, d.CheckStateFormat())
 
 	require.NoError(t, os.WriteFile(path, []byte(`{"format":2}`), 0o600))
-	require.ErrorIs(t, d.CheckFormat(), versioned.ErrUnsupported)
+	require.ErrorIs(t, d.CheckStateFormat(), versioned.ErrUnsupported)
 }

@@ -32,8 +32,8 @@ func ExternalLinks(dir string) map[string]string {
 	return links
 }
 
-// RecordedLinks reads LinksFile. The result is never nil.
-func (d *Dir) RecordedLinks() map[string]string {
+// RecordedExternalLinks reads LinksFile. The result is never nil.
+func (d *Dir) RecordedExternalLinks() map[string]string {
 	var links map[string]string
 	content, err := os.ReadFile(filepath.Join(d.StateDir, LinksFile))
 	if err != nil || json.Unmarshal(content, &links) != nil || links == nil {
@@ -42,13 +42,13 @@ func (d *Dir) RecordedLinks() map[string]string {
 	return links
 }
 
-// UsedByRunningServer reports whether the data directory of a running postmaster links to dir. A postmaster's working
+// IsLinkedByRunningServer reports whether the data directory of a running postmaster links to dir. A postmaster's working
 // directory is its data directory.
-func UsedByRunningServer(dir string) bool {
+func IsLinkedByRunningServer(dir string) bool {
 	pidFiles, _ := filepath.Glob("/proc/[0-9]*/cwd/postmaster.pid")
 	return slices.ContainsFunc(pidFiles, func(pidFile string) bool {
 		dataDir, ok := fsutil.LinkTarget(filepath.Dir(pidFile))
-		return ok && ExternalTargets(dataDir)[dir]
+		return ok && ExternalLinkTargets(dataDir)[dir]
 	})
 }
 
@@ -71,8 +71,8 @@ func RetargetLinks(dataDir, from, to string) error {
 	return nil
 }
 
-// ExternalTargets returns the external directories that a data directory links to.
-func ExternalTargets(dir string) map[string]bool {
+// ExternalLinkTargets returns the external directories that a data directory links to.
+func ExternalLinkTargets(dir string) map[string]bool {
 	all := map[string]bool{}
 	for _, to := range ExternalLinks(dir) {
 		all[to] = true

@@ -28,9 +28,9 @@ func (d *Dir) CheckStopped() error {
 	return nil
 }
 
-// IsPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that
-// it has started, pg_control may still be a copy of another primary's.
-func (d *Dir) IsPrimary() bool {
+// IsRunningAsPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster
+// reports that it has started, pg_control may still be a copy of another primary's.
+func (d *Dir) IsRunningAsPrimary() bool {
 	if p, _ := pgproc.ReadRawPIDFile(d.Path); p.Status != "ready" && p.Status != "standby" {
 		return false
 	}
@@ -38,8 +38,8 @@ func (d *Dir) IsPrimary() bool {
 	return err == nil && c.State == postgres.ControlInProduction
 }
 
-// IsRunning reports whether a postmaster may be running. It returns true if postmaster.pid cannot be read.
-func (d *Dir) IsRunning() bool {
+// MayBeRunning reports whether a postmaster may be running. It returns true if postmaster.pid cannot be read.
+func (d *Dir) MayBeRunning() bool {
 	_, err := d.PostmasterPID()
 	return !errors.Is(err, postgres.ErrNotRunning)
 }

@@ -90,15 +90,15 @@ func (c Control) versionDir() string {
 
 var relationFilePattern = regexp.MustCompile(`^(t\d+_)?(\d+)(?:_(fsm|vm|init))?(?:\.\d+)?$`)
 
-// RelationFile describes a segment of a relation.
+// ParseRelationFile describes a segment of a relation.
 type RelationFile struct {
 	Filenode string
 	Fork     string // "fsm", "vm" or "init"; empty for the main fork
 	Logged   bool   // it is neither temporary nor unlogged, so the LSNs of its pages are positions in the WAL
 }
 
-// RelationFile describes the file name in the database directory dir. ok is false if it belongs to no relation.
-func (d *Dir) RelationFile(dir, name string) (_ RelationFile, ok bool) {
+// ParseRelationFile describes the file name in the database directory dir. ok is false if it belongs to no relation.
+func (d *Dir) ParseRelationFile(dir, name string) (_ RelationFile, ok bool) {
 	m := relationFilePattern.FindStringSubmatch(name)
 	if m == nil {
 		return RelationFile{}, false
@@ -107,9 +107,9 @@ func (d *Dir) RelationFile(dir, name string) (_ RelationFile, ok bool) {
 	return RelationFile{Filenode: m[2], Fork: m[3], Logged: !temporary && !unlogged}, true
 }
 
-// FindPage returns the first page LSN that match accepts in a relation file, from the page at the byte offset on. It
+// FindPageLSN returns the first page LSN that match accepts in a relation file, from the page at the byte offset on. It
 // returns 0 if there is none, and ignores pages without an LSN.
-func FindPage(ctx context.Context, path string, offset int64, match func(wal.LSN) bool) (wal.LSN, error) {
+func FindPageLSN(ctx context.Context, path string, offset int64, match func(wal.LSN) bool) (wal.LSN, error) {
 	const blockSize = 8192
 	f, err := os.Open(path)
 	if err != nil {

@@ -41,8 +41,8 @@ type PendingRecovery struct {
 	Replica bool `json:"replica,omitempty"`
 }
 
-// TargetLine returns the recovery target as a line of a configuration file, or "".
-func (r PendingRecovery) TargetLine() string {
+// RecoveryTargetLine returns the recovery target as a line of a configuration file, or "".
+func (r PendingRecovery) RecoveryTargetLine() string {
 	for _, name := range pgconf.RecoveryTargetParameters() {
 		if value := r.Recovery[name]; value != "" {
 			return name + " = '" + value + "'"
@@ -51,11 +51,11 @@ func (r PendingRecovery) TargetLine() string {
 	return ""
 }
 
-func (r PendingRecovery) toRestoreStatus() postgres.Restore {
+func (r PendingRecovery) toRestoreStatus() postgres.PendingRestore {
 	if r.Replica {
-		return postgres.Restore{}
+		return postgres.PendingRestore{}
 	}
-	return postgres.Restore{Prepared: true, Target: r.TargetLine(), Action: r.Recovery["recovery_target_action"]}
+	return postgres.PendingRestore{Prepared: true, Target: r.RecoveryTargetLine(), Action: r.Recovery["recovery_target_action"]}
 }
 
 // ReadPendingRecovery reads standby.signal. ok is false if it contains no PendingRecovery.
@@ -72,21 +72,21 @@ func ReadPendingRecovery(dir string) (r PendingRecovery, content string, ok bool
 }
 
 // describePendingRestore describes the pending recovery of a restored backup in dir, if any.
-func describePendingRestore(dir string, c Control) postgres.Restore {
+func describePendingRestore(dir string, c Control) postgres.PendingRestore {
 	kept, content, ok := ReadPendingRecovery(dir)
 	if ok && !c.SignalRecovery {
 		return kept.toRestoreStatus()
 	}
 	if !c.SignalRecovery && (content == CopiedSignalContent || fsutil.Exists(filepath.Join(dir, "postmaster.pid"))) {
-		return postgres.Restore{}
+		return postgres.PendingRestore{}
 	}
 	begun := c.State == postgres.ControlInArchiveRecovery || c.State == postgres.ControlShutDownInRecovery
 	if !c.SignalRecovery && !c.BackupLabel && !(c.SignalStandby && begun) {
-		return postgres.Restore{}
+		return postgres.PendingRestore{}
 	}
 	seen := PendingRecovery{Recovery: pgconf.ReadAutoConf(dir)}
-	if !c.SignalRecovery && !c.BackupLabel && (seen.TargetLine() == "" || isLeftoverRecoveryTarget(dir, c, seen.Recovery)) {
-		return postgres.Restore{} // an ordinary stopped standby
+	if !c.SignalRecovery && !c.BackupLabel && (seen.RecoveryTargetLine() == "" || isLeftoverRecoveryTarget(dir, c, seen.Recovery)) {
+		return postgres.PendingRestore{} // an ordinary stopped standby
 	}
 	return seen.toRestoreStatus()
 }
@@ -112,8 +112,8 @@ func applyBackupLabel(dir string, c *Control) {
 	}
 }
 
-// CheckRecovered returns an error for an unrecovered backup, which must not start as a primary.
-func CheckRecovered(c Control) error {
+// CheckBackupRecovered returns an error for an unrecovered backup, which must not start as a primary.
+func CheckBackupRecovered(c Control) error {
 	if !c.Restore.Prepared && !c.BackupLabel {
 		return nil
 	}
@@ -124,9 +124,9 @@ func CheckRecovered(c Control) error {
 // SavePendingRecovery saves r in standby.signal and then removes recovery.signal. After a crash in between, the
 // parameters are read again.
 func (d *Dir) SavePendingRecovery(r PendingRecovery) error {
-	if !r.Replica && r.TargetLine() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
+	if !r.Replica && r.RecoveryTargetLine() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
 		return fmt.Errorf("recovery to %s with recovery_target_action = shutdown is not supported: "+
-			"start PostgreSQL manually, or set recovery_target_action to promote or pause in postgresql.auto.conf", r.TargetLine())
+			"start PostgreSQL manually, or set recovery_target_action to promote or pause in postgresql.auto.conf", r.RecoveryTargetLine())
 	}
 	data, err := json.Marshal(r)
 	if err != nil {

@@ -21,13 +21,13 @@ func TestRestoreOf(t *testing.T) {
 		kept  = `{"recovery":{"restore_command":"cp /wal/%f %p","recovery_target_name":"here","recovery_target_action":"pause"}}`
 		label = "START WAL LOCATION: 0/2000028 (file 000000010000000000000002)\nCHECKPOINT LOCATION: 0/2000060\nSTART TIMELINE: 1\n"
 	)
-	none, whole := postgres.Restore{}, postgres.Restore{Prepared: true}
-	toTime := postgres.Restore{Prepared: true, Target: "recovery_target_time = '2026-12-18 20:59:00+00'",
+	none, whole := postgres.PendingRestore{}, postgres.PendingRestore{Prepared: true}
+	toTime := postgres.PendingRestore{Prepared: true, Target: "recovery_target_time = '2026-12-18 20:59:00+00'",
 		Action: "promote"}
 	for name, c := range map[string]struct {
 		files map[string]string
 		state postgres.ControlState
-		want  postgres.Restore
+		want  postgres.PendingRestore
 	}{
 		"pgBackRest to a time": {map[string]string{"recovery.signal": "", "postgresql.auto.conf": pgBackRest,
 			"backup_label": label}, postgres.ControlInProduction, toTime},
@@ -40,7 +40,7 @@ func TestRestoreOf(t *testing.T) {
 			postgres.ControlInProduction, whole},
 		"started by the agent": {map[string]string{"standby.signal": kept, "postmaster.pid": "1"},
 			postgres.ControlInArchiveRecovery,
-			postgres.Restore{Prepared: true, Target: "recovery_target_name = 'here'", Action: "pause"}},
+			postgres.PendingRestore{Prepared: true, Target: "recovery_target_name = 'here'", Action: "pause"}},
 		"prepared again": {map[string]string{"standby.signal": kept, "recovery.signal": "",
 			"postgresql.auto.conf": pgBackRest}, postgres.ControlInArchiveRecovery, toTime},
 		"treated as a replica": {map[string]string{"standby.signal": `{"recovery":{"restore_command":"x"},"replica":true}`}, postgres.ControlInArchiveRecovery,

@@ -37,7 +37,7 @@ func (d *Dir) WriteStateFile(name string, content []byte) error {
 		if err := os.MkdirAll(d.StateDir, 0o700); err != nil {
 			return fmt.Errorf("create state directory: %w", err)
 		}
-		d.recordFormat()
+		d.recordStateFormat()
 		_, err := atomicfile.WriteIfChanged(filepath.Join(d.StateDir, name), content, 0o600)
 		return err
 	})

@@ -22,8 +22,8 @@ type UpgradeRecord struct {
 	ByClone bool   `json:"by_clone,omitempty"`
 }
 
-// ReadUpgrade reads UpgradeFile. The record is zero if there is no such file.
-func (d *Dir) ReadUpgrade() (UpgradeRecord, error) {
+// ReadUpgradeRecord reads UpgradeFile. The record is zero if there is no such file.
+func (d *Dir) ReadUpgradeRecord() (UpgradeRecord, error) {
 	var record UpgradeRecord
 	path := filepath.Join(d.StateDir, UpgradeFile)
 	content, err := fsutil.ReadHead(path, fsutil.SmallFileLimit)
@@ -34,7 +34,7 @@ func (d *Dir) ReadUpgrade() (UpgradeRecord, error) {
 		err = json.Unmarshal(content, &record)
 	}
 	if err != nil {
-		return UpgradeRecord{}, fmt.Errorf("the state of a major upgrade in %s cannot be read: %w", path, fsutil.StripPath(err))
+		return UpgradeRecord{}, fmt.Errorf("the state of a major upgrade in %s cannot be read: %w", path, fsutil.StripPathFromError(err))
 	}
 	return record, nil
 }
@@ -44,7 +44,7 @@ func (d *Dir) CheckNotUpgrading() error {
 	if !fsutil.Exists(filepath.Join(d.StateDir, UpgradeFile)) {
 		return nil
 	}
-	record, err := d.ReadUpgrade()
+	record, err := d.ReadUpgradeRecord()
 	switch record.Phase {
 	case postgres.UpgradeNone, postgres.UpgradePrepared, postgres.UpgradeCommitted:
 		return err

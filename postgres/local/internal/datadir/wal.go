@@ -104,15 +104,16 @@ func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 // every HA cycle.
 const verifiedAncestors = 4
 
-// readReceivedHistory computes postgres.Control.ReceivedHistory for a server that has replayed up to timeline replayed.
-func readReceivedHistory(dir string, replayed wal.Timeline, segmentSize uint64) (received wal.History) {
+// readReceivedTimelineHistory computes postgres.Control.ReceivedHistory for a server that has replayed up to timeline
+// replayed.
+func readReceivedTimelineHistory(dir string, replayed wal.Timeline, segmentSize uint64) (received wal.History) {
 	for tl := replayed + 1; ; tl++ {
 		h, _ := ReadTimelineHistory(dir, tl)
 		if !h.Known() {
 			return received
 		}
-		_, descends := h.Begin(replayed)
-		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", wal.SegmentName(tl, h.From(tl).LSN, segmentSize))) {
+		_, descends := h.StartLSN(replayed)
+		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", wal.SegmentName(tl, h.BranchPoint(tl).LSN, segmentSize))) {
 			received = h
 		}
 	}
@@ -122,7 +123,7 @@ func readHistoryFile(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil
 	}
-	data, err := os.ReadFile(filepath.Join(dir, "pg_wal", wal.HistoryName(tip)))
+	data, err := os.ReadFile(filepath.Join(dir, "pg_wal", wal.HistoryFileName(tip)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return wal.History{}, nil
 	}

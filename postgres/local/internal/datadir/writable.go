@@ -17,16 +17,16 @@ import (
 // The functions in this file ask the kernel whether a directory is writable. They do not create a test file, because
 // that would make a concurrent DROP TABLESPACE fail.
 
-// Unwritable is a file that PostgreSQL may not read or write, or a directory in which it may not create one.
-type Unwritable struct {
+// UnwritablePath is a file that PostgreSQL may not read or write, or a directory in which it may not create one.
+type UnwritablePath struct {
 	Path string
 	Err  error
 }
 
-// UnwritableDirectories reports the main directories in which PostgreSQL may not create a file. A standby keeps running in
+// UnwritableDirProblems reports the main directories in which PostgreSQL may not create a file. A standby keeps running in
 // that state for as long as it writes to existing files, and then fails at its promotion. It is cheap enough for every
 // observation.
-func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
+func (d *Dir) UnwritableDirProblems(c Control) (found []problem.Problem) {
 	names := slices.Concat([]string{"."}, serverDirectories, otherDirectories)
 	tablespaces, _ := os.ReadDir(d.Join("pg_tblspc"))
 	for _, t := range tablespaces {
@@ -36,7 +36,7 @@ func (d *Dir) UnwritableDirectories(c Control) (found []problem.Problem) {
 		path := d.Join(name)
 		if err := checkWritable(path, true); isWriteDenied(err) { // DescribeMissingParts reports a directory that is unavailable.
 			found = append(found, problem.Problem{Code: problem.DirectoryUnwritable, Subject: name,
-				Cause: fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err), Remedy: d.RemedyFor(Unwritable{path, err})})
+				Cause: fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err), Remedy: d.PermissionRemedy(UnwritablePath{path, err})})
 		}
 	}
 	return found
@@ -54,13 +54,14 @@ var serverDirectories = []string{"global", "pg_commit_ts", "pg_dynshmem", "pg_lo
 var otherDirectories = []string{"base", "pg_tblspc", "pg_logical/mappings", "pg_logical/snapshots", "pg_multixact/members",
 	"pg_multixact/offsets", "pg_wal/archive_status"}
 
-// FindUnwritable examines everything that PostgreSQL writes, except the files in the databases' directories, of which there
-// can be millions. socketDirs and logDir may be relative to the data directory. logDir is empty if the server writes no logs.
-func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwritable) {
+// FindUnwritablePaths examines everything that PostgreSQL writes, except the files in the databases' directories, of
+// which there can be millions. socketDirs and logDir may be relative to the data directory. logDir is empty if the
+// server writes no logs.
+func (d *Dir) FindUnwritablePaths(socketDirs []string, logDir string) (found []UnwritablePath) {
 	check := func(path string, isDir, mustExist bool) {
 		err := checkWritable(path, isDir)
 		if isWriteDenied(err) || mustExist && errors.Is(err, fs.ErrNotExist) {
-			found = append(found, Unwritable{path, err})
+			found = append(found, UnwritablePath{path, err})
 		}
 	}
 	for _, name := range slices.Concat(serverDirectories, otherDirectories) {
@@ -85,12 +86,12 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 		}
 	}
 	for _, path := range socketDirs {
-		check(d.resolve(path), true, true)
+		check(d.absolutePath(path), true, true)
 	}
 	if logDir != "" { // The server creates only the last component.
-		check(d.resolve(logDir), true, false)
-		if !fsutil.Exists(d.resolve(logDir)) {
-			check(filepath.Dir(d.resolve(logDir)), true, true)
+		check(d.absolutePath(logDir), true, false)
+		if !fsutil.Exists(d.absolutePath(logDir)) {
+			check(filepath.Dir(d.absolutePath(logDir)), true, true)
 		}
 	}
 	return append(found, d.findUnreadableTopLevelFiles()...)
@@ -98,7 +99,7 @@ func (d *Dir) FindUnwritable(socketDirs []string, logDir string) (found []Unwrit
 
 // findUnreadableTopLevelFiles examines the configuration files, and the other files at the top of the data directory. A
 // start reads the former, and pg_basebackup and pg_rewind copy nearly all of them.
-func (d *Dir) findUnreadableTopLevelFiles() (found []Unwritable) {
+func (d *Dir) findUnreadableTopLevelFiles() (found []UnwritablePath) {
 	paths, _ := filepath.Glob(fsutil.GlobEscape(d.Path) + "/*")
 	if d.ConfigDir != d.Path {
 		for _, name := range d.configFileNames() {
@@ -110,7 +111,7 @@ func (d *Dir) findUnreadableTopLevelFiles() (found []Unwritable) {
 			continue
 		}
 		if err := checkReadable(path); isWriteDenied(err) {
-			found = append(found, Unwritable{path, err})
+			found = append(found, UnwritablePath{path, err})
 		}
 	}
 	return found
@@ -121,16 +122,16 @@ func isRegularFile(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// resolve returns the absolute form of a path in a parameter.
-func (d *Dir) resolve(path string) string {
+// absolutePath returns the absolute form of a path in a parameter.
+func (d *Dir) absolutePath(path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
 	}
 	return d.Join(path)
 }
 
-// RemedyFor says how to make the first path writable, together with all others that have the same error.
-func (d *Dir) RemedyFor(found ...Unwritable) string {
+// PermissionRemedy says how to make the first path writable, together with all others that have the same error.
+func (d *Dir) PermissionRemedy(found ...UnwritablePath) string {
 	first := found[0]
 	// Whatever has changed one file in the data directory has usually changed its neighbors.
 	recursive := isWriteDenied(first.Err) && d.topLevelDirOf(first.Path) != ""

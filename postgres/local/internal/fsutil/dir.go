@@ -41,8 +41,8 @@ func SymlinksIn(dir string) []string {
 	return names
 }
 
-// HasNoContent reports whether dir is missing or holds nothing but lost+found and the ignored names.
-func HasNoContent(dir string, ignored ...string) bool {
+// IsEmptyExcept reports whether dir is missing or holds nothing but lost+found and the ignored names.
+func IsEmptyExcept(dir string, ignored ...string) bool {
 	d, err := os.Open(dir)
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)

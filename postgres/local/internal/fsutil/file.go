@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// StripPath strips the path from a file error.
-func StripPath(err error) error {
+// StripPathFromError strips the path from a file error.
+func StripPathFromError(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError
 	switch {

@@ -62,8 +62,8 @@ func SyncFileSystem(dir string) error {
 // FileID identifies a file regardless of its name.
 type FileID struct{ device, inode uint64 }
 
-// Identify returns the identity of a file and its number of hard links.
-func Identify(info os.FileInfo) (id FileID, links uint64) {
+// FileIDAndLinkCount returns the identity of a file and its number of hard links.
+func FileIDAndLinkCount(info os.FileInfo) (id FileID, links uint64) {
 	stat := info.Sys().(*syscall.Stat_t)
 	return FileID{uint64(stat.Dev), stat.Ino}, uint64(stat.Nlink)
 }

@@ -28,5 +28,5 @@ func SyncFileSystem(string) error { return osproc.ErrUnsupported }
 // FileID identifies a file regardless of its name.
 type FileID struct{}
 
-// Identify returns zero values.
-func Identify(os.FileInfo) (id FileID, links uint64) { return FileID{}, 0 }
+// FileIDAndLinkCount returns zero values.
+func FileIDAndLinkCount(os.FileInfo) (id FileID, links uint64) { return FileID{}, 0 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// RunCancellable runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
-func RunCancellable[T any](ctx context.Context, read func() T) (found T, ok bool) {
+// RunOrAbandon runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
+func RunOrAbandon[T any](ctx context.Context, read func() T) (found T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- read() }()
 	select {

@@ -42,7 +42,7 @@ func ParseMethod(m postgres.Method) (Method, error) {
 		case "repo":
 			b.Repo = value
 		case "options":
-			for _, option := range postgres.Options(m.Section[name]) {
+			for _, option := range postgres.ProgramOptions(m.Section[name]) {
 				b.Options = append(b.Options, "--"+strings.TrimPrefix(option, "--"))
 			}
 		case "target_time", "target_name", "target_lsn", "target_timeline", "target_inclusive":
@@ -83,9 +83,9 @@ func (b Method) Args(command string, more ...string) []string {
 	return append(append(args, more...), command)
 }
 
-// TargetOptions returns the options that select the newest backup before the recovery target. pgBackRest cannot do that
-// for a named restore point.
-func (b Method) TargetOptions() []string {
+// RecoveryTargetOptions returns the options that select the newest backup before the recovery target. pgBackRest cannot
+// do that for a named restore point.
+func (b Method) RecoveryTargetOptions() []string {
 	for _, kind := range []string{"time", "lsn"} {
 		if at := b.Recovery["recovery_target_"+kind]; at != "" {
 			return []string{"--type=" + kind, "--target=" + at}

@@ -34,7 +34,7 @@ func (w Account) String() string {
 	return [...]string{"superuser", "replication user", "rewind user"}[w]
 }
 
-func (a Accounts) of(w Account) Credentials {
+func (a Accounts) credentialsOf(w Account) Credentials {
 	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
 }
 
@@ -59,7 +59,7 @@ type accountSet struct {
 	list     [accountCount]accountState
 	upstream postgres.Upstream // from the last Configure; zero: none
 
-	validUntil map[string]int64 // Unix time by user name; see ReadPasswordExpiry
+	validUntil map[string]int64 // Unix time by user name; see RefreshPasswordExpiry
 
 	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
@@ -80,7 +80,7 @@ const (
 	loginCheckTimeout    = 5 * time.Second
 )
 
-func (a *accountSet) get(w Account) accountState {
+func (a *accountSet) stateOf(w Account) accountState {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.list[w]
@@ -94,9 +94,9 @@ func (cl *Client) AccountsVersion() int {
 	return 1 + a.passwordChanges
 }
 
-// Credentials returns the account with the password that is known to work, for programs that cannot try two.
-func (cl *Client) Credentials(w Account) Credentials {
-	a := cl.accounts.get(w)
+// WorkingCredentials returns the account with the password that is known to work, for programs that cannot try two.
+func (cl *Client) WorkingCredentials(w Account) Credentials {
+	a := cl.accounts.stateOf(w)
 	if a.rejection.previousWorks {
 		return a.previous
 	}
@@ -131,7 +131,7 @@ func (a *accountSet) recordLogin(t Target, c Credentials, r passwordRejection) {
 
 // IsPasswordRejected reports whether a server rejects the account's current password, and no previous one works.
 func (cl *Client) IsPasswordRejected(w Account) bool {
-	rejection := cl.accounts.get(w).rejection
+	rejection := cl.accounts.stateOf(w).rejection
 	return rejection.address != "" && !rejection.previousWorks
 }
 
@@ -155,7 +155,7 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 		if is.rejection.previousWorks {
 			p.Remedy = "the previous password is used until you set the new one on that server with ALTER ROLE"
 		}
-		if cause, remedy := a.describeExpiry(Account(w)); cause != "" {
+		if cause, remedy := a.describePasswordExpiryLocked(Account(w)); cause != "" {
 			p.Cause = cause
 			p.Remedy = remedy
 		}
@@ -166,13 +166,13 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 
 // SetAccounts implements local.Server.SetAccounts for credentials that have been validated.
 func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []string, err error) {
-	before, changed := cl.accounts.replace(next)
+	before, changed := cl.accounts.replaceCredentials(next)
 	if !changed {
 		return nil, nil
 	}
 	for w, err := range cl.verifyLogins(ctx) {
 		var pgErr *pgconn.PgError
-		if errors.As(err, &pgErr) && before[w].current.Username != next.of(w).Username {
+		if errors.As(err, &pgErr) && before[w].current.Username != next.credentialsOf(w).Username {
 			cl.accounts.mu.Lock()
 			cl.accounts.list = before
 			cl.accounts.mu.Unlock()
@@ -190,19 +190,19 @@ func (cl *Client) OverrideCredentials(w Account, c Credentials) (restore func())
 		defer cl.accounts.mu.Unlock()
 		cl.accounts.list[w] = a
 	}
-	original := cl.accounts.get(w)
+	original := cl.accounts.stateOf(w)
 	set(accountState{current: c})
 	return func() { set(original) }
 }
 
-// replace installs new credentials and remembers the previous ones.
-func (a *accountSet) replace(next Accounts) (before [accountCount]accountState, changed bool) {
+// replaceCredentials installs new credentials and remembers the previous ones.
+func (a *accountSet) replaceCredentials(next Accounts) (before [accountCount]accountState, changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	before = a.list
 	for w := range a.list {
 		is := &a.list[w]
-		if c := next.of(Account(w)); c != is.current {
+		if c := next.credentialsOf(Account(w)); c != is.current {
 			works := is.current
 			if is.rejection.previousWorks {
 				works = is.previous
@@ -247,7 +247,7 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 			failed[t.Account] = err
 		}
 		if err == nil && t.Account == Superuser {
-			cl.ReadPasswordExpiry(ctx, conn)
+			cl.RefreshPasswordExpiry(ctx, conn)
 		}
 		pgsql.Close(conn)
 	}
@@ -284,7 +284,7 @@ func (cl *Client) WriteReceiverPassFile() error {
 	if err := cl.writeServiceFile(); err != nil {
 		return err
 	}
-	lines := passFileLines(cl.Credentials(Replication), up.Port, up.Host)
+	lines := passFileLines(cl.WorkingCredentials(Replication), up.Port, up.Host)
 	if len(lines) == 0 {
 		return nil
 	}
@@ -365,7 +365,7 @@ func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn, 
 		cl.log.DebugContext(ctx, "failed to check for password changes", "error", err)
 		return
 	}
-	cl.ReadPasswordExpiry(ctx, conn)
+	cl.RefreshPasswordExpiry(ctx, conn)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.digestLSN = at

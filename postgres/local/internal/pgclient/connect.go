@@ -74,7 +74,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 		programs: runner,
 		log:      log,
 	}
-	cl.accounts.replace(cfg.Accounts)
+	cl.accounts.replaceCredentials(cfg.Accounts)
 	return cl
 }
 
@@ -104,7 +104,7 @@ type Target struct {
 
 // Connect opens a connection. If the current password is rejected, it tries the previous one; see accountState.
 func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error) {
-	a := cl.accounts.get(t.Account)
+	a := cl.accounts.stateOf(t.Account)
 	conn, err := cl.connectAs(ctx, t, a.current)
 	if err == nil {
 		cl.accounts.recordLogin(t, a.current, passwordRejection{})
@@ -154,7 +154,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	if err != nil || t.Replication {
 		return conn, err
 	}
-	if err := pgsql.YieldToReplay(ctx, conn, cfg.RuntimeParams); err != nil {
+	if err := pgsql.EnableYieldingToReplay(ctx, conn, cfg.RuntimeParams); err != nil {
 		pgsql.Close(conn)
 		return nil, err
 	}
@@ -225,7 +225,7 @@ func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgc
 	if !filepath.IsAbs(socket.Host) {
 		return cl.Connect(ctx, t)
 	}
-	account := cl.accounts.get(t.Account).current
+	account := cl.accounts.stateOf(t.Account).current
 	account.ChannelBinding = "" // it needs TLS, which PostgreSQL does not use on a Unix socket
 	if conn, err := cl.connectAs(ctx, socket, account); err == nil {
 		return conn, nil

@@ -29,7 +29,7 @@ func (s *reusingDialer) connect(ctx context.Context, network, address string) (n
 	if err != nil {
 		return nil, err
 	}
-	return &tlsProbeConn{Conn: c, park: func() error { return s.park(address, c) }}, nil
+	return &tlsRefusalDetectingConn{Conn: c, park: func() error { return s.keepForReuse(address, c) }}, nil
 }
 
 func (s *reusingDialer) takeReusable(address string) net.Conn {
@@ -40,7 +40,7 @@ func (s *reusingDialer) takeReusable(address string) net.Conn {
 	return c
 }
 
-func (s *reusingDialer) park(address string, c net.Conn) error {
+func (s *reusingDialer) keepForReuse(address string, c net.Conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.parkedConns == nil {
@@ -60,7 +60,7 @@ func (s *reusingDialer) closeUnused() {
 	s.parkedConns = nil
 }
 
-type tlsProbeConn struct {
+type tlsRefusalDetectingConn struct {
 	net.Conn
 	park        func() error
 	bytesRead   int
@@ -69,14 +69,14 @@ type tlsProbeConn struct {
 
 // Read detects a declined SSLRequest, which pgconn reads as a single byte (PostgreSQL documentation, "SSL Session
 // Encryption").
-func (a *tlsProbeConn) Read(b []byte) (int, error) {
+func (a *tlsRefusalDetectingConn) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
 	a.tlsDeclined = err == nil && a.bytesRead == 0 && len(b) == 1 && n == 1 && b[0] == 'N'
 	a.bytesRead += n
 	return n, err
 }
 
-func (a *tlsProbeConn) Close() error {
+func (a *tlsRefusalDetectingConn) Close() error {
 	if a.tlsDeclined {
 		a.tlsDeclined = false
 		return a.park()

@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// ReadPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication
+// RefreshPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication
 // failed, and once the superuser's password has expired, the agent cannot log in to find out why.
-func (cl *Client) ReadPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
+func (cl *Client) RefreshPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
 	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname,
 			extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint), '{}')
 		FROM pg_authid WHERE rolvaliduntil < 'infinity' AND rolname IN ($1, $2, $3)`,
-		cl.Credentials(Superuser).Username, cl.Credentials(Replication).Username, cl.Credentials(Rewind).Username)
+		cl.WorkingCredentials(Superuser).Username, cl.WorkingCredentials(Replication).Username, cl.WorkingCredentials(Rewind).Username)
 	var validUntil map[string]int64
 	if err != nil || json.Unmarshal([]byte(text), &validUntil) != nil {
 		return
@@ -27,15 +27,15 @@ func (cl *Client) ReadPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
 	cl.accounts.validUntil = validUntil
 }
 
-// DescribeExpiry returns empty strings unless the account's password is known to have expired.
-func (cl *Client) DescribeExpiry(w Account) (cause, remedy string) {
+// DescribePasswordExpiry returns empty strings unless the account's password is known to have expired.
+func (cl *Client) DescribePasswordExpiry(w Account) (cause, remedy string) {
 	cl.accounts.mu.Lock()
 	defer cl.accounts.mu.Unlock()
-	return cl.accounts.describeExpiry(w)
+	return cl.accounts.describePasswordExpiryLocked(w)
 }
 
-// describeExpiry is DescribeExpiry for a caller that holds a.mu.
-func (a *accountSet) describeExpiry(w Account) (cause, remedy string) {
+// describePasswordExpiryLocked is DescribePasswordExpiry for a caller that holds a.mu.
+func (a *accountSet) describePasswordExpiryLocked(w Account) (cause, remedy string) {
 	user := a.list[w].current.Username
 	seconds, expires := a.validUntil[user]
 	at := time.Unix(seconds, 0).UTC()

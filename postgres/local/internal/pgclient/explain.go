@@ -46,7 +46,7 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 	case errors.As(err, &settings):
 		return checkTLS, true
 	case lacksPrivilege(err):
-		return cl.SuperuserRemedy(), true
+		return cl.NotSuperuserRemedy(), true
 	case errors.As(err, &login) && errors.As(err, &server):
 		switch server.Code {
 		case "28P01":
@@ -56,21 +56,21 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 			return "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true
 		case "53300": // too_many_connections: nobody can log in to call pg_terminate_backend
-			return cl.WithRestartAlternative("close some sessions from their clients, and keep applications from connecting as superusers"), true
+			return cl.AddRestartToRemedy("close some sessions from their clients, and keep applications from connecting as superusers"), true
 		}
-		return cl.WithRestartAlternative("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
+		return cl.AddRestartToRemedy("correct what the error names; PostgreSQL's log has details"), isSessionSetupError(server.Code)
 	}
 	for _, word := range []string{"refused TLS", "tls: ", "x509: ", "channel binding"} {
 		if strings.Contains(DescribeError(err), word) {
 			return checkTLS, true
 		}
 	}
-	return cl.WithRestartAlternative("check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage"), false
+	return cl.AddRestartToRemedy("check postgresql.listen, PostgreSQL's log, and the load of the machine and its storage"), false
 }
 
-// WithRestartAlternative adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is
+// AddRestartToRemedy adds a restart of this member to a remedy as its last alternative. A restart repairs whatever is
 // wrong only with the running server, such as shared memory that has been deleted.
-func (cl *Client) WithRestartAlternative(remedy string) string {
+func (cl *Client) AddRestartToRemedy(remedy string) string {
 	return remedy + "; otherwise, run " + cl.FormatMemberCommand("restart")
 }
 
@@ -79,11 +79,11 @@ func (cl *Client) FormatMemberCommand(name string) string {
 	return "`pgregent " + name + " " + cl.cfg.Scope + " " + cl.cfg.Name + " --force`"
 }
 
-// SuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits
+// NotSuperuserRemedy returns the remedy for an agent whose role is not a superuser. A primary that has restarted admits
 // only the cluster's own accounts until the agent has seen its standbys catch up, and an agent without superuser
 // privileges cannot see that.
-func (cl *Client) SuperuserRemedy() string {
-	return "as another superuser, run `ALTER ROLE " + pgsql.QuoteIdent(cl.Credentials(Superuser).Username) +
+func (cl *Client) NotSuperuserRemedy() string {
+	return "as another superuser, run `ALTER ROLE " + pgsql.QuoteIdent(cl.WorkingCredentials(Superuser).Username) +
 		" SUPERUSER` on the primary; if pg_hba.conf rejects that user after a restart, first add a line for it there " +
 		"and reload PostgreSQL with pg_ctl"
 }

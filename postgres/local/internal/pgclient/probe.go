@@ -27,7 +27,7 @@ func (cl *Client) ProbeTarget(database string) Target {
 // ConnectWithoutRecordingLogin is like Connect, but its result does not affect which password the WAL receiver and the
 // tools use.
 func (cl *Client) ConnectWithoutRecordingLogin(ctx context.Context, t Target) (*pgconn.PgConn, error) {
-	a := cl.accounts.get(t.Account)
+	a := cl.accounts.stateOf(t.Account)
 	if filepath.IsAbs(t.Host) { // Channel binding needs TLS, which PostgreSQL does not use on a Unix socket.
 		a.current.ChannelBinding = ""
 		a.previous.ChannelBinding = ""

@@ -59,16 +59,16 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 // process titles, because a query would wait for the same lock.
 func (cl *Client) terminateDeadlockedLogins(ctx context.Context) {
 	postmaster, err := cl.dir.PostmasterPID()
-	if err != nil || cl.dir.IsPrimary() {
+	if err != nil || cl.dir.IsRunningAsPrimary() {
 		return
 	}
 	waiting := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !strings.HasSuffix(c.Title, " waiting") })
-	if !slices.ContainsFunc(waiting, func(c pgproc.Child) bool { return c.HasType("startup") }) {
+	if !slices.ContainsFunc(waiting, func(c pgproc.Child) bool { return c.HasProcessType("startup") }) {
 		return
 	}
 	for _, c := range waiting {
 		// The process title of a client backend has the user name where other processes have their type.
-		isOurs := c.HasType(cl.Credentials(Superuser).Username, cl.Credentials(Rewind).Username)
+		isOurs := c.HasProcessType(cl.WorkingCredentials(Superuser).Username, cl.WorkingCredentials(Rewind).Username)
 		isLogin := strings.HasSuffix(c.Title, " startup waiting") || strings.HasSuffix(c.Title, " authentication waiting")
 		if isOurs && isLogin {
 			cl.terminatedLogins.Add(1)

@@ -32,7 +32,7 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
 	maps.Copy(session, params)
 	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s)",
-		cl.Credentials(Superuser).Username, cl.cfg.Database, why.Message)
+		cl.WorkingCredentials(Superuser).Username, cl.cfg.Database, why.Message)
 	for _, database := range []string{cl.cfg.Database, "template1"} {
 		if conn, again := cl.ConnectLocalWithoutFallback(ctx, database, session); again == nil {
 			if database != cl.cfg.Database {

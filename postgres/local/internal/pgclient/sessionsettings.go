@@ -48,7 +48,7 @@ func (cl *Client) SessionSettingsFor(t Target) map[string]string {
 	session := map[string]string{"idle_session_timeout": "0"}
 	if !t.Replication {
 		session = SessionSettings(major)
-		isSuperuser := cl.Credentials(t.Account).Username == cl.Credentials(Superuser).Username
+		isSuperuser := cl.WorkingCredentials(t.Account).Username == cl.WorkingCredentials(Superuser).Username
 		if isSuperuser && major >= 17 {
 			session["event_triggers"] = "off" // A login trigger can block all sessions.
 		}
@@ -66,8 +66,8 @@ func (cl *Client) SessionSettingsFor(t Target) map[string]string {
 	return session
 }
 
-// OptionsEnv returns the environment entry that gives the settings to the sessions of a program that uses libpq.
-func OptionsEnv(settings map[string]string) string {
+// PGOptionsEnv returns the environment entry that gives the settings to the sessions of a program that uses libpq.
+func PGOptionsEnv(settings map[string]string) string {
 	escape := strings.NewReplacer(`\`, `\\`, ` `, `\ `)
 	var options []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {

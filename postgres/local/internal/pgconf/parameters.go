@@ -25,9 +25,9 @@ func IsRecoveryParameter(name string) bool {
 	return false
 }
 
-// StandbyParameters returns the parameters that must be at least as high on a standby as on its primary, in pg_control
-// order.
-func StandbyParameters() []string {
+// HotStandbyLimitParameters returns the parameters that must be at least as high on a standby as on its primary, in
+// pg_control order.
+func HotStandbyLimitParameters() []string {
 	return []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions",
 		"max_locks_per_transaction"}
 }
@@ -79,8 +79,8 @@ func RaiseToPrimaryValues(parameters map[string]string, control map[string]int) 
 	return out
 }
 
-// RestoreParameters returns the parameters that define an archive recovery.
-func RestoreParameters() []string {
+// ArchiveRecoveryParameters returns the parameters that define an archive recovery.
+func ArchiveRecoveryParameters() []string {
 	return append(RecoveryTargetParameters(), "restore_command", "archive_cleanup_command", "recovery_end_command",
 		"recovery_target_inclusive", "recovery_target_timeline", "recovery_target_action")
 }

@@ -76,8 +76,8 @@ func ReadAutoConf(dir string) map[string]string {
 	return all
 }
 
-// IsGenerated reports whether pgregent or Patroni wrote the content.
-func IsGenerated(content string) bool {
+// HasGeneratedHeader reports whether pgregent or Patroni wrote the content.
+func HasGeneratedHeader(content string) bool {
 	return strings.Contains(content[:min(len(content), 200)], "# It will be overwritten by ")
 }
 

@@ -5,18 +5,18 @@ import (
 	"strings"
 )
 
-// IO is a sample of a process's I/O activity. The counters are only compared, so they are kept as text.
-type IO struct {
+// IOSample is a sample of a process's I/O activity. The counters are only compared, so they are kept as text.
+type IOSample struct {
 	written  string // bytes passed to write calls
 	sleeps   string // voluntary context switches
 	diskWait bool   // in uninterruptible sleep
 }
 
-// IO samples the I/O activity of the process. Values that cannot be read are left empty.
-func (c Child) IO() IO {
+// SampleIO samples the I/O activity of the process. Values that cannot be read are left empty.
+func (c Child) SampleIO() IOSample {
 	counters, _ := os.ReadFile(ProcPath(c.PID, "io"))
 	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
-	return IO{
+	return IOSample{
 		written:  procField(counters, "wchar"),
 		sleeps:   procField(status, "voluntary_ctxt_switches"),
 		diskWait: strings.HasPrefix(procField(status, "State"), "D"),
@@ -25,7 +25,7 @@ func (c Child) IO() IO {
 
 // AdvancedSince reports whether the process has completed any I/O since an earlier sample. A long fsync writes nothing,
 // but the process wakes up whenever the storage completes a request. On hung storage it does not.
-func (s IO) AdvancedSince(earlier IO) bool {
+func (s IOSample) AdvancedSince(earlier IOSample) bool {
 	return s.written != earlier.written || s.diskWait && s.sleeps != earlier.sleeps
 }
 

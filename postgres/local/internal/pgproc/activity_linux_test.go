@@ -18,7 +18,7 @@ func TestIOAdvancesOnlyWithWrites(t *testing.T) {
 	require.NoError(t, copier.Start())
 	defer func() { _ = copier.Process.Kill(); _ = copier.Wait() }()
 	child := Child{PID: copier.Process.Pid}
-	before := child.IO()
+	before := child.SampleIO()
 
 	_, err = in.Write([]byte{0})
 	require.NoError(t, err)
@@ -27,15 +27,15 @@ func TestIOAdvancesOnlyWithWrites(t *testing.T) {
 	require.NoError(t, copier.Process.Signal(syscall.SIGSTOP))
 	_, err = syscall.Wait4(child.PID, nil, syscall.WUNTRACED, nil)
 	require.NoError(t, err)
-	stopped := child.IO()
+	stopped := child.SampleIO()
 	require.NotEmpty(t, stopped.sleeps)
 	require.True(t, stopped.AdvancedSince(before))
-	require.False(t, child.IO().AdvancedSince(stopped))
+	require.False(t, child.SampleIO().AdvancedSince(stopped))
 }
 
 func TestIOAdvancesDuringALongFsync(t *testing.T) {
-	waiting := IO{written: "8192", sleeps: "7", diskWait: true}
-	require.True(t, IO{written: "8192", sleeps: "9", diskWait: true}.AdvancedSince(waiting))
+	waiting := IOSample{written: "8192", sleeps: "7", diskWait: true}
+	require.True(t, IOSample{written: "8192", sleeps: "9", diskWait: true}.AdvancedSince(waiting))
 	require.False(t, waiting.AdvancedSince(waiting), "hung storage")
-	require.False(t, IO{written: "8192", sleeps: "9"}.AdvancedSince(waiting), "polling for another process")
+	require.False(t, IOSample{written: "8192", sleeps: "9"}.AdvancedSince(waiting), "polling for another process")
 }

@@ -54,8 +54,8 @@ func Children(postmaster int) []Child {
 	return children
 }
 
-// DeletedFiles returns the former paths of the deleted files that the process has open.
-func (c Child) DeletedFiles() (paths []string) {
+// OpenDeletedFiles returns the former paths of the deleted files that the process has open.
+func (c Child) OpenDeletedFiles() (paths []string) {
 	descriptors, _ := filepath.Glob(ProcPath(c.PID, "fd/*"))
 	for _, fd := range descriptors {
 		target, _ := os.Readlink(fd)
@@ -82,13 +82,13 @@ func pidInOwnNamespace(pid int) int {
 	return pid
 }
 
-// HasType reports whether the process title names one of the given process types.
-func (c Child) HasType(types ...string) bool {
+// HasProcessType reports whether the process title names one of the given process types.
+func (c Child) HasProcessType(types ...string) bool {
 	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
 }
 
-// Stopped reports whether the process is currently stopped by a signal.
-func (c Child) Stopped() bool {
+// IsStoppedBySignal reports whether the process is currently stopped by a signal.
+func (c Child) IsStoppedBySignal() bool {
 	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
 	return strings.HasPrefix(procField(status, "State"), "T")
 }
@@ -108,7 +108,7 @@ const maxResumedProcesses = 16
 
 // ResumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
 func ResumeStopped(children []Child) []Child {
-	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.Stopped() })
+	stopped := slices.DeleteFunc(slices.Clone(children), func(c Child) bool { return !c.IsStoppedBySignal() })
 	if len(stopped) > maxResumedProcesses {
 		return nil
 	}

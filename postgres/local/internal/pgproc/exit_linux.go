@@ -21,7 +21,7 @@ func AwaitExit(ctx context.Context, postmaster int, innerPIDs []int) error {
 		if i < 0 {
 			return fmt.Errorf("the postmaster has no child process %d", inner)
 		}
-		process, err := openProcess(children[i].PID)
+		process, err := openPidfd(children[i].PID)
 		if err != nil {
 			return fmt.Errorf("open process %d: %w", children[i].PID, err)
 		}
@@ -36,9 +36,9 @@ func AwaitExit(ctx context.Context, postmaster int, innerPIDs []int) error {
 	}
 }
 
-// openProcess returns a descriptor that becomes readable when the process exits. It is non-blocking, so that os.File
+// openPidfd returns a descriptor that becomes readable when the process exits. It is non-blocking, so that os.File
 // waits for it through the runtime's poller.
-func openProcess(pid int) (*os.File, error) {
+func openPidfd(pid int) (*os.File, error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return nil, err

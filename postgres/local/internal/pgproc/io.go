@@ -15,9 +15,9 @@ import (
 // that only polls in a loop stays below it.
 const MinProgressRate = 16 << 10
 
-// ProcessGroupIO returns the bytes read and written by a process group and its descendants. ok is false if I/O accounting is
-// unavailable. A process in uninterruptible disk wait always counts as making progress.
-func ProcessGroupIO(group int) (sum uint64, ok bool) {
+// ProcessGroupIOBytes returns the bytes read and written by a process group and its descendants. ok is false if I/O
+// accounting is unavailable. A process in uninterruptible disk wait always counts as making progress.
+func ProcessGroupIOBytes(group int) (sum uint64, ok bool) {
 	files, _ := filepath.Glob("/proc/[0-9]*/stat")
 	leader := strconv.Itoa(group)
 	of := map[string]bool{leader: true} // in ascending PID order, parents usually come first
@@ -52,7 +52,7 @@ type RecoveryCommand struct {
 // otherwise the zero value.
 func FindRecoveryCommand(postmaster int, name string) RecoveryCommand {
 	children := Children(postmaster)
-	i := slices.IndexFunc(children, func(c Child) bool { return c.HasType("startup") && len(c.descendantPIDs) > 0 })
+	i := slices.IndexFunc(children, func(c Child) bool { return c.HasProcessType("startup") && len(c.descendantPIDs) > 0 })
 	if i < 0 {
 		return RecoveryCommand{}
 	}

@@ -31,7 +31,7 @@ func QueryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...str
 	for i, arg := range args {
 		values[i] = []byte(arg)
 	}
-	result := Read(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, values, nil, nil, nil) })
+	result := ReadWithReplayRetry(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, values, nil, nil, nil) })
 	if result.Err != nil {
 		return "", result.Err
 	}
@@ -80,7 +80,7 @@ func IdentifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.Timeline
 func QueryReplicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", command, err)
+		return nil, fmt.Errorf("run replication command %s: %w", command, err)
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
 		return nil, fmt.Errorf("%s: unexpected result: expected one row of %d columns", command, columns)

@@ -22,9 +22,10 @@ const (
 	patienceKey = "patience"
 )
 
-// YieldToReplay shortens the lock waits of a new session on a standby, and makes this package repeat its statements. settings are those
-// of the login. Their lock_timeout, or else their statement_timeout, then applies to all attempts of a statement together.
-func YieldToReplay(ctx context.Context, conn *pgconn.PgConn, settings map[string]string) error {
+// EnableYieldingToReplay shortens the lock waits of a new session on a standby, and makes this package repeat its
+// statements. settings are those of the login. Their lock_timeout, or else their statement_timeout, then applies to all
+// attempts of a statement together.
+func EnableYieldingToReplay(ctx context.Context, conn *pgconn.PgConn, settings map[string]string) error {
 	patience := parseTimeout(settings["lock_timeout"])
 	if patience == 0 {
 		patience = parseTimeout(settings["statement_timeout"])
@@ -46,8 +47,8 @@ func parseTimeout(setting string) time.Duration {
 	return timeout
 }
 
-// retryOnReplayConflict calls statement, which uses conn. After YieldToReplay, it does so again whenever the statement
-// was canceled in favor of WAL replay outside a transaction block.
+// retryOnReplayConflict calls statement, which uses conn. After EnableYieldingToReplay, it does so again whenever the
+// statement was canceled in favor of WAL replay outside a transaction block.
 func retryOnReplayConflict(ctx context.Context, conn *pgconn.PgConn, statement func() error) error {
 	patience, yields := conn.CustomData()[patienceKey].(time.Duration)
 	for start := time.Now(); ; {
@@ -72,8 +73,8 @@ func isReplayConflict(err error) bool {
 	return server.Code == lockNotAvailable || server.Code == serializationFailure || server.Code == deadlockDetected
 }
 
-// Read returns the result of the statement that send starts on conn. The error is in the result.
-func Read(ctx context.Context, conn *pgconn.PgConn, send func() *pgconn.ResultReader) (result *pgconn.Result) {
+// ReadWithReplayRetry returns the result of the statement that send starts on conn. The error is in the result.
+func ReadWithReplayRetry(ctx context.Context, conn *pgconn.PgConn, send func() *pgconn.ResultReader) (result *pgconn.Result) {
 	_ = retryOnReplayConflict(ctx, conn, func() error {
 		result = send().Read()
 		return result.Err

@@ -60,12 +60,12 @@ func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (l
 		loss.SavedTo, loss.Segments = dir, earlier.Segments
 		return loss, nil
 	}
-	rep.Segments, rep.Missing, err = w.divergedFiles(c, fork, end)
+	rep.Segments, rep.Missing, err = w.listDivergedFiles(c, fork, end)
 	if err != nil {
 		return loss, err
 	}
 	name := rep.When.Format("20060102T150405.000Z") + "-" + strings.ReplaceAll(rep.Fork, "/", "_")
-	if err := w.saveDiverged(ctx, root, name, rep); err != nil {
+	if err := w.saveDivergedWAL(ctx, root, name, rep); err != nil {
 		return loss, err
 	}
 	loss.SavedTo, loss.Segments = filepath.Join(root, name), rep.Segments
@@ -91,9 +91,9 @@ func findMatchingReport(root string, want divergenceReport) (dir string, found d
 	return "", divergenceReport{}, false
 }
 
-// divergedFiles lists the WAL segments from fork to end on all timelines in between, and the history files of the
+// listDivergedFiles lists the WAL segments from fork to end on all timelines in between, and the history files of the
 // timelines after the fork.
-func (w *Files) divergedFiles(c datadir.Control, fork, end wal.Position) (files, missing []string, err error) {
+func (w *Files) listDivergedFiles(c datadir.Control, fork, end wal.Position) (files, missing []string, err error) {
 	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return nil, nil, err
@@ -112,15 +112,15 @@ func (w *Files) divergedFiles(c datadir.Control, fork, end wal.Position) (files,
 		}
 	}
 	for t := fork.Timeline + 1; t <= end.Timeline; t++ {
-		if name := wal.HistoryName(t); fsutil.Exists(w.dir.WALFile(name)) {
+		if name := wal.HistoryFileName(t); fsutil.Exists(w.dir.WALFile(name)) {
 			files = append(files, name)
 		}
 	}
 	return files, missing, nil
 }
 
-// saveDiverged copies the files and the report to a temporary directory, and renames it once everything is durable.
-func (w *Files) saveDiverged(ctx context.Context, root, name string, rep divergenceReport) (err error) {
+// saveDivergedWAL copies the files and the report to a temporary directory, and renames it once everything is durable.
+func (w *Files) saveDivergedWAL(ctx context.Context, root, name string, rep divergenceReport) (err error) {
 	temp, err := os.MkdirTemp(root, ".unfinished-")
 	if err != nil {
 		return err

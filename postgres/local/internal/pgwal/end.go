@@ -51,10 +51,10 @@ func (w *Files) FindEnd(ctx context.Context) (wal.Position, error) {
 	return w.findEnd(ctx, w.scanToEnd)
 }
 
-// scanFunc finds the end of the WAL on timeline t, at or after start. have holds the numbers of t's segment files.
-type scanFunc func(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN, error)
+// endScanFunc finds the end of the WAL on timeline t, at or after start. have holds the numbers of t's segment files.
+type endScanFunc func(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN, error)
 
-func (w *Files) findEnd(ctx context.Context, scan scanFunc) (_ wal.Position, err error) {
+func (w *Files) findEnd(ctx context.Context, scan endScanFunc) (_ wal.Position, err error) {
 	defer op.WrapError(&err, "find the end of WAL")
 	if err := w.dir.CheckStopped(); err != nil {
 		return wal.Position{}, err
@@ -74,7 +74,7 @@ func (w *Files) FindEndFromControl(ctx context.Context, c datadir.Control) (wal.
 	return w.scanNewestTimeline(ctx, c, w.scanToEnd)
 }
 
-func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan scanFunc) (wal.Position, error) {
+func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan endScanFunc) (wal.Position, error) {
 	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return wal.Position{}, err
@@ -137,7 +137,7 @@ func (w *Files) scanToEnd(ctx context.Context, c datadir.Control, t wal.Timeline
 		return 0, err
 	}
 	if at, ok := parseInvalidRecordLSN(out.Stderr); ok {
-		return beforePageHeader(at, c.SegmentSize), nil
+		return stepBackOverPageHeader(at, c.SegmentSize), nil
 	}
 	if strings.Contains(out.Stderr, "could not find a valid record after") {
 		if start == c.Checkpoint.LSN {
@@ -173,9 +173,9 @@ func parseInvalidRecordLSN(stderr string) (wal.LSN, bool) {
 	return lsn, err == nil
 }
 
-// beforePageHeader subtracts a page header that the reader has skipped: a record that fills its page ends at the page
-// boundary.
-func beforePageHeader(at wal.LSN, segmentSize uint64) wal.LSN {
+// stepBackOverPageHeader subtracts a page header that the reader has skipped: a record that fills its page ends at the
+// page boundary.
+func stepBackOverPageHeader(at wal.LSN, segmentSize uint64) wal.LSN {
 	switch {
 	case uint64(at)%segmentSize == datadir.SegmentHeaderSize:
 		return at - datadir.SegmentHeaderSize

@@ -28,7 +28,7 @@ func TestRecordEnd(t *testing.T) {
 	}
 	for in, want := range map[wal.LSN]wal.LSN{0x1002018: 0x1002000, 0x1000028: 0x1000000, 0x1002028: 0x1002028,
 		0x1002020: 0x1002020, 0x1000018: 0x1000018} {
-		if got := beforePageHeader(in, size); got != want {
+		if got := stepBackOverPageHeader(in, size); got != want {
 			t.Errorf("headerless %v = %v, want %v", in, got, want)
 		}
 	}

@@ -14,21 +14,21 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// FlushEnd implements local.Server.FlushEnd, which documents it.
-func (w *Files) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
+// FlushedWALEnd implements local.Server.FlushedWALEnd, which documents it.
+func (w *Files) FlushedWALEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
 	defer op.WrapError(&err, "find the end of flushed WAL")
 	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
-	return flushEnd(ctx, end.LSN, func(at wal.LSN, n int) ([]byte, error) {
+	return endOfPartialRecord(ctx, end.LSN, func(at wal.LSN, n int) ([]byte, error) {
 		file := w.dir.WALFile(wal.SegmentName(end.Timeline, at, c.SegmentSize))
 		return fsutil.ReadAt(file, int64(uint64(at)%c.SegmentSize), n)
 	})
 }
 
-// flushEnd follows the pages of the incomplete record that begins at end. read returns n bytes of WAL.
-func flushEnd(ctx context.Context, end wal.LSN, read func(at wal.LSN, n int) ([]byte, error)) (wal.LSN, error) {
+// endOfPartialRecord follows the pages of the incomplete record that begins at end. read returns n bytes of WAL.
+func endOfPartialRecord(ctx context.Context, end wal.LSN, read func(at wal.LSN, n int) ([]byte, error)) (wal.LSN, error) {
 	const lengthSize = 4 // XLogRecord.xl_tot_len
 	page := end
 	if end%datadir.PageSize != 0 {

@@ -109,7 +109,7 @@ func (w *Files) checkNoPageBeyond(ctx context.Context, c datadir.Control, end wa
 			return nil
 		}
 		for _, f := range files {
-			if r, _ := w.dir.RelationFile(dir, f.Name()); r.Logged {
+			if r, _ := w.dir.ParseRelationFile(dir, f.Name()); r.Logged {
 				all = append(all, file{filepath.Join(dir, f.Name()), f.ModTime()})
 			}
 		}
@@ -120,7 +120,7 @@ func (w *Files) checkNoPageBeyond(ctx context.Context, c datadir.Control, end wa
 	}
 	slices.SortStableFunc(all, func(a, b file) int { return b.modified.Compare(a.modified) })
 	for _, f := range all {
-		lsn, err := datadir.FindPage(ctx, w.dir.Join(f.path), 0, func(lsn wal.LSN) bool { return lsn > end })
+		lsn, err := datadir.FindPageLSN(ctx, w.dir.Join(f.path), 0, func(lsn wal.LSN) bool { return lsn > end })
 		if err != nil {
 			return err
 		}

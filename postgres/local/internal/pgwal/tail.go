@@ -11,11 +11,11 @@ import (
 
 // FindEndFromTail implements local.Server.WALEndFromTail, which documents it.
 func (w *Files) FindEndFromTail(ctx context.Context) (wal.Position, error) {
-	return w.findEnd(ctx, w.scanTail)
+	return w.findEnd(ctx, w.scanTailToEnd)
 }
 
-// scanTail is like scanToEnd, but skips the segments before the last one in which a complete record begins.
-func (w *Files) scanTail(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
+// scanTailToEnd is like scanToEnd, but skips the segments before the last one in which a complete record begins.
+func (w *Files) scanTailToEnd(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
 	error) {
 	size := wal.LSN(c.SegmentSize)
 	last := start - start%size

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// function is a temporary function that is bound to a contrib library.
-type function struct {
+// tempFunction is a temporary function that is bound to a contrib library.
+type tempFunction struct {
 	name      string
 	signature string
 	library   string
@@ -21,14 +21,14 @@ type function struct {
 }
 
 var (
-	listFunction = function{
+	listFunction = tempFunction{
 		name: "pgregent_buffers",
 		signature: `(OUT id int4, OUT filenode oid, OUT spc oid, OUT db oid, OUT fork int2, OUT block int8,
 			OUT dirty bool, OUT usage int2, OUT pins int4) RETURNS SETOF record`,
 		library: "pg_buffercache",
 		symbol:  "pg_buffercache_pages",
 	}
-	loadFunction = function{
+	loadFunction = tempFunction{
 		name:      "pgregent_prewarm",
 		signature: "(regclass, text, text, int8, int8) RETURNS int8",
 		library:   "pg_prewarm",
@@ -45,13 +45,13 @@ const (
 // refer to its OID, so that they cannot call another user's function of the same name; see instance.
 const guardType = "pgregent_guard"
 
-// instance is a temporary SQL function in the temporary schema of the session that created it.
+// functionInstance is a temporary SQL function in the temporary schema of the session that created it.
 //
 // Its name alone is not safe to call. When that session ends, any user's session can get the same temporary schema and
 // define the name, and PostgreSQL resolves the names in a prepared statement again after such a change. Every statement
 // that calls the function therefore has a parameter whose type is given by the OID guard. A schema is emptied before it
 // is reused, so the statement then fails before it is planned.
-type instance struct {
+type functionInstance struct {
 	schema string // quoted
 	name   string // qualified
 	guard  uint32 // OID of the guardType in the schema
@@ -64,13 +64,13 @@ func isTempFunctionDropped(err error) bool {
 }
 
 // create creates the function for the lifetime of the session.
-func (f function) create(ctx context.Context, conn *pgconn.PgConn) error {
+func (f tempFunction) create(ctx context.Context, conn *pgconn.PgConn) error {
 	sql := fmt.Sprintf("CREATE TYPE pg_temp.%s AS ENUM (); CREATE FUNCTION pg_temp.%s%s LANGUAGE c AS '$libdir/%s', '%s'",
 		guardType, f.name, f.signature, f.library, f.symbol)
 	return f.explainMissingLibrary(pgsql.Exec(ctx, conn, sql))
 }
 
-func (f function) explainMissingLibrary(err error) error {
+func (f tempFunction) explainMissingLibrary(err error) error {
 	if sqlState(err) != undefinedFile {
 		return err
 	}
@@ -80,21 +80,21 @@ func (f function) explainMissingLibrary(err error) error {
 
 // find returns an instance of the function in the session's database, whichever session has created it. Only a
 // superuser can create a C function, so no other user has objects in its schema.
-func (f function) find(ctx context.Context, conn *pgconn.PgConn) (in instance, found bool, err error) {
+func (f tempFunction) find(ctx context.Context, conn *pgconn.PgConn) (in functionInstance, found bool, err error) {
 	const sql = `SELECT quote_ident(n.nspname), t.oid
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
 			JOIN pg_type t ON t.typnamespace = n.oid AND t.typname = '` + guardType + `'
 		WHERE p.proname = $1 AND p.prosrc = $2 AND l.lanname = 'c' AND starts_with(n.nspname, 'pg_temp_') LIMIT 1`
 	result := conn.ExecParams(ctx, sql, [][]byte{[]byte(f.name), []byte(f.symbol)}, nil, nil, []int16{0, 1}).Read()
 	if result.Err != nil || len(result.Rows) == 0 {
-		return instance{}, false, result.Err
+		return functionInstance{}, false, result.Err
 	}
 	schema := string(result.Rows[0][0])
-	return instance{schema: schema, name: schema + "." + f.name, guard: byteOrder.Uint32(result.Rows[0][1])}, true, nil
+	return functionInstance{schema: schema, name: schema + "." + f.name, guard: byteOrder.Uint32(result.Rows[0][1])}, true, nil
 }
 
-// require is like find, but a missing function is an error.
-func (f function) require(ctx context.Context, conn *pgconn.PgConn) (instance, error) {
+// findOrFail is like find, but a missing function is an error.
+func (f tempFunction) findOrFail(ctx context.Context, conn *pgconn.PgConn) (functionInstance, error) {
 	in, found, err := f.find(ctx, conn)
 	if err == nil && !found {
 		err = fmt.Errorf("the primary's temporary function %s does not exist here; "+
@@ -103,8 +103,8 @@ func (f function) require(ctx context.Context, conn *pgconn.PgConn) (instance, e
 	return in, err
 }
 
-// dropAll drops every instance of the function in the session's database.
-func (f function) dropAll(ctx context.Context, conn *pgconn.PgConn) error {
+// dropAllInstances drops every instance of the function in the session's database.
+func (f tempFunction) dropAllInstances(ctx context.Context, conn *pgconn.PgConn) error {
 	for {
 		in, found, err := f.find(ctx, conn)
 		if !found {
@@ -116,8 +116,8 @@ func (f function) dropAll(ctx context.Context, conn *pgconn.PgConn) error {
 	}
 }
 
-// closeSessions drops the temporary functions of the sessions and closes them, the first one last.
-func closeSessions(sessions []*pgconn.PgConn) {
+// dropFunctionsAndClose drops the temporary functions of the sessions and closes them, the first one last.
+func dropFunctionsAndClose(sessions []*pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), dropTimeout)
 	defer cancel()
 	for _, conn := range slices.Backward(sessions) {
@@ -128,13 +128,13 @@ func closeSessions(sessions []*pgconn.PgConn) {
 	}
 }
 
-// CleanUp drops the temporary functions that a crash has left behind. PostgreSQL drops them only when it reuses their
-// schema, and until then pg_upgrade requires their libraries in the new cluster.
-func (w *Warmer) CleanUp(ctx context.Context) error {
-	if err := w.lockFunctions(ctx); err != nil {
+// DropTempFunctions drops the temporary functions that a crash has left behind. PostgreSQL drops them only when it
+// reuses their schema, and until then pg_upgrade requires their libraries in the new cluster.
+func (w *Warmer) DropTempFunctions(ctx context.Context) error {
+	if err := w.lockTempFunctions(ctx); err != nil {
 		return err
 	}
-	defer w.unlockFunctions()
+	defer w.unlockTempFunctions()
 	conn, err := w.connect(ctx, w.database)
 	if err != nil {
 		return err
@@ -143,8 +143,8 @@ func (w *Warmer) CleanUp(ctx context.Context) error {
 	return w.dropLeftoverFunctions(ctx, conn)
 }
 
-// dropLeftoverFunctions implements CleanUp on a session in the agent's database. The listing function there is created first
-// and dropped last, so the other databases are visited only if it exists.
+// dropLeftoverFunctions implements DropTempFunctions on a session in the agent's database. The listing function there
+// is created first and dropped last, so the other databases are visited only if it exists.
 func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn) error {
 	if _, found, err := listFunction.find(ctx, conn); !found {
 		return err
@@ -161,19 +161,19 @@ func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn)
 		if err != nil {
 			return err
 		}
-		err = loadFunction.dropAll(ctx, other)
+		err = loadFunction.dropAllInstances(ctx, other)
 		pgsql.Close(other)
 		if err != nil {
 			return err
 		}
 	}
-	return listFunction.dropAll(ctx, conn)
+	return listFunction.dropAllInstances(ctx, conn)
 }
 
 // isRejectedByHBA reports whether a login failed because of pg_hba.conf, which may admit the agent to some databases only.
 func isRejectedByHBA(err error) bool { return sqlState(err) == "28000" }
 
-func (w *Warmer) lockFunctions(ctx context.Context) error {
+func (w *Warmer) lockTempFunctions(ctx context.Context) error {
 	select {
 	case w.functionsSem <- struct{}{}:
 		return nil
@@ -182,4 +182,4 @@ func (w *Warmer) lockFunctions(ctx context.Context) error {
 	}
 }
 
-func (w *Warmer) unlockFunctions() { <-w.functionsSem }
+func (w *Warmer) unlockTempFunctions() { <-w.functionsSem }

@@ -40,10 +40,10 @@ type extent struct {
 	Pages uint64
 }
 
-func (e extent) count() int64 { return int64(bits.OnesCount64(e.Pages)) }
+func (e extent) pageCount() int64 { return int64(bits.OnesCount64(e.Pages)) }
 
-// ranges yields the first and last block of each run of consecutive pages.
-func (e extent) ranges() iter.Seq2[int64, int64] {
+// blockRanges yields the first and last block of each run of consecutive pages.
+func (e extent) blockRanges() iter.Seq2[int64, int64] {
 	return func(yield func(first, last int64) bool) {
 		for rest, block := e.Pages, int64(e.FirstBlock); rest != 0; {
 			gap := bits.TrailingZeros64(rest)
@@ -57,8 +57,8 @@ func (e extent) ranges() iter.Seq2[int64, int64] {
 	}
 }
 
-// header is the start of an encoded hotSet. The extents follow it.
-type header struct {
+// hotSetHeader is the start of an encoded hotSet. The extents follow it.
+type hotSetHeader struct {
 	Version uint32
 	// ReadyAt is the position up to which a standby must have replayed to have the temporary functions.
 	ReadyAt wal.LSN
@@ -76,13 +76,13 @@ const (
 
 // hotSet lists the pages in the primary's shared buffers.
 type hotSet struct {
-	header
+	hotSetHeader
 	extents []extent // the most used first
 }
 
 func (s hotSet) encode() ([]byte, error) {
 	s.Version = formatVersion
-	data, err := binary.Append(make([]byte, 0, headerSize+len(s.extents)*extentSize), byteOrder, s.header)
+	data, err := binary.Append(make([]byte, 0, headerSize+len(s.extents)*extentSize), byteOrder, s.hotSetHeader)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (s hotSet) encode() ([]byte, error) {
 
 func decodeHotSet(data []byte) (s hotSet, err error) {
 	malformed := errors.New("the list of hot pages is malformed")
-	if _, err := binary.Decode(data, byteOrder, &s.header); err != nil {
+	if _, err := binary.Decode(data, byteOrder, &s.hotSetHeader); err != nil {
 		return hotSet{}, malformed
 	}
 	if s.Version != formatVersion {
@@ -108,7 +108,7 @@ func decodeHotSet(data []byte) (s hotSet, err error) {
 		if e.Fork >= uint32(len(forkNames)) {
 			return hotSet{}, malformed
 		}
-		listed += e.count()
+		listed += e.pageCount()
 	}
 	if listed > s.HotPages {
 		return hotSet{}, malformed
@@ -124,9 +124,9 @@ const listBuffersSQL = `SELECT (b).db, (b).spc, (b).filenode, (b).fork::int4, ((
 	FROM (SELECT %s() AS b) buffers WHERE (b).db <> 0 AND (b).fork <= 2 AND $1::text IS NULL
 	GROUP BY 1, 2, 3, 4, 5 ORDER BY round(avg((b).usage)) DESC, 1, 2, 3, 4, 5`
 
-// listBuffers calls visit for each extent in the shared buffers.
-func listBuffers(ctx context.Context, conn *pgconn.PgConn, visit func(extent)) error {
-	list, err := listFunction.require(ctx, conn)
+// visitBufferedExtents calls visit for each extent in the shared buffers.
+func visitBufferedExtents(ctx context.Context, conn *pgconn.PgConn, visit func(extent)) error {
+	list, err := listFunction.findOrFail(ctx, conn)
 	if err != nil {
 		return err
 	}

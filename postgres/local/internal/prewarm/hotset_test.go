@@ -15,7 +15,7 @@ func TestRanges(t *testing.T) {
 		1<<64 - 1:     {{128, 191}},
 	} {
 		var got [][2]int64
-		for first, last := range (extent{extentID{FirstBlock: 128}, pages}).ranges() {
+		for first, last := range (extent{extentID{FirstBlock: 128}, pages}).blockRanges() {
 			got = append(got, [2]int64{first, last})
 		}
 		require.Equal(t, want, got, "%b", pages)
@@ -23,7 +23,7 @@ func TestRanges(t *testing.T) {
 }
 
 func TestEncoding(t *testing.T) {
-	set := hotSet{header{formatVersion, 7, 3}, []extent{{extentID{relationFork{1, 2, 3, 2}, 64}, 0b111}}}
+	set := hotSet{hotSetHeader{formatVersion, 7, 3}, []extent{{extentID{relationFork{1, 2, 3, 2}, 64}, 0b111}}}
 	data, err := set.encode()
 	require.NoError(t, err)
 	require.Len(t, data, headerSize+extentSize)

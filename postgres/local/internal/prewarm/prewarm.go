@@ -3,7 +3,7 @@
 // It needs two C functions of the contrib libraries: pg_buffercache_pages to list pages, and pg_prewarm to load them. A
 // standby cannot create functions, so the primary creates them as temporary functions. Their catalog rows replicate, and
 // a superuser on the standby can call them by their qualified names. pg_dump ignores them, and they are dropped with
-// their session. Only a crash leaves them behind; see Warmer.CleanUp.
+// their session. Only a crash leaves them behind; see Warmer.DropTempFunctions.
 package prewarm
 
 import (
@@ -22,7 +22,7 @@ type Warmer struct {
 	client   *pgclient.Client
 	database string // the agent's database, which gets the listing function
 
-	// functionsSem is held while this Warmer has temporary functions, so that CleanUp does not drop them as the
+	// functionsSem is held while this Warmer has temporary functions, so that DropTempFunctions does not drop them as the
 	// leftovers of a crash.
 	functionsSem chan struct{}
 }

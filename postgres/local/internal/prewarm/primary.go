@@ -24,14 +24,14 @@ const (
 
 // HotPages implements postgres.Prewarmer. It keeps the sessions that own the temporary functions open until ctx ends.
 func (w *Warmer) HotPages(ctx context.Context) (data []byte, err error) {
-	if err := w.lockFunctions(ctx); err != nil {
+	if err := w.lockTempFunctions(ctx); err != nil {
 		return nil, err
 	}
 	var sessions []*pgconn.PgConn
 	defer func() {
 		release := func() {
-			closeSessions(sessions)
-			w.unlockFunctions()
+			dropFunctionsAndClose(sessions)
+			w.unlockTempFunctions()
 		}
 		if len(data) == 0 {
 			go release()
@@ -86,10 +86,10 @@ func readHotSet(ctx context.Context, conn *pgconn.PgConn) (set hotSet, databases
 		return hotSet{}, nil, err
 	}
 	pages, userPages := map[uint32]int64{}, map[uint32]int64{} // by database
-	err = listBuffers(ctx, conn, func(e extent) {
-		pages[e.Database] += e.count()
+	err = visitBufferedExtents(ctx, conn, func(e extent) {
+		pages[e.Database] += e.pageCount()
 		if e.Filenode >= firstNormalOID {
-			userPages[e.Database] += e.count()
+			userPages[e.Database] += e.pageCount()
 		}
 		if len(set.extents) < maxExtents {
 			set.extents = append(set.extents, e)

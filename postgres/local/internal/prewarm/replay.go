@@ -23,9 +23,10 @@ const (
 	partialRecordBytes = 64 << 10
 )
 
-// yieldToReplay waits until the WAL that has been received is replayed, or until the deadline. Under load, the snapshot
-// of almost every statement conflicts with replay, so statements that followed each other immediately would starve it.
-func yieldToReplay(ctx context.Context, conn *pgconn.PgConn, deadline time.Time) error {
+// awaitReplayOfReceivedWAL waits until the WAL that has been received is replayed, or until the deadline. Under load,
+// the snapshot of almost every statement conflicts with replay, so statements that followed each other immediately
+// would starve it.
+func awaitReplayOfReceivedWAL(ctx context.Context, conn *pgconn.PgConn, deadline time.Time) error {
 	received, err := queryInt(ctx, conn, "SELECT coalesce(pg_last_wal_receive_lsn() - '0/0', 0)")
 	if err != nil {
 		return err

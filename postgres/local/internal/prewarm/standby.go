@@ -43,7 +43,7 @@ func (w *Warmer) LoadPages(ctx context.Context, data []byte, options postgres.Lo
 	if err := awaitReplay(ctx, conn, set.ReadyAt, deadline); err != nil {
 		return postgres.Warmth{}, err
 	}
-	if err := w.load(ctx, conn, set.extents, deadline, options.Throttled); err != nil {
+	if err := w.loadExtents(ctx, conn, set.extents, deadline, options.Throttled); err != nil {
 		return postgres.Warmth{}, err
 	}
 	resident, err := w.countResidentPages(ctx, conn, set.extents)
@@ -53,8 +53,8 @@ func (w *Warmer) LoadPages(ctx context.Context, data []byte, options postgres.Lo
 	return postgres.Warmth{HotPages: set.HotPages, ResidentPages: resident}, nil
 }
 
-// load loads as many of the extents as fit, until the deadline. conn is a session in the agent's database.
-func (w *Warmer) load(ctx context.Context, conn *pgconn.PgConn, extents []extent, deadline time.Time, throttled bool) error {
+// loadExtents loads as many of the extents as fit, until the deadline. conn is a session in the agent's database.
+func (w *Warmer) loadExtents(ctx context.Context, conn *pgconn.PgConn, extents []extent, deadline time.Time, throttled bool) error {
 	databases, err := listDatabases(ctx, conn)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (w *Warmer) load(ctx context.Context, conn *pgconn.PgConn, extents []extent
 				return err
 			}
 		}
-		if err := yieldToReplay(ctx, conn, deadline); err != nil {
+		if err := awaitReplayOfReceivedWAL(ctx, conn, deadline); err != nil {
 			return err
 		}
 	}
@@ -109,7 +109,7 @@ func (w *Warmer) load(ctx context.Context, conn *pgconn.PgConn, extents []extent
 
 func countPages(extents []extent) (pages int64) {
 	for _, e := range extents {
-		pages += e.count()
+		pages += e.pageCount()
 	}
 	return pages
 }
@@ -117,7 +117,7 @@ func countPages(extents []extent) (pages int64) {
 // countExtentsWithinLimit returns how many of the first extents have at most limit pages together.
 func countExtentsWithinLimit(extents []extent, limit int64) int {
 	for i, e := range extents {
-		if limit -= e.count(); limit < 0 {
+		if limit -= e.pageCount(); limit < 0 {
 			return i
 		}
 	}
@@ -127,7 +127,7 @@ func countExtentsWithinLimit(extents []extent, limit int64) int {
 // nextBatch returns the first extents that are in the same fork and have at most limit pages, which is at least 64.
 func nextBatch(extents []extent, limit int64) []extent {
 	for i, e := range extents {
-		if limit -= e.count(); limit < 0 || e.relationFork != extents[0].relationFork {
+		if limit -= e.pageCount(); limit < 0 || e.relationFork != extents[0].relationFork {
 			return extents[:i]
 		}
 	}
@@ -156,7 +156,7 @@ func (w *Warmer) connectForLoading(ctx context.Context, database string) (*pgcon
 	if err != nil {
 		return nil, err
 	}
-	load, err := loadFunction.require(ctx, conn)
+	load, err := loadFunction.findOrFail(ctx, conn)
 	if err == nil {
 		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, load.name), []uint32{5: load.guard})
 	}
@@ -175,7 +175,7 @@ func (w *Warmer) connectForLoading(ctx context.Context, database string) (*pgcon
 func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done bool, err error) {
 	var firsts, lasts []string
 	for _, e := range batch {
-		for first, last := range e.ranges() {
+		for first, last := range e.blockRanges() {
 			firsts = append(firsts, strconv.FormatInt(first, 10))
 			lasts = append(lasts, strconv.FormatInt(last, 10))
 		}
@@ -210,7 +210,7 @@ func (w *Warmer) countResidentPages(ctx context.Context, conn *pgconn.PgConn, ex
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go w.cancelIfReplayWaits(ctx, cancel)
-	err = listBuffers(ctx, conn, func(e extent) { resident += int64(bits.OnesCount64(e.Pages & hot[e.extentID])) })
+	err = visitBufferedExtents(ctx, conn, func(e extent) { resident += int64(bits.OnesCount64(e.Pages & hot[e.extentID])) })
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

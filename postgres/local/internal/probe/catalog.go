@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// catalog holds the facts from the system catalogs that a test login or commit cannot reveal: the connection limits,
+// catalogFacts holds the facts from the system catalogs that a test login or commit cannot reveal: the connection limits,
 // from which the agent's superuser is exempt, and the causes of waits.
-type catalog struct {
+type catalogFacts struct {
 	Current    string // the database of the agent's session
 	Sessions   int
 	Limit      int  // the number of sessions at which ordinary users are refused
@@ -74,7 +74,7 @@ const catalogSQL = `WITH sessions AS (
 				AND mode <> 'AccessExclusiveLock' AND waitstart < now() - interval '1 s' LIMIT 1)) ORDER BY datname)
 			FROM pg_database d WHERE (datallowconn OR NOT datistemplate) AND datconnlimit <> -2))`
 
-func readCatalog(ctx context.Context, conn *pgconn.PgConn) (c catalog, _ error) {
+func readCatalog(ctx context.Context, conn *pgconn.PgConn) (c catalogFacts, _ error) {
 	err := queryJSON(ctx, conn, &c, catalogSQL, pgclient.ProbeApplicationName)
 	return c, err
 }

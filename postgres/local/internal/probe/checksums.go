@@ -13,7 +13,7 @@ type ChecksumHistory struct {
 }
 
 // reportChecksumFailures reports a damaged page that the server has read. A later verification of all files supersedes that.
-func reportChecksumFailures(c catalog, history ChecksumHistory) postgres.ProbeResult {
+func reportChecksumFailures(c catalogFacts, history ChecksumHistory) postgres.ProbeResult {
 	failedAt := c.ChecksumFailedAt
 	if history.LoggedAt.After(failedAt) {
 		failedAt = history.LoggedAt

@@ -25,7 +25,7 @@ const commitSQL = `DO $$BEGIN
 	COMMIT;
 END$$`
 
-func (p prober) probeCommit(ctx context.Context, c catalog) postgres.ProbeResult {
+func (p prober) probeCommit(ctx context.Context, c catalogFacts) postgres.ProbeResult {
 	remedy := "correct what the error names; after a timeout, check the disk of pg_wal and the waits in pg_stat_activity"
 	if c.Committing { // A hung disk ignores statement_timeout, so each probe would use up another connection.
 		return newResult(postgres.ProbeCommit, "", errors.New("the commit of an earlier check is still waiting"), remedy)

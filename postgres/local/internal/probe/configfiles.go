@@ -7,7 +7,7 @@ import (
 )
 
 // checkConfigFiles reports a line that makes the server ignore every reload, and fail at its next start.
-func (p prober) checkConfigFiles(c catalog) postgres.ProbeResult {
+func (p prober) checkConfigFiles(c catalogFacts) postgres.ProbeResult {
 	if c.FileError == "" {
 		return newResult(postgres.ProbeConfigFiles, "", nil, "")
 	}

@@ -11,7 +11,7 @@ import (
 
 // checkPLpgSQL returns a failure if PL/pgSQL is missing or cannot be loaded. A standby needs it to disconnect from a failed
 // leader. Other errors concern the whole server, and the logins report them.
-func checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalog) []postgres.ProbeResult {
+func checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalogFacts) []postgres.ProbeResult {
 	const undefinedFile = "58P01"
 	r := newResult(postgres.ProbeLanguage, "", pgsql.Exec(ctx, conn, "DO 'BEGIN END'"), "reinstall PostgreSQL's package on this member")
 	switch r.SQLState {

@@ -44,15 +44,15 @@ const blockerSQL = `WITH locks AS (
 				WHERE CASE WHEN w.waitstart < cutoff AND w.object = l.object THEN h.pid = ANY (pg_blocking_pids(w.pid)) END))
 		ORDER BY since, c.oid LIMIT 1)`
 
-// findBlockingTransaction reports a transaction that has kept applications from working for a long time.
-func findBlockingTransaction(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+// probeBlockingTransactions reports a transaction that has kept applications from working for a long time.
+func probeBlockingTransactions(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
 	var b struct {
 		PID               int
 		GID, Since, Table string
 		Idle              bool
 	}
 	if err := queryJSON(ctx, conn, &b, blockerSQL); err != nil {
-		return unknownResult(postgres.ProbeLocks, db, err)
+		return queryFailedResult(postgres.ProbeLocks, db, err)
 	}
 	holder := fmt.Sprintf("process %d has been in a transaction", b.PID)
 	remedy := fmt.Sprintf("let its client end the transaction, or run `SELECT pg_terminate_backend(%d)` on the primary", b.PID)

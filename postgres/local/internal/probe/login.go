@@ -24,9 +24,9 @@ const (
 	maxTCPLogins = 8
 )
 
-// loginToAllDatabases opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five
+// probeAllDatabases opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five
 // seconds for other sessions to exit, so they do not fail because of it.
-func (p prober) loginToAllDatabases(ctx context.Context, conn *pgconn.PgConn, before catalog, writable bool) []postgres.ProbeResult {
+func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, before catalogFacts, writable bool) []postgres.ProbeResult {
 	free := before.Limit - before.Sessions
 	if free <= 0 {
 		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
@@ -46,10 +46,10 @@ func (p prober) loginToAllDatabases(ctx context.Context, conn *pgconn.PgConn, be
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
-			results[i], contents[i] = first.login(logins, db, writable)
+			results[i], contents[i] = first.probeDatabase(logins, db, writable)
 			mayBeTransient := results[i].SQLState != "" && results[i].Kind == postgres.ProbeLogin
 			if mayBeTransient { // A recovery conflict, for example, terminates sessions.
-				results[i], contents[i] = p.login(logins, db, writable)
+				results[i], contents[i] = p.probeDatabase(logins, db, writable)
 			}
 		})
 	}
@@ -110,8 +110,8 @@ func loginResultFromCatalog(db database) (_ postgres.ProbeResult, found bool) {
 	return postgres.ProbeResult{}, false
 }
 
-// login tests one database. On a primary, it uses the session to examine the database's tables and locks as well.
-func (p prober) login(ctx context.Context, db database, writable bool) (_ postgres.ProbeResult, contents []postgres.ProbeResult) {
+// probeDatabase tests one database. On a primary, it uses the session to examine the database's tables and locks as well.
+func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (_ postgres.ProbeResult, contents []postgres.ProbeResult) {
 	if r, found := loginResultFromCatalog(db); found {
 		return r, nil
 	}
@@ -120,14 +120,14 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 	conn, err := p.connect(ctx, t)
 	defer pgsql.Close(conn)
 	if err == nil && writable {
-		contents = append(contents, findUnloggedTables(ctx, conn, db))
+		contents = append(contents, probeUnloggedTables(ctx, conn, db))
 		if db.HasOldTransaction {
-			contents = append(contents, findBlockingTransaction(ctx, conn, db))
+			contents = append(contents, probeBlockingTransactions(ctx, conn, db))
 		}
 	}
 	isReadOnly := err == nil && conn.ParameterStatus("default_transaction_read_only") == "on"
 	if writable && isReadOnly {
-		return p.explainReadOnly(ctx, conn, db), contents
+		return p.probeReadOnlyDefault(ctx, conn, db), contents
 	}
 	r := newResult(postgres.ProbeLogin, db.Name, err,
 		"install on this member what the error names, or correct the setting that refers to it; PostgreSQL's log has details")
@@ -153,12 +153,12 @@ func (p prober) login(ctx context.Context, db database, writable bool) (_ postgr
 	return r, contents
 }
 
-// explainReadOnly attempts a write in a session that is read-only by default, and finds where that default is set.
-func (p prober) explainReadOnly(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+// probeReadOnlyDefault attempts a write in a session that is read-only by default, and finds where that default is set.
+func (p prober) probeReadOnlyDefault(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
 	const parameter = "default_transaction_read_only"
 	source, _ := pgsql.QueryText(ctx, conn, "SELECT source FROM pg_settings WHERE name = $1", parameter)
 	name := pgsql.QuoteIdent(db.Name)
-	role := "ROLE " + pgsql.QuoteIdent(p.client.Credentials(pgclient.Superuser).Username)
+	role := "ROLE " + pgsql.QuoteIdent(p.client.WorkingCredentials(pgclient.Superuser).Username)
 	objects := map[string]string{
 		"global": "ROLE ALL", "database": "DATABASE " + name, "user": role, "database user": role + " IN DATABASE " + name,
 	}

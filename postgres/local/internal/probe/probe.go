@@ -39,7 +39,7 @@ type prober struct {
 }
 
 // Run implements postgres.Prober.
-func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRun, history ChecksumHistory,
+func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRunFunc, history ChecksumHistory,
 	options postgres.ProbeOptions) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
@@ -49,9 +49,9 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	// This session also proves that the local address belongs to this member's server, before anything is written there.
 	conn, err := client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
 	defer pgsql.Close(conn)
-	var before catalog
+	var before catalogFacts
 	if err == nil {
-		client.ReadPasswordExpiry(ctx, conn)
+		client.RefreshPasswordExpiry(ctx, conn)
 		before, err = readCatalog(ctx, conn)
 	}
 	if err != nil {
@@ -60,7 +60,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if conn.ParameterStatus("is_superuser") != "on" {
 		// The agent's role can lack superuser privileges unnoticed, because pg_monitor is enough for the status query.
-		return []postgres.ProbeResult{failedResult(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.SuperuserRemedy())}
+		return []postgres.ProbeResult{failedResult(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.NotSuperuserRemedy())}
 	}
 
 	var wg sync.WaitGroup
@@ -75,11 +75,11 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	if options.NextStart {
 		wg.Go(func() {
 			nextStart = append(nextStart, checkSuspendedProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkRecoveryFiles(ctx, dir, before),
-				tryStart(ctx, dryRun))
+				probeStart(ctx, dryRun))
 		})
 	}
 	if options.Login {
-		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.loginToAllDatabases(ctx, conn, before, options.Commit))
+		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.probeAllDatabases(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
 	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
@@ -132,8 +132,8 @@ func failedResult(kind postgres.ProbeKind, target, cause, remedy string) postgre
 	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: cause, Remedy: remedy}
 }
 
-// unknownResult returns the result of a probe whose catalog query failed.
-func unknownResult(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
+// queryFailedResult returns the result of a probe whose catalog query failed.
+func queryFailedResult(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
 	r := newResult(kind, db.Name, err, "run `pgregent check --timeout 30s`")
 	r.Outcome = postgres.ProbeUnknown
 	return r
@@ -141,7 +141,7 @@ func unknownResult(kind postgres.ProbeKind, db database, err error) postgres.Pro
 
 // explainPasswordExpiry corrects the result of a login that failed because the account's password has expired.
 func (p prober) explainPasswordExpiry(r postgres.ProbeResult, account pgclient.Account) postgres.ProbeResult {
-	if cause, remedy := p.client.DescribeExpiry(account); cause != "" && r.SQLState == invalidPassword {
+	if cause, remedy := p.client.DescribePasswordExpiry(account); cause != "" && r.SQLState == invalidPassword {
 		r.Error += "; " + cause
 		r.Remedy = remedy
 	}

@@ -15,7 +15,7 @@ func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source)
 	pgsql.Close(conn)
 	r := newResult(postgres.ProbeReplication, peer.Name, err,
 		"check the network, and postgresql.connect_address and the certificate of the member that is connected to")
-	grant := adviseSQLOnPrimary("ALTER ROLE " + pgsql.QuoteIdent(p.client.Credentials(pgclient.Replication).Username) + " LOGIN REPLICATION")
+	grant := adviseSQLOnPrimary("ALTER ROLE " + pgsql.QuoteIdent(p.client.WorkingCredentials(pgclient.Replication).Username) + " LOGIN REPLICATION")
 	switch r.SQLState {
 	case invalidPassword:
 		r.Remedy = "correct postgresql.authentication.replication and reload, or set that password with ALTER ROLE"

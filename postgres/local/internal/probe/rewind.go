@@ -35,12 +35,12 @@ func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) pos
 		err = pgsql.Exec(ctx, conn, rewindSQL)
 	}
 	db := database{Name: p.client.Database()}
-	user := pgsql.QuoteIdent(p.client.Credentials(pgclient.Rewind).Username)
+	user := pgsql.QuoteIdent(p.client.WorkingCredentials(pgclient.Rewind).Username)
 	r := newResult(postgres.ProbeRewind, peer.Name, err,
 		"correct what the error names; postgresql.authentication.rewind has the settings of this login")
 	switch {
 	case r.SQLState == insufficientRights && connected:
-		r.Remedy = adviseSQLInDatabase(db, p.client.RewindGrants())
+		r.Remedy = adviseSQLInDatabase(db, p.client.RewindGrantSQL())
 	case r.SQLState == insufficientRights:
 		r.Remedy = adviseSQLOnPrimary("GRANT CONNECT ON DATABASE " + pgsql.QuoteIdent(db.Name) + " TO " + user)
 	case r.SQLState == invalidPassword:

@@ -24,18 +24,18 @@ import (
 // A running server has already loaded its libraries and certificates, and opened its files. These probes find what it would
 // miss only at its next start or promotion.
 
-// DryRun starts a throwaway server with the current configuration. reason is that server's error message if it fails.
-type DryRun func(ctx context.Context) (reason string, err error)
+// DryRunFunc starts a throwaway server with the current configuration. reason is that server's error message if it fails.
+type DryRunFunc func(ctx context.Context) (reason string, err error)
 
-// tryStart repeats a failed attempt, because the agent may have been changing the configuration.
-func tryStart(ctx context.Context, dryRun DryRun) postgres.ProbeResult {
+// probeStart repeats a failed attempt, because the agent may have been changing the configuration.
+func probeStart(ctx context.Context, dryRun DryRunFunc) postgres.ProbeResult {
 	reason, err := dryRun(ctx)
 	if reason != "" || err != nil {
 		reason, err = dryRun(ctx)
 	}
 	switch {
 	case err != nil:
-		return unknownResult(postgres.ProbeStart, database{}, err)
+		return queryFailedResult(postgres.ProbeStart, database{}, err)
 	case reason != "":
 		return failedResult(postgres.ProbeStart, "", reason,
 			"restore or correct on this member what the error names, or remove the setting that refers to it")
@@ -44,7 +44,7 @@ func tryStart(ctx context.Context, dryRun DryRun) postgres.ProbeResult {
 }
 
 // checkPermissions reports the paths that the server must write and cannot.
-func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
+func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
 	var directories []string
 	for name := range strings.SplitSeq(c.SocketDirs, ",") {
 		name = strings.Trim(name, ` "`)
@@ -52,10 +52,10 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 			directories = append(directories, name)
 		}
 	}
-	found, ok := op.RunCancellable(ctx, func() []datadir.Unwritable { return dir.FindUnwritable(directories, c.LogDir) })
+	found, ok := op.RunOrAbandon(ctx, func() []datadir.UnwritablePath { return dir.FindUnwritablePaths(directories, c.LogDir) })
 	switch {
 	case !ok:
-		return unknownResult(postgres.ProbePermissions, database{}, ctx.Err())
+		return queryFailedResult(postgres.ProbePermissions, database{}, ctx.Err())
 	case len(found) == 0:
 		return p.checkLockFilesAndSockets(dir)
 	}
@@ -63,7 +63,7 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	if len(found) > 1 {
 		cause += fmt.Sprintf(", and %d more paths", len(found)-1)
 	}
-	return failedResult(postgres.ProbePermissions, "", cause, dir.RemedyFor(found...))
+	return failedResult(postgres.ProbePermissions, "", cause, dir.PermissionRemedy(found...))
 }
 
 // checkLockFilesAndSockets reports a lock file or Unix socket that has been deleted, as cleanup jobs do. Only a start
@@ -87,7 +87,7 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 		return "pg_wal lacks the segment " + segment, err
 	}
 	for _, name := range []string{"pg_xact", "pg_multixact/offsets"} {
-		if fsutil.HasNoContent(dir.Join(name)) {
+		if fsutil.IsEmptyExcept(dir.Join(name)) {
 			return name + " is empty", nil
 		}
 	}
@@ -97,10 +97,10 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 	}
 	// If pg_wal is replaced by a copy, the receiver keeps acknowledging commits that it writes to the deleted original.
 	for _, c := range pgproc.Children(postmaster) {
-		if !c.HasType("walreceiver") {
+		if !c.HasProcessType("walreceiver") {
 			continue
 		}
-		for _, path := range c.DeletedFiles() {
+		for _, path := range c.OpenDeletedFiles() {
 			if segmentPattern.MatchString(path) {
 				return "the WAL receiver writes to the deleted file " + path, nil
 			}
@@ -112,18 +112,18 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
 
 // checkRecoveryFiles reports the result of describeMissingRecoveryFile.
-func (p prober) checkRecoveryFiles(ctx context.Context, dir *datadir.Dir, c catalog) postgres.ProbeResult {
+func (p prober) checkRecoveryFiles(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
 	type result struct {
 		missing string
 		err     error
 	}
-	r, ok := op.RunCancellable(ctx, func() result {
+	r, ok := op.RunOrAbandon(ctx, func() result {
 		missing, err := describeMissingRecoveryFile(dir, c.WALEnd)
 		return result{missing, err}
 	})
 	switch {
 	case !ok || r.err != nil:
-		return unknownResult(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
+		return queryFailedResult(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
 	case r.missing == "":
 		return newResult(postgres.ProbeWAL, "", nil, "")
 	}
@@ -137,16 +137,16 @@ func (p prober) checkRecoveryFiles(ctx context.Context, dir *datadir.Dir, c cata
 // checkSuspendedProcesses reports a process of the server that a signal or a debugger has suspended. A standby without
 // its startup process, for example, keeps acknowledging commits and cannot be promoted.
 func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult {
-	suspended, ok := op.RunCancellable(ctx, func() []pgproc.Child {
+	suspended, ok := op.RunOrAbandon(ctx, func() []pgproc.Child {
 		postmaster, err := dir.PostmasterPID()
 		if err != nil {
 			return nil
 		}
-		return slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.Stopped() })
+		return slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.IsStoppedBySignal() })
 	})
 	switch {
 	case !ok:
-		return unknownResult(postgres.ProbeProcesses, database{}, ctx.Err())
+		return queryFailedResult(postgres.ProbeProcesses, database{}, ctx.Err())
 	case len(suspended) == 0:
 		return newResult(postgres.ProbeProcesses, "", nil, "")
 	}

@@ -17,11 +17,11 @@ const maxListedTables = 10
 const unloggedSQL = `SELECT json_agg(oid::regclass ORDER BY oid) FROM pg_class c WHERE relpersistence = 'u' AND relkind = 'r'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')`
 
-// findUnloggedTables reports the tables whose rows no standby has.
-func findUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+// probeUnloggedTables reports the tables whose rows no standby has.
+func probeUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
 	var tables []string
 	if err := queryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
-		return unknownResult(postgres.ProbeLogged, db, err)
+		return queryFailedResult(postgres.ProbeLogged, db, err)
 	}
 	if len(tables) == 0 {
 		return newResult(postgres.ProbeLogged, db.Name, nil, "")

@@ -53,7 +53,7 @@ func (r *Runner) LocatePrograms(binDir string, binNames map[string]string) error
 	}
 	major, err := ParseMajor(out.Stdout)
 	if err != nil {
-		return fmt.Errorf("%s: %w", paths["postgres"], err)
+		return fmt.Errorf("determine the version of %s: %w", paths["postgres"], err)
 	}
 	if major < datadir.MinMajor || major > datadir.MaxMajor {
 		return fmt.Errorf("%s is PostgreSQL %d: versions %d to %d are supported", paths["postgres"], major,

@@ -65,7 +65,7 @@ type Invocation struct {
 	Dir           string // working directory; by default /
 	Stdin         string
 	InheritLocale bool              // inherit the locale, so messages may be translated
-	IsUserProgram bool              // a user's program: it gets the environment from scriptEnv
+	IsUserProgram bool              // a user's program: it gets the environment from userScriptEnv
 	EchoOutput    bool              // copy its output to the agent's standard error, as for callbacks
 	IsPostmaster  bool              // a postmaster, whose children have their own process groups
 	StallTimeout  time.Duration     // terminate it after this long without progress; 0: never
@@ -88,7 +88,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	cmd := exec.CommandContext(ctx, path, t.Args...)
 	cmd.Env = append(toolEnv(os.Environ(), t.InheritLocale), t.Env...)
 	if t.IsUserProgram {
-		cmd.Env = append(scriptEnv(os.Environ()), t.Env...)
+		cmd.Env = append(userScriptEnv(os.Environ()), t.Env...)
 	}
 	cmd.Dir = cmp.Or(t.Dir, "/")
 	if t.Stdin != "" {
@@ -97,7 +97,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
 	if t.OnStderrLine != nil {
-		cmd.Stderr = io.MultiWriter(&stderr, &lineWriter{onLine: t.OnStderrLine})
+		cmd.Stderr = io.MultiWriter(&stderr, &lineCallbackWriter{onLine: t.OnStderrLine})
 	}
 	if t.EchoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
@@ -170,9 +170,9 @@ func ServerEnv(environ []string) []string {
 	})
 }
 
-// scriptEnv returns the environment of a user's program. As in Patroni, only the agent's settings and passwords are
+// userScriptEnv returns the environment of a user's program. As in Patroni, only the agent's settings and passwords are
 // removed.
-func scriptEnv(environ []string) []string {
+func userScriptEnv(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
 			strings.HasPrefix(kv, "PGPASSWORD=")
@@ -200,13 +200,13 @@ func (t *tailBuffer) Write(p []byte) (int, error) {
 
 func (t *tailBuffer) String() string { return string(t.buf) }
 
-// lineWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
-type lineWriter struct {
+// lineCallbackWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
+type lineCallbackWriter struct {
 	onLine      func(string)
 	partialLine []byte
 }
 
-func (w *lineWriter) Write(p []byte) (int, error) {
+func (w *lineCallbackWriter) Write(p []byte) (int, error) {
 	w.partialLine = append(w.partialLine, p...)
 	for {
 		i := bytes.IndexAny(w.partialLine, "\r\n")

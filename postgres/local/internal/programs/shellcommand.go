@@ -75,7 +75,7 @@ func (r *Runner) CheckPathsInArguments(ctx context.Context, dir, command string)
 		case i > 0 && strings.Trim(words[i-1], ";&|") == "":
 			err = r.checkProgram(ctx, dir, word)
 		case filepath.IsAbs(word) && literalPattern.MatchString(word):
-			err = checkPath(word)
+			err = checkPathArgument(word)
 		}
 		if err != nil {
 			return err
@@ -84,8 +84,9 @@ func (r *Runner) CheckPathsInArguments(ctx context.Context, dir, command string)
 	return nil
 }
 
-// checkPath tests an absolute path in a command. A placeholder such as %f stands for a file that the command writes.
-func checkPath(path string) error {
+// checkPathArgument tests an absolute path in a command. A placeholder such as %f stands for a file that the command
+// writes.
+func checkPathArgument(path string) error {
 	fixed, _, hasPlaceholder := strings.Cut(path, "%")
 	needed := filepath.Dir(fixed)
 	if !hasPlaceholder && installedPattern.MatchString(path) {

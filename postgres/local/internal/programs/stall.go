@@ -19,7 +19,7 @@ func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 	}
 	tick := time.NewTicker(timeout / 10)
 	defer tick.Stop()
-	last, ok := pgproc.ProcessGroupIO(group)
+	last, ok := pgproc.ProcessGroupIOBytes(group)
 	for at := time.Now(); ok; {
 		select {
 		case <-ctx.Done():
@@ -27,10 +27,10 @@ func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 		case <-tick.C:
 		}
 		var now uint64
-		now, ok = pgproc.ProcessGroupIO(group)
+		now, ok = pgproc.ProcessGroupIOBytes(group)
 		if dir != "" {
 			now += fsutil.TreeSize(dir)
-			for external := range datadir.ExternalTargets(dir) {
+			for external := range datadir.ExternalLinkTargets(dir) {
 				now += fsutil.TreeSize(external)
 			}
 		}

@@ -18,8 +18,8 @@ import (
 // sqlstateUndefinedFile is the SQLSTATE of "requested WAL segment ... has already been removed", in every language.
 const sqlstateUndefinedFile = "58P01"
 
-// CheckWAL implements local.Server.CheckWAL, which documents it.
-func (in *Inspector) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
+// CheckWALAvailable implements local.Server.CheckWALAvailable, which documents it.
+func (in *Inspector) CheckWALAvailable(ctx context.Context, from postgres.Source, at wal.Position) error {
 	_, err := in.fetchWALChunk(ctx, from, at)
 	return err
 }

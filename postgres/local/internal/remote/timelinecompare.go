@@ -23,8 +23,8 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 	}
 	mine, all := c.TimelineHistory, append(slices.Clone(remote.Switches), wal.Switch{Timeline: remote.Tip})
 	for _, tl := range slices.Backward(all) {
-		begin, here := mine.Begin(tl.Timeline)
-		if !here || begin == 0 || remote.From(tl.Timeline) != mine.From(tl.Timeline) {
+		begin, here := mine.StartLSN(tl.Timeline)
+		if !here || begin == 0 || remote.BranchPoint(tl.Timeline) != mine.BranchPoint(tl.Timeline) {
 			continue
 		}
 		if mine.PromotionID(tl.Timeline) != "" || remote.PromotionID(tl.Timeline) != "" {

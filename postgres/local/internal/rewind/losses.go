@@ -27,8 +27,8 @@ import (
 //     after the fork.
 //   - The relation has grown here, so that every page to be removed was written after the fork.
 
-// loss is a local file of which a rewind would remove content that the WAL does not explain.
-type loss struct {
+// lostFile is a local file of which a rewind would remove content that the WAL does not explain.
+type lostFile struct {
 	path       string // relative to the data directory
 	isRelation bool
 	truncated  bool // the source has a shorter file, as it also does after VACUUM
@@ -53,21 +53,21 @@ const (
 		FROM unnest($2::oid[]) node`
 )
 
-// comparison compares the local files with those of a source.
-type comparison struct {
+// fileComparison compares the local files with those of a source.
+type fileComparison struct {
 	*Rewinder
 	from      postgres.Source
 	control   datadir.Control
 	fork      wal.LSN
 	conn      *pgconn.PgConn
 	databases map[string]string // the source's database names by OID
-	losses    []loss
+	losses    []lostFile
 }
 
 // findFilesLostByRewind lists what a rewind would remove without an explanation, outside the directory logDir.
 func (r *Rewinder) findFilesLostByRewind(ctx context.Context, from postgres.Source, control datadir.Control, fork wal.LSN,
-	logDir string) (_ []loss, err error) {
-	c := comparison{Rewinder: r, from: from, control: control, fork: fork}
+	logDir string) (_ []lostFile, err error) {
+	c := fileComparison{Rewinder: r, from: from, control: control, fork: fork}
 	if c.conn, err = c.connect(ctx, ""); err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (r *Rewinder) findFilesLostByRewind(ctx context.Context, from postgres.Sour
 	return c.losses, err
 }
 
-func (c *comparison) compareDir(ctx context.Context, dir string, files []fs.FileInfo) error {
+func (c *fileComparison) compareDir(ctx context.Context, dir string, files []fs.FileInfo) error {
 	db, holdsRelations := datadir.ParseDatabaseDir(dir, c.control)
 	databaseIsGone := db.Database != "" && c.databases[db.Database] == ""
 	if len(files) == 0 || holdsRelations && databaseIsGone {
@@ -99,20 +99,20 @@ func (c *comparison) compareDir(ctx context.Context, dir string, files []fs.File
 		if onSource && size >= f.Size() {
 			continue
 		}
-		switch relation, ok := c.dir.RelationFile(dir, f.Name()); {
+		switch relation, ok := c.dir.ParseRelationFile(dir, f.Name()); {
 		case holdsRelations && ok:
 			if relation.Logged && relation.Fork == "" { // PostgreSQL rebuilds the other forks.
 				names = append(names, f.Name())
 				filenodes = append(filenodes, relation.Filenode)
 			}
 		case !onSource:
-			c.losses = append(c.losses, loss{path: filepath.Join(dir, f.Name())})
+			c.losses = append(c.losses, lostFile{path: filepath.Join(dir, f.Name())})
 		}
 	}
 	if len(names) == 0 {
 		return nil
 	}
-	inCatalog, err := c.lookUpFilenodes(ctx, db, filenodes)
+	inCatalog, err := c.filenodesInSourceCatalog(ctx, db, filenodes)
 	if err != nil {
 		c.log.WarnContext(ctx, "failed to query the catalog of the rewind source; files of dropped relations are preserved too",
 			"source", c.from.Name, "database", c.databases[db.Database], "error", err)
@@ -124,7 +124,7 @@ func (c *comparison) compareDir(ctx context.Context, dir string, files []fs.File
 		}
 		size, onSource := sourceSizes[name]
 		if _, hasFirstSegment := sourceSizes[filenodes[i]]; hasFirstSegment {
-			older, err := datadir.FindPage(ctx, c.dir.Join(dir, name), size, func(lsn wal.LSN) bool { return lsn <= c.fork })
+			older, err := datadir.FindPageLSN(ctx, c.dir.Join(dir, name), size, func(lsn wal.LSN) bool { return lsn <= c.fork })
 			if err != nil {
 				return err
 			}
@@ -132,15 +132,15 @@ func (c *comparison) compareDir(ctx context.Context, dir string, files []fs.File
 				continue
 			}
 		}
-		c.losses = append(c.losses, loss{path: filepath.Join(dir, name), isRelation: true, truncated: onSource,
+		c.losses = append(c.losses, lostFile{path: filepath.Join(dir, name), isRelation: true, truncated: onSource,
 			missing: exists && !onSource})
 	}
 	return nil
 }
 
-// lookUpFilenodes reports for each filenode whether the source's catalog has it. The caller lists the source's files
-// first, so that a relation that is dropped meanwhile does not appear to have lost its file.
-func (c *comparison) lookUpFilenodes(ctx context.Context, db datadir.DatabaseDir, filenodes []string) (map[string]bool, error) {
+// filenodesInSourceCatalog reports for each filenode whether the source's catalog has it. The caller lists the source's
+// files first, so that a relation that is dropped meanwhile does not appear to have lost its file.
+func (c *fileComparison) filenodesInSourceCatalog(ctx context.Context, db datadir.DatabaseDir, filenodes []string) (map[string]bool, error) {
 	conn, err := c.connect(ctx, c.databases[db.Database])
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (c *comparison) lookUpFilenodes(ctx context.Context, db datadir.DatabaseDir
 	return found, err
 }
 
-func (c *comparison) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+func (c *fileComparison) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return c.client.Connect(ctx, pgclient.Target{Host: c.from.Host, Port: c.from.Port, Account: pgclient.Rewind,

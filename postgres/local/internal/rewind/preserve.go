@@ -26,10 +26,10 @@ const (
 // spaceReserve is what copies must leave free, because the agent and the embedded DCS need space in the state directory.
 const spaceReserve = 256 << 20
 
-// Problems reports relation files that the source of a rewind lacked, until an operator removes their copies.
-func Problems(dir *datadir.Dir) []problem.Problem {
+// MissingFileProblems reports relation files that the source of a rewind lacked, until an operator removes their copies.
+func MissingFileProblems(dir *datadir.Dir) []problem.Problem {
 	path := filepath.Join(dir.StateDir, missingDir)
-	if !fsutil.Exists(path) || fsutil.HasNoContent(path) {
+	if !fsutil.Exists(path) || fsutil.IsEmptyExcept(path) {
 		return nil
 	}
 	return []problem.Problem{{
@@ -57,8 +57,8 @@ func (r *Rewinder) findLogDir(ctx context.Context) string {
 // preserveFilesDuring saves the files whose content a rewind would destroy (losses), and then calls replace with the
 // server's logs moved out of the way. The logs return to logDir afterwards, so that log rotation still finds them. If
 // the agent dies first, they remain in logsDir.
-func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []loss, logDir string, replace func() error) error {
-	if err := r.checkSpaceForLosses(losses); err != nil {
+func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []lostFile, logDir string, replace func() error) error {
+	if err := r.checkSpaceForLostFiles(losses); err != nil {
 		return fmt.Errorf("preserve the files that the rewind removes: %w", err)
 	}
 	stamp := time.Now().UTC().Format("20060102T150405.000Z")
@@ -76,7 +76,7 @@ func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []loss, logDi
 		}
 		// pg_rewind truncates a file in place, which would also truncate a hard link to it.
 		if err := linkOrCopy(ctx, r.dir.Join(l.path), filepath.Join(root, l.path), !l.truncated); err != nil {
-			return discard(fmt.Errorf("preserve %s: %w", l.path, err))
+			return discard(fmt.Errorf("preserve %s before the rewind: %w", l.path, err))
 		}
 		counts[root]++
 	}
@@ -101,9 +101,9 @@ func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []loss, logDi
 	return replace()
 }
 
-// checkSpaceForLosses checks that the files to preserve fit into the state directory, except those that can be hard
+// checkSpaceForLostFiles checks that the files to preserve fit into the state directory, except those that can be hard
 // links.
-func (r *Rewinder) checkSpaceForLosses(losses []loss) error {
+func (r *Rewinder) checkSpaceForLostFiles(losses []lostFile) error {
 	state := fsutil.NearestExistingDir(r.dir.StateDir)
 	var total int64
 	for _, l := range losses {

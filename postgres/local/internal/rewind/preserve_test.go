@@ -13,7 +13,7 @@ import (
 func TestFailedPreservationLeavesNoCopies(t *testing.T) {
 	r := &Rewinder{dir: &datadir.Dir{Path: t.TempDir(), StateDir: t.TempDir()}}
 	require.NoError(t, os.WriteFile(r.dir.Join("a"), nil, 0o600))
-	require.ErrorIs(t, r.preserveFilesDuring(t.Context(), []loss{{path: "a"}, {path: "absent"}}, "", nil), os.ErrNotExist)
+	require.ErrorIs(t, r.preserveFilesDuring(t.Context(), []lostFile{{path: "a"}, {path: "absent"}}, "", nil), os.ErrNotExist)
 	left, _ := filepath.Glob(filepath.Join(r.dir.StateDir, "*", "*"))
 	require.Empty(t, left)
 	require.ErrorContains(t, checkSpace(r.dir.StateDir, 1<<60), "free space")

@@ -109,7 +109,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	} else if err != nil {
 		return err
 	}
-	if err := r.awaitCheckpoint(ctx, from, line.Position.Timeline); err != nil {
+	if err := r.awaitSourceCheckpoint(ctx, from, line.Position.Timeline); err != nil {
 		return err
 	}
 	// pg_rewind deletes every file that the source lacks, so a tablespace that is not mounted on the source would be
@@ -119,16 +119,16 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	}
 	r.archiver.ArchiveUpToFork(ctx, c, fork)
 	logDir := r.findLogDir(ctx)
-	if r.prefersBaseBackup(ctx, from) {
+	if r.canUseBaseBackupInstead(ctx, from) {
 		losses, err := r.findFilesLostByRewind(ctx, from, c, fork.LSN, logDir)
 		if err != nil {
 			return err
 		}
 		// A relation file is complete only after the crash recovery that precedes pg_rewind.
-		if !slices.ContainsFunc(losses, func(l loss) bool { return l.isRelation }) {
+		if !slices.ContainsFunc(losses, func(l lostFile) bool { return l.isRelation }) {
 			r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
 			return r.preserveFilesDuring(ctx, losses, logDir, func() error {
-				return r.cloner.Replace(ctx, from, startProgressStep("basebackup", progress))
+				return r.cloner.ReplaceWithBaseBackup(ctx, from, startProgressStep("basebackup", progress))
 			})
 		}
 	}
@@ -151,12 +151,12 @@ func (r *Rewinder) findWALEnd(ctx context.Context, c datadir.Control) (wal.Posit
 	return r.wal.FindEndFromControl(ctx, c)
 }
 
-// prefersBaseBackup reports whether a base backup is allowed and possible in place of pg_rewind, and logs why not.
-func (r *Rewinder) prefersBaseBackup(ctx context.Context, from postgres.Source) bool {
+// canUseBaseBackupInstead reports whether a base backup is allowed and possible in place of pg_rewind, and logs why not.
+func (r *Rewinder) canUseBaseBackupInstead(ctx context.Context, from postgres.Source) bool {
 	if from.MaxBackupSize == 0 {
 		return false
 	}
-	if err := r.cloner.CheckCanReplaceRewind(ctx, from); err != nil {
+	if err := r.cloner.CheckBaseBackupCanReplaceRewind(ctx, from); err != nil {
 		r.log.InfoContext(ctx, "running pg_rewind instead of taking a base backup", "source", from.Name, "cause", err)
 		return false
 	}
@@ -178,10 +178,10 @@ func startProgressStep(name string, progress func(postgres.Progress)) func(postg
 // checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
 const checkpointTimeout = time.Minute
 
-// awaitCheckpoint waits until the source's pg_control shows its current timeline. pg_rewind relies on that, and would
-// find nothing to do right after a promotion (hazard B11). Members publish this state, but a remote server does not. If
-// the query fails, the rewind proceeds.
-func (r *Rewinder) awaitCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
+// awaitSourceCheckpoint waits until the source's pg_control shows its current timeline. pg_rewind relies on that, and
+// would find nothing to do right after a promotion (hazard B11). Members publish this state, but a remote server does
+// not. If the query fails, the rewind proceeds.
+func (r *Rewinder) awaitSourceCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
 	conn, err := r.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind})
 	if err != nil {
 		return fmt.Errorf("query the last checkpoint of %s: %w", from.Name, err)
@@ -246,7 +246,7 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	if !local.Known() {
 		local = wal.History{Tip: end.Timeline} // the history file is gone; the fork can only be on this timeline
 	}
-	fork, ok := local.Fork(source.History, end)
+	fork, ok := local.ForkPoint(source.History, end)
 	if !ok {
 		return wal.Position{}, false, fmt.Errorf(
 			"%w: local timeline %d and source timeline %d have no common ancestor",
@@ -279,18 +279,18 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 // runRewind runs pg_rewind on a directory that was shut down cleanly.
 func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadir.Control,
 	progress func(postgres.Progress)) error {
-	env, remove, err := r.client.CreateToolPassFile(r.client.Credentials(pgclient.Rewind), from.Host, from.Port)
+	env, remove, err := r.client.CreateToolPassFile(r.client.WorkingCredentials(pgclient.Rewind), from.Host, from.Port)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	env = append(env, pgclient.OptionsEnv(r.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Rewind})))
+	env = append(env, pgclient.PGOptionsEnv(r.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Rewind})))
 	if err := r.dir.WriteMarker(datadir.RewindMarker, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
 	}
 	args := []string{"--target-pgdata=" + r.dir.Path,
-		"--source-server=" + r.client.ConnInfo(r.client.Credentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
-	args = append(args, r.restoreWALOptions(ctx)...)
+		"--source-server=" + r.client.ConnInfo(r.client.WorkingCredentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
+	args = append(args, r.archiveFetchOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
 	readProgress := programs.NewProgressParser(startProgressStep("pg_rewind", progress))
@@ -408,8 +408,8 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 	return nil
 }
 
-// restoreWALOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
-func (r *Rewinder) restoreWALOptions(ctx context.Context) []string {
+// archiveFetchOptions lets pg_rewind fetch WAL from the archive when there is a restore_command that it can find.
+func (r *Rewinder) archiveFetchOptions(ctx context.Context) []string {
 	if r.dir.ConfigDir != r.dir.Path && r.programs.Major() < 15 || !fsutil.Exists(r.dir.ConfigFile()) {
 		return nil
 	}

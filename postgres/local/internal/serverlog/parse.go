@@ -17,9 +17,9 @@ type logEntry struct {
 // severityPattern matches the severity after any log_line_prefix.
 var severityPattern = regexp.MustCompile(`(?:^|[^A-Za-z])(DEBUG[1-5]?|INFO|NOTICE|WARNING|ERROR|LOG|FATAL|PANIC|DETAIL|HINT|STATEMENT|CONTEXT|LOCATION|QUERY):  `)
 
-// parseText parses the stderr log format. Output that is not from PostgreSQL, such as the dynamic linker's, has no
+// parseStderrLog parses the stderr log format. Output that is not from PostgreSQL, such as the dynamic linker's, has no
 // severity.
-func parseText(text string) []logEntry {
+func parseStderrLog(text string) []logEntry {
 	var all []logEntry
 	for line := range strings.Lines(text) {
 		if line[0] == '\t' && len(all) > 0 {
@@ -109,8 +109,8 @@ func IsDataDamage(reason string) bool { return dataDamagedPattern.MatchString(re
 // IsEnvironmentError reports whether an exit reason can clear without a configuration change.
 func IsEnvironmentError(reason string) bool { return environmentErrorPattern.MatchString(reason) }
 
-// logRedirected reports whether the server redirected its log output.
-func logRedirected(all []logEntry) bool {
+// isLogRedirected reports whether the server redirected its log output.
+func isLogRedirected(all []logEntry) bool {
 	return slices.ContainsFunc(all, func(e logEntry) bool { return logRedirectedPattern.MatchString(e.Message) })
 }
 

@@ -51,13 +51,13 @@ LOG:  terminating any other active server processes`,
 		"stray prompts":   {text: "backend> backend> ", served: true},
 		"missing library": {text: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file", want: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file"},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, findExitReason(parseText(c.text), c.served)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, findExitReason(parseStderrLog(c.text), c.served)) })
 	}
 }
 
 // TestLongStatement checks that a multi-line statement is not mistaken for an exit reason.
 func TestLongStatement(t *testing.T) {
-	got := findExitReason(parseText("LOG:  database system is ready to accept connections\n"+
+	got := findExitReason(parseStderrLog("LOG:  database system is ready to accept connections\n"+
 		"FATAL:  terminating connection due to idle-session timeout\nSTATEMENT:  SELECT a\n\tFROM b\n\tWHERE c\n"), true)
 	if got != "" {
 		t.Errorf("exit reason %q", got)
@@ -72,7 +72,7 @@ func TestNoSecretsInReasons(t *testing.T) {
 		`could not parse RADIUS secret list "hunter2"`,
 	} {
 		logText := "LOG:  " + message + "\nCONTEXT:  line 3 of configuration file \"/x/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf\n"
-		for _, reason := range []string{StartupError(logText), findExitReason(parseText(logText), false)} {
+		for _, reason := range []string{StartupError(logText), findExitReason(parseStderrLog(logText), false)} {
 			require.NotContains(t, reason, "hunter2")
 			require.Contains(t, reason, message[:20])
 		}
@@ -86,7 +86,7 @@ func TestFailedCommandsAreNotPublished(t *testing.T) {
 		`FATAL:  recovery_end_command "notify canary": command not found`,
 		"FATAL:  archive command failed with exit code 127\nDETAIL:  The failed archive command was: put canary",
 	} {
-		reason := findExitReason(parseText(log), false)
+		reason := findExitReason(parseStderrLog(log), false)
 		require.Contains(t, reason, "command")
 		require.NotContains(t, reason, "canary")
 	}

@@ -32,7 +32,7 @@ func (l *Log) FileSizes() map[string]int64 {
 // LastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
 func (l *Log) LastReceiverError(offsets map[string]int64) string {
 	for _, file := range append(l.collectorFiles(), l.path) {
-		parse := parseText
+		parse := parseStderrLog
 		switch filepath.Ext(file) {
 		case ".csv":
 			parse = parseCSV

@@ -80,7 +80,7 @@ func (l *Log) MarkServerStart(role postgres.Role) {
 func (l *Log) ScanAndRotate() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.scan()
+	l.scanNewOutput()
 	l.rotate(MaxSize)
 }
 
@@ -96,7 +96,7 @@ const backupChecksumMessage = "checksum verification failed in file"
 func (l *Log) ChecksumFailedAt() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.scan()
+	l.scanNewOutput()
 	return l.checksumFailedAt
 }
 
@@ -107,10 +107,10 @@ func (l *Log) ForgetChecksumFailure() {
 	l.checksumFailedAt = time.Time{}
 }
 
-// scan searches the output since the last call. The logging collector writes each message once per
+// scanNewOutput searches the output since the last call. The logging collector writes each message once per
 // format, so its first file is enough. A newly seen file is searched only from its current end, because it may be an
 // old file that is reused.
-func (l *Log) scan() {
+func (l *Log) scanNewOutput() {
 	for file, from := range l.scannedOffsets {
 		if fsutil.FileSize(file) < from {
 			from = 0
@@ -202,13 +202,13 @@ func (l *Log) ExitReason() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	text, cut := l.readLastOutput(l.path)
-	own := parseText(text)
-	if !logRedirected(own) && !cut && len(own) > 0 {
+	own := parseStderrLog(text)
+	if !isLogRedirected(own) && !cut && len(own) > 0 {
 		return findExitReason(own, false)
 	}
 	for _, file := range l.collectorFiles() {
 		text, cut := l.readLastOutput(file)
-		parse := parseText
+		parse := parseStderrLog
 		switch filepath.Ext(file) {
 		case ".csv":
 			parse = parseCSV

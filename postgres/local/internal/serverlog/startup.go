@@ -11,8 +11,8 @@ var (
 	filePositionPattern = regexp.MustCompile(` (in|of configuration) file "[^"]*"( line \d+)?`)
 )
 
-// CleanMessage removes file positions and secrets from a message of the server.
-func CleanMessage(line string) string {
+// StripPositionsAndSecrets removes file positions and secrets from a message of the server.
+func StripPositionsAndSecrets(line string) string {
 	return redactSecrets(strings.TrimSpace(filePositionPattern.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
 }
 
@@ -25,7 +25,7 @@ func StartupError(stderr string) string {
 		if found := logPrefixPattern.FindStringSubmatch(line); found != nil {
 			level = found[1]
 		}
-		text := CleanMessage(logPrefixPattern.ReplaceAllString(strings.TrimSpace(line), ""))
+		text := StripPositionsAndSecrets(logPrefixPattern.ReplaceAllString(strings.TrimSpace(line), ""))
 		switch {
 		case text == "" || level == "HINT" || level == "DETAIL" || strings.HasPrefix(text, "starting PostgreSQL"),
 			strings.HasPrefix(text, "listening on"),

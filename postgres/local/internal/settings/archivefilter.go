@@ -17,11 +17,12 @@ type ArchiveAccess struct {
 	Followed bool
 }
 
-// Filtered reports whether the archive has history files that the server cannot see.
-func (a ArchiveAccess) Filtered() bool { return a.RestoreCommand != "" && !a.Followed }
+// HidesHistoryFiles reports whether the archive has history files that the server cannot see.
+func (a ArchiveAccess) HidesHistoryFiles() bool { return a.RestoreCommand != "" && !a.Followed }
 
-// Archive returns how the server reads the WAL archive according to the last Configure. It is safe for concurrent use.
-func (m *Manager) Archive() ArchiveAccess {
+// ArchiveAccess returns how the server reads the WAL archive according to the last Configure. It is safe for concurrent
+// use.
+func (m *Manager) ArchiveAccess() ArchiveAccess {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.archive
@@ -30,13 +31,13 @@ func (m *Manager) Archive() ArchiveAccess {
 // installHistoryAndArchiveFilter writes the leader's history files, and routes restore_command and archive_command in f
 // through timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a
 // timeline that a server outside the cluster has archived.
-func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f confInputs) error {
+func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f postgresqlConfInputs) error {
 	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
 	maps.Copy(effective, f.parameters)
 	maps.Copy(effective, f.recovery)
 	isReplica := c.role == postgres.RoleReplica
 	if isReplica {
-		if err := timelines.Adopt(m.dir, c.upstream.History, effective["archive_mode"] == "always"); err != nil {
+		if err := timelines.InstallLeaderHistory(m.dir, c.upstream.History, effective["archive_mode"] == "always"); err != nil {
 			return err
 		}
 	} else {
@@ -45,7 +46,7 @@ func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f confInputs) 
 	pending, _, isBackup := datadir.ReadPendingRecovery(m.dir.Path)
 	restoring := isBackup && !pending.Replica
 	access := ArchiveAccess{
-		RestoreCommand: timelines.Unfiltered(effective["restore_command"]),
+		RestoreCommand: timelines.UnwrapCommand(effective["restore_command"]),
 		Followed:       restoring || c.settings.FollowArchive,
 	}
 	m.mu.Lock()
@@ -55,12 +56,12 @@ func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f confInputs) 
 		return nil
 	}
 	if isReplica {
-		f.recovery["restore_command"] = timelines.FilterRestore(access.RestoreCommand)
+		f.recovery["restore_command"] = timelines.WrapRestoreCommand(access.RestoreCommand)
 	}
 	// Wrap archive_command only if it comes from the settings. A wrapped copy of a command from an included file would
 	// override the operator's later edits of that file.
 	if command := f.parameters["archive_command"]; command != "" {
-		f.parameters["archive_command"] = timelines.FilterArchive(command)
+		f.parameters["archive_command"] = timelines.WrapArchiveCommand(command)
 	}
-	return timelines.InstallFilter(m.dir, access.RestoreCommand, access.Followed)
+	return timelines.InstallFilterScript(m.dir, access.RestoreCommand, access.Followed)
 }

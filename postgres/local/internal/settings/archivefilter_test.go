@@ -12,11 +12,11 @@ import (
 
 func TestOnlyOwnArchiveCommandIsFiltered(t *testing.T) {
 	m := &Manager{dir: &datadir.Dir{Path: t.TempDir()}}
-	f := confInputs{include: m.dir.Join("base.conf"), parameters: map[string]string{}, recovery: map[string]string{}}
+	f := postgresqlConfInputs{include: m.dir.Join("base.conf"), parameters: map[string]string{}, recovery: map[string]string{}}
 	require.NoError(t, os.WriteFile(f.include, []byte("archive_command = 'push'\nrestore_command = 'get'\n"), 0o600))
 	require.NoError(t, m.installHistoryAndArchiveFilter(&configChange{}, f))
 	require.Empty(t, f.parameters)
 	f.parameters["archive_command"] = "own"
 	require.NoError(t, m.installHistoryAndArchiveFilter(&configChange{}, f))
-	require.Equal(t, timelines.FilterArchive("own"), f.parameters["archive_command"])
+	require.Equal(t, timelines.WrapArchiveCommand("own"), f.parameters["archive_command"])
 }

@@ -52,7 +52,7 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 // TestSuspectsAreNamed checks that a failed start reports the settings' user-facing names and the server's message.
 func TestSuspectsAreNamed(t *testing.T) {
 	m := &Manager{dir: &datadir.Dir{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
-	m.loadHistory().LastWorking = configItems{"work_mem": "4MB"}
+	m.loadSettingsHistory().LastWorking = configItems{"work_mem": "4MB"}
 	m.lastApplied = &AppliedConfig{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
 	m.RecordStartFailure("FATAL: no")
 	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no; the next restart tries again"

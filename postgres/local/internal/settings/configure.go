@@ -37,8 +37,8 @@ type Config struct {
 	ReplicaAddresses func() []string
 }
 
-// Manager manages the configuration files. Configure, RecordStart, RecordStartFailure and RevertLockoutSettings must be
-// serialized. Applied is safe for concurrent use.
+// Manager manages the configuration files. Configure, RecordStartSuccess, RecordStartFailure and RevertLockoutSettings
+// must be serialized. Applied is safe for concurrent use.
 type Manager struct {
 	cfg          Config
 	dir          *datadir.Dir
@@ -50,7 +50,7 @@ type Manager struct {
 	// DryRunTimeout bounds one PostgreSQL invocation of a dry run. Tests shorten it.
 	DryRunTimeout time.Duration
 
-	tryingStart sync.Mutex // held by TryStart
+	tryingStart sync.Mutex // held by DryRunAppliedConfig
 
 	mu          sync.Mutex
 	lastApplied *AppliedConfig // what the last Configure wrote
@@ -139,15 +139,15 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 		if c.restoreParameters, err = m.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
 			return done, err
 		}
-	} else if control, err := datadir.ReadFullControl(m.dir.Path); err == nil && !m.dir.IsRunning() {
-		if err := datadir.CheckRecovered(control); err != nil { // the files still hold the recovery parameters
+	} else if control, err := datadir.ReadFullControl(m.dir.Path); err == nil && !m.dir.MayBeRunning() {
+		if err := datadir.CheckBackupRecovered(control); err != nil { // the files still hold the recovery parameters
 			return done, err
 		}
 	}
 	if err := m.ensureBaseConfig(); err != nil {
 		return done, err
 	}
-	l := m.loadHistory()
+	l := m.loadSettingsHistory()
 	if l.LastWorking == nil {
 		l.LastWorking = m.itemsOnDisk(c)
 	}
@@ -156,7 +156,7 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 		return done, err
 	}
 	c.requestedDigest = wanted.digest()
-	usable, refused, err := m.validateConfig(ctx, c, wanted)
+	usable, refused, err := m.selectUsableItems(ctx, c, wanted)
 	if err != nil {
 		return done, err
 	}
@@ -180,12 +180,12 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 	return done, nil
 }
 
-// validateConfig returns the subset of wanted with which the server would start. Results are cached. Rejected items are retried
-// when the same configuration is requested again, because a missing file may exist by now, but not if that would delay
-// a start.
-func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted configItems) (configItems, []rejectedItem, error) {
+// selectUsableItems returns the subset of wanted with which the server would start. Results are cached. Rejected items
+// are retried when the same configuration is requested again, because a missing file may exist by now, but not if that
+// would delay a start.
+func (m *Manager) selectUsableItems(ctx context.Context, c *configChange, wanted configItems) (configItems, []rejectedItem, error) {
 	l, key := m.history, c.requestedDigest
-	if version := m.client.AccountsVersion(); version != m.retriedAccountsVersion && m.dir.IsRunning() {
+	if version := m.client.AccountsVersion(); version != m.retriedAccountsVersion && m.dir.MayBeRunning() {
 		m.retriedAccountsVersion = version
 		// A configuration that locked the agent out may work with the new password.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest != "" })
@@ -195,7 +195,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 		usable, failed := l.revertFailedItems(wanted, wanted, nil)
 		return usable, failed, nil
 	}
-	again := m.dir.IsRunning() && m.lastApplied != nil && m.lastApplied.change.upstream == c.upstream
+	again := m.dir.MayBeRunning() && m.lastApplied != nil && m.lastApplied.change.upstream == c.upstream
 	if l.Tried == key && !again {
 		usable, refused := l.revertFailedItems(wanted, l.Usable, l.Refused)
 		return usable, refused, nil
@@ -233,7 +233,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 			l.Tried, l.Usable, l.Refused = key, usable, refused
 		}
 		usable, refused = l.revertFailedItems(wanted, usable, refused)
-		m.saveHistory()
+		m.saveSettingsHistory()
 		return usable, refused, nil
 	}
 	m.log.WarnContext(ctx, "preflight check failed regardless of the settings; PostgreSQL may not start", "reason", why)
@@ -245,7 +245,7 @@ func (m *Manager) validateConfig(ctx context.Context, c *configChange, wanted co
 // accept revoked certificates. It is better that the start fails, so that another member takes over. A running server keeps
 // the certificates that it has loaded.
 func keepWorkingTLS(lastWorking, wanted, usable configItems, refused []rejectedItem) (configItems, []rejectedItem) {
-	if on, _ := postgres.ParseBool(wanted.setting("ssl")); !on {
+	if on, _ := postgres.ParseBool(wanted.effectiveValue("ssl")); !on {
 		return usable, refused
 	}
 	var stillRefused []rejectedItem
@@ -267,7 +267,7 @@ func keepWorkingTLS(lastWorking, wanted, usable configItems, refused []rejectedI
 // that would be overwritten: they exist nowhere else and are tested first.
 func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configItems {
 	l := m.history
-	if c.role != postgres.RolePrimary || l.LastWorking == nil || l.StartFailed || m.dir.IsRunning() {
+	if c.role != postgres.RolePrimary || l.LastWorking == nil || l.StartFailed || m.dir.MayBeRunning() {
 		return nil
 	}
 	if control, err := datadir.ReadControl(m.dir.Path); err != nil || control.State != postgres.ControlInProduction {
@@ -332,16 +332,16 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 		changed = changed || written
 		return err
 	}
-	if !m.dir.IsRunning() {
+	if !m.dir.MayBeRunning() {
 		if unproven := len(usable.changedKeys(l.LastWorking)) > 0; unproven != l.Unproven {
 			l.Unproven = unproven
-			m.saveHistory()
+			m.saveSettingsHistory()
 		}
 		err = install(usable)
 		m.needsReload = false // the server reads the files when it starts
 		return usable, nil, changed, err
 	}
-	if m.certificates.TakeFilesChanged() {
+	if m.certificates.ConsumeChangeFlag() {
 		m.needsReload = true
 	}
 	if m.loginVerifiedDigest == usable.digest() {
@@ -351,7 +351,7 @@ func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable confi
 		return usable, nil, changed, err
 	}
 	l.Unproven = true
-	m.saveHistory()
+	m.saveSettingsHistory()
 	live := func(ctx context.Context, p configItems) (string, error) {
 		if err := install(p); err != nil {
 			return "", err

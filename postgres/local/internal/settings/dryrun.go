@@ -61,7 +61,7 @@ func (m *Manager) newDryRun(c *configChange, name string) (*dryRun, error) {
 			return nil, err
 		}
 	}
-	if _, err := atomicfile.WriteIfChanged(filepath.Join(r.dir, m.dir.SyncStandbysFile()), nil, 0o600); err != nil {
+	if _, err := atomicfile.WriteIfChanged(filepath.Join(r.dir, m.dir.SyncStandbysFileName()), nil, 0o600); err != nil {
 		return nil, err
 	}
 	return r, r.linkUserFiles()
@@ -105,7 +105,7 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 	if why := checkReplicationTimeouts(p); why != "" {
 		return why, nil
 	}
-	parameters, err := r.prepare(p)
+	parameters, err := r.writeFilesAndBuildParameters(p)
 	if err != nil {
 		return "", err
 	}
@@ -118,7 +118,7 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 			return why, nil
 		}
 	}
-	key := r.m.startupItems(ctx, p).digest()
+	key := r.m.itemsReadAtStart(ctx, p).digest()
 	if r.m.passedStartupDigest == key {
 		return "", nil
 	}
@@ -132,8 +132,8 @@ func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err err
 	return "", nil
 }
 
-// prepare writes the files of a configuration, and returns the parameters for the command line.
-func (r *dryRun) prepare(p configItems) (parameters map[string]string, _ error) {
+// writeFilesAndBuildParameters writes the files of a configuration, and returns the parameters for the command line.
+func (r *dryRun) writeFilesAndBuildParameters(p configItems) (parameters map[string]string, _ error) {
 	parameters = p.parameters()
 	if r.role == postgres.RoleReplica {
 		c, err := datadir.ReadControl(r.m.dir.Path)
@@ -177,7 +177,7 @@ func (r *dryRun) needsHugePages(ctx context.Context, p configItems, parameters m
 func sessionLibraries(p configItems) string {
 	var all []string
 	for _, name := range []string{"session_preload_libraries", "local_preload_libraries"} {
-		for library := range strings.SplitSeq(p.setting(name), ",") {
+		for library := range strings.SplitSeq(p.effectiveValue(name), ",") {
 			library = strings.Trim(strings.TrimSpace(library), `"`)
 			if library != "" && name == "local_preload_libraries" && !strings.Contains(library, "/") {
 				library = "$libdir/plugins/" + library
@@ -215,7 +215,7 @@ func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]str
 		return cmp.Or(reason, "PostgreSQL exited during startup"), nil
 	}
 	if found := identErrorPattern.FindStringSubmatch(out.Stderr); found != nil {
-		return "pg_ident.conf: " + serverlog.CleanMessage(found[1]), nil
+		return "pg_ident.conf: " + serverlog.StripPositionsAndSecrets(found[1]), nil
 	}
 	return "", nil
 }
@@ -251,7 +251,7 @@ func (r *dryRun) runPostgres(ctx context.Context, parameters map[string]string, 
 
 // writeFiles writes the configuration files for the dry run.
 func (r *dryRun) writeFiles(p configItems) error {
-	f := confInputs{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
+	f := postgresqlConfInputs{parameters: p.parameters(), recovery: p.itemsUnderPrefix(itemRecovery)}
 	var err error
 	if f.include, err = r.pathForFileItem(p, itemBase, r.paths.baseConf, filepath.Join(r.dir, "base.conf")); err != nil {
 		return err
@@ -262,7 +262,7 @@ func (r *dryRun) writeFiles(p configItems) error {
 	if f.ident, err = r.pathForFileItem(p, itemIdent, r.paths.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.withPrefix(itemAlterSystem))),
+	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(p.itemsUnderPrefix(itemAlterSystem))),
 		0o600); err != nil {
 		return err
 	}

@@ -17,14 +17,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
-// confInputs holds the inputs for postgresql.conf.
-type confInputs struct {
+// postgresqlConfInputs holds the inputs for postgresql.conf.
+type postgresqlConfInputs struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths
 }
 
 // renderConf renders postgresql.conf.
-func (m *Manager) renderConf(f confInputs) string {
+func (m *Manager) renderConf(f postgresqlConfInputs) string {
 	var b strings.Builder
 	b.WriteString(pgconf.GeneratedHeader)
 	if f.include != "" {
@@ -45,7 +45,7 @@ func (m *Manager) renderConf(f confInputs) string {
 		}
 	}
 	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
-	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncStandbysFile())
+	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncStandbysFileName())
 	return b.String()
 }
 
@@ -105,14 +105,14 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 		return out, nil
 	}
 	passfile := ""
-	if m.client.Credentials(pgclient.Replication).Password != "" {
+	if m.client.WorkingCredentials(pgclient.Replication).Password != "" {
 		passfile = m.cfg.PGPass
 	}
 	// A failed disk must not keep the replica on its old upstream, even if it then cannot log in to the new one.
 	if err := m.dir.StateDisk.Do(m.client.WriteReceiverPassFile); err != nil && !errors.Is(err, diskwait.ErrFailed) {
 		return nil, err
 	}
-	login := m.client.ConnInfo(m.client.Credentials(pgclient.Replication), up.Host, up.Port, passfile)
+	login := m.client.ConnInfo(m.client.WorkingCredentials(pgclient.Replication), up.Host, up.Port, passfile)
 	login = m.client.ReplaceIdentityWithService(login)
 	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = login.With("application_name", m.cfg.Scope+"/"+m.cfg.Name)
@@ -135,7 +135,7 @@ func (m *Manager) ensureBaseConfig() error {
 		return err
 	}
 	// Without this file, the server would log its absence at every reload.
-	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFile()); !fsutil.Exists(path) {
+	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFileName()); !fsutil.Exists(path) {
 		if _, err := atomicfile.WriteIfChanged(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (m *Manager) ensureBaseConfig() error {
 		return nil
 	}
 	content, err := os.ReadFile(m.dir.ConfigFile())
-	if err == nil && !pgconf.IsGenerated(string(content)) {
+	if err == nil && !pgconf.HasGeneratedHeader(string(content)) {
 		if err := os.Rename(m.dir.ConfigFile(), m.dir.BaseConfigFile()); err != nil {
 			return fmt.Errorf("preserve the original configuration file: %w", err)
 		}

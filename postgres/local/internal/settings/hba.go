@@ -13,7 +13,7 @@ import (
 // reconnecting. When in doubt it returns "" and leaves the decision to PostgreSQL.
 func (m *Manager) checkHBALockout(p configItems) string {
 	hba := p[itemHBA]
-	socketDirs := p.setting("unix_socket_directories")
+	socketDirs := p.effectiveValue("unix_socket_directories")
 	_, configured := p["unix_socket_directories"]
 	hasSocket := pgclient.SocketDir(socketDirs) != "" || !configured
 	var here []netip.Addr // the zero address stands for a Unix socket
@@ -28,18 +28,18 @@ func (m *Manager) checkHBALockout(p configItems) string {
 		}
 	}
 	enters := func(from netip.Addr) bool {
-		return pghba.Allows(hba, pghba.Login{User: m.client.Credentials(pgclient.Superuser).Username, Database: m.cfg.Database, From: from})
+		return pghba.Allows(hba, pghba.Login{User: m.client.WorkingCredentials(pgclient.Superuser).Username, Database: m.cfg.Database, From: from})
 	}
 	if len(here) > 0 && !slices.ContainsFunc(here, enters) {
 		return fmt.Sprintf("pg_hba.conf has no entry that allows the agent to connect as user %s from this host",
-			m.client.Credentials(pgclient.Superuser).Username)
+			m.client.WorkingCredentials(pgclient.Superuser).Username)
 	}
 	replicas := m.cfg.ReplicaAddresses()
 	for _, text := range replicas {
 		a, err := netip.ParseAddr(text)
-		if err == nil && !pghba.Allows(hba, pghba.Login{User: m.client.Credentials(pgclient.Replication).Username, From: a}) {
+		if err == nil && !pghba.Allows(hba, pghba.Login{User: m.client.WorkingCredentials(pgclient.Replication).Username, From: a}) {
 			return fmt.Sprintf("pg_hba.conf has no entry that allows replication connections by user %s from the replica at %s",
-				m.client.Credentials(pgclient.Replication).Username, a)
+				m.client.WorkingCredentials(pgclient.Replication).Username, a)
 		}
 	}
 	return ""
@@ -47,6 +47,8 @@ func (m *Manager) checkHBALockout(p configItems) string {
 
 // restrictHBAToOwnAccounts restricts hba to the cluster's own accounts.
 func (m *Manager) restrictHBAToOwnAccounts(hba string) string {
-	own := []string{m.client.Credentials(pgclient.Superuser).Username, m.client.Credentials(pgclient.Rewind).Username, m.client.Credentials(pgclient.Replication).Username}
+	own := []string{m.client.WorkingCredentials(pgclient.Superuser).Username,
+		m.client.WorkingCredentials(pgclient.Rewind).Username,
+		m.client.WorkingCredentials(pgclient.Replication).Username}
 	return pghba.RestrictToUsers(hba, own)
 }

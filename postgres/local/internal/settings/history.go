@@ -104,21 +104,23 @@ func (l *settingsHistory) recordPassedDryRun(digest string) {
 	l.Tried, l.Usable, l.Refused = "", nil, nil
 }
 
-func (m *Manager) historyPath() string { return filepath.Join(m.dir.StateDir, settingsHistoryFile) }
+func (m *Manager) settingsHistoryPath() string {
+	return filepath.Join(m.dir.StateDir, settingsHistoryFile)
+}
 
-// loadHistory returns the settings history, loading it on first use. An unreadable file is treated as missing.
-func (m *Manager) loadHistory() *settingsHistory {
+// loadSettingsHistory returns the settings history, loading it on first use. An unreadable file is treated as missing.
+func (m *Manager) loadSettingsHistory() *settingsHistory {
 	if m.history != nil {
 		return m.history
 	}
 	m.history = &settingsHistory{}
-	content, err := os.ReadFile(m.historyPath())
+	content, err := os.ReadFile(m.settingsHistoryPath())
 	if err == nil {
 		err = json.Unmarshal(content, m.history)
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			m.log.Warn("failed to read saved preflight check results; the checks will run again", "file", m.historyPath(),
+			m.log.Warn("failed to read saved preflight check results; the checks will run again", "file", m.settingsHistoryPath(),
 				"error", err)
 		}
 		m.history = &settingsHistory{}
@@ -126,8 +128,8 @@ func (m *Manager) loadHistory() *settingsHistory {
 	return m.history
 }
 
-// saveHistory persists the settings history. Errors are only logged: a full disk must not block configuration.
-func (m *Manager) saveHistory() {
+// saveSettingsHistory persists the settings history. Errors are only logged: a full disk must not block configuration.
+func (m *Manager) saveSettingsHistory() {
 	content, err := json.Marshal(m.history)
 	if err == nil {
 		err = m.dir.WriteStateFile(settingsHistoryFile, content)
@@ -143,10 +145,10 @@ func (m *Manager) toRejectedSettings(c *configChange, refused []rejectedItem) []
 	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
 	for _, r := range refused {
 		if m.isManuallyEdited(c, r.Item) {
-			_, own := m.accessFile(r.Item)
+			_, own := m.accessFileParameterAndPath(r.Item)
 			r.Reason += "; your edited file is saved as " + own + datadir.RefusedSuffix
 		}
-		out = append(out, postgres.RejectedSetting{Setting: m.displayName(r.Item), Reason: r.Reason, Remedy: m.remedyFor(c, r.Item),
+		out = append(out, postgres.RejectedSetting{Setting: m.itemDisplayName(r.Item), Reason: r.Reason, Remedy: m.remedyFor(c, r.Item),
 			Unknown: pgconf.IsUnknownParameterError(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
 	}
 	return out
@@ -159,13 +161,13 @@ func (m *Manager) remedyFor(c *configChange, item string) string {
 		return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and %s", m.cfg.Name, name, reload)
 	}
 	if item == itemBase || m.isManuallyEdited(c, item) {
-		return fmt.Sprintf("correct %s on %s, then run %s", m.displayName(item), m.cfg.Name, reload)
+		return fmt.Sprintf("correct %s on %s, then run %s", m.itemDisplayName(item), m.cfg.Name, reload)
 	}
 	return ""
 }
 
-// displayName returns the user-facing name of an item.
-func (m *Manager) displayName(part string) string {
+// itemDisplayName returns the user-facing name of an item.
+func (m *Manager) itemDisplayName(part string) string {
 	switch part {
 	case itemHBA:
 		return "pg_hba"

@@ -61,9 +61,9 @@ func (m *Manager) requestedItems(c *configChange) (configItems, []rejectedItem, 
 	return p, refused, nil
 }
 
-// accessFile returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its default path, which
-// pgregent manages.
-func (m *Manager) accessFile(part string) (parameter, own string) {
+// accessFileParameterAndPath returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its
+// default path, which pgregent manages.
+func (m *Manager) accessFileParameterAndPath(part string) (parameter, own string) {
 	if part == itemIdent {
 		return "ident_file", filepath.Join(m.dir.ConfigDir, "pg_ident.conf")
 	}
@@ -73,7 +73,7 @@ func (m *Manager) accessFile(part string) (parameter, own string) {
 // addAccessFileItem adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed
 // file, from the settings, or, if they define no lines, from the original file.
 func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) (path string, err error) {
-	parameter, own := m.accessFile(part)
+	parameter, own := m.accessFileParameterAndPath(part)
 	path = own
 	if value := p[parameter]; value != "" {
 		path = m.dir.ResolveConfigPath(value)
@@ -88,7 +88,7 @@ func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) 
 		return path, nil // let the server report the error
 	}
 	p[part] = string(content)
-	if path == own && pgconf.IsGenerated(p[part]) {
+	if path == own && pgconf.HasGeneratedHeader(p[part]) {
 		if original, err := os.ReadFile(own + datadir.OriginalSuffix); err == nil {
 			p[part] = string(original)
 		}
@@ -99,7 +99,7 @@ func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) 
 // isManuallyEdited reports whether an item is an access file at its default path that the settings do not define, so that the
 // operator edits it manually.
 func (m *Manager) isManuallyEdited(c *configChange, part string) bool {
-	_, own := m.accessFile(part)
+	_, own := m.accessFileParameterAndPath(part)
 	return part == itemHBA && c.paths.hba == own && len(c.settings.HBA) == 0 ||
 		part == itemIdent && c.paths.ident == own && len(c.settings.Ident) == 0
 }
@@ -110,7 +110,7 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 		changed = changed || written
 		err = errors.Join(err, e)
 	}
-	f := confInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
+	f := postgresqlConfInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
 	if c.settings.RejectClients {
 		p = p.withValuesFrom(configItems{itemHBA: m.restrictHBAToOwnAccounts(p[itemHBA])}, itemHBA)
 	}
@@ -123,10 +123,10 @@ func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, er
 			note(atomicfile.WriteIfChanged(m.dir.ResolveConfigPath(f.include), []byte(base), m.dir.FileMode()))
 		}
 	}
-	note(m.installAutoConf(c, p.withPrefix(itemAlterSystem)))
+	note(m.installAutoConf(c, p.itemsUnderPrefix(itemAlterSystem)))
 	if c.role == postgres.RoleReplica {
 		var e error
-		f.recovery, e = m.prepareRecoveryParameters(p.withPrefix(itemRecovery), c.settings, c.upstream)
+		f.recovery, e = m.prepareRecoveryParameters(p.itemsUnderPrefix(itemRecovery), c.settings, c.upstream)
 		f.recovery = withRestoreParameters(f.recovery, c.restoreParameters)
 		err = errors.Join(err, e)
 	}
@@ -148,7 +148,7 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 	if !ok {
 		return path
 	}
-	parameter, own := m.accessFile(part)
+	parameter, own := m.accessFileParameterAndPath(part)
 	now, err := os.ReadFile(path)
 	same := err == nil && string(now) == content
 	if path != own {
@@ -164,9 +164,9 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 	if same {
 		return path
 	}
-	if err == nil && !pgconf.IsGenerated(string(now)) {
+	if err == nil && !pgconf.HasGeneratedHeader(string(now)) {
 		suffix := datadir.OriginalSuffix
-		if !pgconf.IsGenerated(content) { // the file is not being replaced by the settings, but reverted
+		if !pgconf.HasGeneratedHeader(content) { // the file is not being replaced by the settings, but reverted
 			suffix = datadir.RefusedSuffix
 		}
 		if _, err := atomicfile.WriteIfChanged(own+suffix, now, m.dir.FileMode()); err != nil {
@@ -182,7 +182,7 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 // best guess at the last working configuration if none is recorded.
 func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	content, err := os.ReadFile(m.dir.ConfigFile())
-	if err != nil || !pgconf.IsGenerated(string(content)) || !fsutil.Exists(m.dir.Join("postmaster.opts")) {
+	if err != nil || !pgconf.HasGeneratedHeader(string(content)) || !fsutil.Exists(m.dir.Join("postmaster.opts")) {
 		return nil
 	}
 	p, _, err := m.requestedItems(&configChange{role: postgres.RolePrimary})
@@ -197,7 +197,7 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 	}
 	recovery := map[string]string{}
 	for _, line := range pgconf.Parse(string(content)) {
-		line.Value = timelines.Unfiltered(line.Value)
+		line.Value = timelines.UnwrapCommand(line.Value)
 		switch {
 		case line.Name == "include" || line.Name == "include_if_exists":
 		case line.Name == "hba_file" || line.Name == "ident_file":
@@ -231,7 +231,7 @@ func (m *Manager) baselinesForBisection(c *configChange) []configItems {
 	defaults, _, _ := m.serverParameters(postgres.Settings{})
 	bare := configItems(defaults)
 	for _, part := range []string{itemHBA, itemIdent} {
-		_, own := m.accessFile(part)
+		_, own := m.accessFileParameterAndPath(part)
 		if content, err := os.ReadFile(own); err == nil {
 			bare[part] = string(content)
 		}
@@ -244,10 +244,10 @@ func (m *Manager) baselinesForBisection(c *configChange) []configItems {
 func (m *Manager) minimalHBA() string {
 	var b strings.Builder
 	b.WriteString(pgconf.GeneratedHeader)
-	for _, a := range []pgclient.Credentials{m.client.Credentials(pgclient.Superuser), m.client.Credentials(pgclient.Rewind)} {
+	for _, a := range []pgclient.Credentials{m.client.WorkingCredentials(pgclient.Superuser), m.client.WorkingCredentials(pgclient.Rewind)} {
 		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", pgsql.QuoteIdent(a.Username))
 	}
 	fmt.Fprintf(&b, "local replication %s scram-sha-256\nhost replication %[1]s all scram-sha-256\n",
-		pgsql.QuoteIdent(m.client.Credentials(pgclient.Replication).Username))
+		pgsql.QuoteIdent(m.client.WorkingCredentials(pgclient.Replication).Username))
 	return b.String()
 }

@@ -59,8 +59,8 @@ func (p configItems) withValuesFrom(q configItems, names ...string) configItems 
 	return out
 }
 
-// withPrefix returns the items whose keys have the prefix, with the prefix removed.
-func (p configItems) withPrefix(prefix string) map[string]string {
+// itemsUnderPrefix returns the items whose keys have the prefix, with the prefix removed.
+func (p configItems) itemsUnderPrefix(prefix string) map[string]string {
 	out := map[string]string{}
 	for name, value := range p {
 		if rest, ok := strings.CutPrefix(name, prefix); ok {
@@ -84,8 +84,8 @@ func (p configItems) parameters() map[string]string {
 	return out
 }
 
-// setting returns the value of a parameter. ALTER SYSTEM takes precedence.
-func (p configItems) setting(name string) string {
+// effectiveValue returns the value of a parameter. ALTER SYSTEM takes precedence.
+func (p configItems) effectiveValue(name string) string {
 	if value, altered := p[itemAlterSystem+name]; altered {
 		return pgconf.Unquote(value)
 	}

@@ -76,7 +76,7 @@ func (m *Manager) serverParameters(settings postgres.Settings) (parameters, reco
 // PostgreSQL accepts such values, and a user who writes 60 usually means seconds but gets milliseconds.
 func checkReplicationTimeouts(p configItems) string {
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
-		found := millisecondsPattern.FindStringSubmatch(p.setting(name))
+		found := millisecondsPattern.FindStringSubmatch(p.effectiveValue(name))
 		if found == nil {
 			continue
 		}

@@ -69,8 +69,8 @@ func (m *Manager) hasReloaded(ctx context.Context, since time.Time) (bool, error
 	return text == "t", err
 }
 
-// needsRestart reports whether an item takes effect only at server start.
-func (m *Manager) needsRestart(ctx context.Context, part string) bool {
+// itemNeedsRestart reports whether an item takes effect only at server start.
+func (m *Manager) itemNeedsRestart(ctx context.Context, part string) bool {
 	if m.restartParameters == nil {
 		out, err := m.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"--describe-config"}})
 		if err != nil {
@@ -87,11 +87,11 @@ func (m *Manager) needsRestart(ctx context.Context, part string) bool {
 	return m.restartParameters[strings.TrimPrefix(part, itemAlterSystem)]
 }
 
-// startupItems returns the items that are read at server start: files, TLS settings and postmaster parameters.
-func (m *Manager) startupItems(ctx context.Context, p configItems) configItems {
+// itemsReadAtStart returns the items that are read at server start: files, TLS settings and postmaster parameters.
+func (m *Manager) itemsReadAtStart(ctx context.Context, p configItems) configItems {
 	out := configItems{}
 	for name, value := range p {
-		if strings.HasPrefix(name, "file:") || strings.HasPrefix(name, "ssl") || m.needsRestart(ctx, name) {
+		if strings.HasPrefix(name, "file:") || strings.HasPrefix(name, "ssl") || m.itemNeedsRestart(ctx, name) {
 			out[name] = value
 		}
 	}

@@ -42,7 +42,7 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 		}
 	} else if !ok {
 		return nil, nil
-	} else if !kept.Replica && kept.TargetLine() == "" && c.upstream.Name+c.upstream.Host != "" { // the running server gets an upstream
+	} else if !kept.Replica && kept.RecoveryTargetLine() == "" && c.upstream.Name+c.upstream.Host != "" { // the running server gets an upstream
 		kept.Replica = true
 		if err := m.dir.SavePendingRecovery(kept); err != nil {
 			return nil, err
@@ -54,7 +54,7 @@ func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange)
 		maps.DeleteFunc(out, func(name, _ string) bool {
 			return strings.HasPrefix(name, "recovery_") || c.settings.RecoveryConf[name]+c.settings.Parameters[name] != ""
 		})
-	} else if kept.TargetLine() != "" {
+	} else if kept.RecoveryTargetLine() != "" {
 		out["recovery_target_action"] = "pause" // the server must never promote itself; only Promote ends the recovery
 	}
 	return out, nil
@@ -83,13 +83,13 @@ func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string
 		file = m.dir.BaseConfigFile()
 	}
 	all := map[string]string{}
-	for _, name := range pgconf.RestoreParameters() {
+	for _, name := range pgconf.ArchiveRecoveryParameters() {
 		value, err := m.ReadParameter(ctx, file, name)
 		if err != nil {
 			return nil, err
 		}
 		if value != "" {
-			all[name] = timelines.Unfiltered(value)
+			all[name] = timelines.UnwrapCommand(value)
 		}
 	}
 	return all, nil

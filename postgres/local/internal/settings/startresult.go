@@ -18,7 +18,7 @@ func (m *Manager) recordWorkingConfig(ctx context.Context, p configItems, starte
 	if !started && l.LastWorking != nil {
 		var waiting []string
 		for _, name := range p.changedKeys(l.LastWorking) {
-			if m.needsRestart(ctx, name) {
+			if m.itemNeedsRestart(ctx, name) {
 				waiting = append(waiting, name)
 			}
 		}
@@ -26,12 +26,12 @@ func (m *Manager) recordWorkingConfig(ctx context.Context, p configItems, starte
 	}
 	m.loginVerifiedDigest = p.digest()
 	l.LastWorking, l.Unproven, l.StartFailed = ran, len(p.changedKeys(ran)) > 0, false
-	m.saveHistory()
+	m.saveSettingsHistory()
 }
 
-// RecordStart records that the server started with the current configuration.
-func (m *Manager) RecordStart(ctx context.Context) {
-	m.loadHistory().clearFailures(func(d itemFailure) bool { return d.Transient })
+// RecordStartSuccess records that the server started with the current configuration.
+func (m *Manager) RecordStartSuccess(ctx context.Context) {
+	m.loadSettingsHistory().clearFailures(func(d itemFailure) bool { return d.Transient })
 	if m.lastApplied != nil && (m.history.Unproven || m.history.StartFailed || m.history.LastWorking == nil) {
 		m.recordWorkingConfig(ctx, m.lastApplied.items, true)
 	} else if m.lastApplied != nil {
@@ -49,11 +49,11 @@ func (m *Manager) RecordStartFailure(why string) {
 	if m.lastApplied == nil {
 		return
 	}
-	l := m.loadHistory()
+	l := m.loadSettingsHistory()
 	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why)
 	if passing && !l.StartFailed {
 		l.StartFailed = true
-		m.saveHistory()
+		m.saveSettingsHistory()
 		return
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
@@ -63,7 +63,7 @@ func (m *Manager) RecordStartFailure(why string) {
 	} else {
 		titles := make([]string, len(suspects))
 		for i, name := range suspects {
-			titles[i] = m.displayName(name)
+			titles[i] = m.itemDisplayName(name)
 		}
 		reason := "PostgreSQL failed to start after a change to " + strings.Join(titles, ", ")
 		if why != "" {
@@ -74,7 +74,7 @@ func (m *Manager) RecordStartFailure(why string) {
 			l.recordFailure(name, itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing})
 		}
 	}
-	m.saveHistory()
+	m.saveSettingsHistory()
 }
 
 // clearStartFailuresForRetry forgets that items have prevented a start when the cause may be gone. The cause can lie
@@ -90,7 +90,7 @@ func (m *Manager) clearStartFailuresForRetry(wanted configItems) {
 	}
 	control, err := datadir.ReadControl(m.dir.Path)
 	shutDown := control.State == postgres.ControlShutDown || control.State == postgres.ControlShutDownInRecovery
-	stopped := err == nil && !m.dir.IsRunning()
+	stopped := err == nil && !m.dir.MayBeRunning()
 	restarting := stopped && shutDown
 	l.clearFailures(func(d itemFailure) bool {
 		obsolete := slices.ContainsFunc(wanted.changedKeys(l.LastWorking), func(name string) bool {
@@ -116,7 +116,7 @@ func itemsSuspectedOfStartFailure(changed []string, why string) []string {
 // helped.
 func (m *Manager) RevertLockoutSettings(ctx context.Context) bool {
 	conf := m.LastApplied()
-	if conf == nil || !m.loadHistory().Unproven {
+	if conf == nil || !m.loadSettingsHistory().Unproven {
 		return false
 	}
 	effective, refused, _, err := m.applyConfig(ctx, conf.change, conf.items)

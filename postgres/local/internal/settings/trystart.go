@@ -8,12 +8,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// TryStart repeats the dry run of the configuration in effect. That passed when it was applied, but a library, a certificate
-// or a program may have been removed since. reason is the server's error message, or "" if it would start.
+// DryRunAppliedConfig repeats the dry run of the configuration in effect. That passed when it was applied, but a
+// library, a certificate or a program may have been removed since. reason is the server's error message, or "" if it
+// would start.
 //
-// TryStart is safe for concurrent use. It does not test the memory, of which the running server holds its
+// DryRunAppliedConfig is safe for concurrent use. It does not test the memory, of which the running server holds its
 // share.
-func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
+func (m *Manager) DryRunAppliedConfig(ctx context.Context) (reason string, err error) {
 	conf := m.LastApplied()
 	if conf == nil {
 		return "", errors.New("the agent has not configured PostgreSQL yet")
@@ -22,13 +23,13 @@ func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
 		reason string
 		err    error
 	}
-	// Run in a goroutine, so that TryStart can return when ctx ends even if the disk hangs.
-	r, ok := op.RunCancellable(ctx, func() result {
+	// Run in a goroutine, so that DryRunAppliedConfig can return when ctx ends even if the disk hangs.
+	r, ok := op.RunOrAbandon(ctx, func() result {
 		if !m.tryingStart.TryLock() {
 			return result{err: errors.New("an earlier dry run of the configuration has not finished")}
 		}
 		defer m.tryingStart.Unlock()
-		reason, err := m.tryStart(ctx, conf)
+		reason, err := m.dryRunConfig(ctx, conf)
 		return result{reason, err}
 	})
 	if !ok {
@@ -37,7 +38,7 @@ func (m *Manager) TryStart(ctx context.Context) (reason string, err error) {
 	return r.reason, r.err
 }
 
-func (m *Manager) tryStart(ctx context.Context, conf *AppliedConfig) (reason string, err error) {
+func (m *Manager) dryRunConfig(ctx context.Context, conf *AppliedConfig) (reason string, err error) {
 	if reason := m.programs.DescribeMissingProgram(); reason != "" {
 		return reason, nil
 	}
@@ -46,7 +47,7 @@ func (m *Manager) tryStart(ctx context.Context, conf *AppliedConfig) (reason str
 		return "", fmt.Errorf("prepare the dry run of the configuration: %w", err)
 	}
 	defer r.close()
-	parameters, err := r.prepare(conf.items)
+	parameters, err := r.writeFilesAndBuildParameters(conf.items)
 	if err != nil {
 		return "", err
 	}

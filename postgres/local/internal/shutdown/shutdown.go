@@ -42,7 +42,7 @@ const (
 )
 
 // Expedite implements postgres.ShutdownExpediter for the server in dataDir.
-func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *slog.Logger) []string {
+func Expedite(ctx context.Context, dataDir string, plan postgres.ShutdownPlan, log *slog.Logger) []string {
 	e := expediter{dataDir: dataDir, log: log, plan: plan, loggedPIDs: map[int]bool{}}
 	phase, latest := phaseRunning, phaseRunning
 	since := time.Now()
@@ -65,11 +65,13 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 		case phaseWalsenders:
 			e.disconnectWalsenders(ctx, children)
 		case phaseDraining:
-			archiving := slices.ContainsFunc(children, func(c pgproc.Child) bool { return c.HasType("archiver") })
+			archiving := slices.ContainsFunc(children, func(c pgproc.Child) bool { return c.HasProcessType("archiver") })
 			if archiving && time.Since(since) < archiverGrace {
 				break
 			}
-			idle := func(c pgproc.Child) bool { return c.HasType("logger", "checkpointer", "io worker") && !c.Stopped() }
+			idle := func(c pgproc.Child) bool {
+				return c.HasProcessType("logger", "checkpointer", "io worker") && !c.IsStoppedBySignal()
+			}
 			if lingering := slices.DeleteFunc(children, idle); len(lingering) > 0 {
 				return e.describeProcesses(lingering)
 			}
@@ -83,21 +85,21 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.Shutdown, log *
 type expediter struct {
 	dataDir            string
 	log                *slog.Logger
-	plan               postgres.Shutdown
-	previousPIDs       map[int]bool   // the children at the previous poll
-	previousSendQueues map[int]uint64 // the send queues of physical WAL senders at the previous poll
-	previousIO         pgproc.IO      // of the checkpointer at the previous poll
+	plan               postgres.ShutdownPlan
+	previousPIDs       map[int]bool    // the children at the previous poll
+	previousSendQueues map[int]uint64  // the send queues of physical WAL senders at the previous poll
+	previousIO         pgproc.IOSample // of the checkpointer at the previous poll
 	loggedPIDs         map[int]bool
 }
 
 // checkpointerMadeProgress reports whether the checkpointer has written or synchronized data since the previous poll.
 func (e *expediter) checkpointerMadeProgress(children []pgproc.Child) bool {
-	i := slices.IndexFunc(children, func(c pgproc.Child) bool { return c.HasType("checkpointer") })
+	i := slices.IndexFunc(children, func(c pgproc.Child) bool { return c.HasProcessType("checkpointer") })
 	if i < 0 {
 		return false
 	}
 	previous := e.previousIO
-	e.previousIO = children[i].IO()
+	e.previousIO = children[i].SampleIO()
 	return e.previousIO.AdvancedSince(previous)
 }
 
@@ -133,14 +135,14 @@ func (e *expediter) observePhase() (shutdownPhase, []pgproc.Child) {
 
 // isBackend reports whether the postmaster tells a process to exit at the start of a fast shutdown.
 func (e *expediter) isBackend(c pgproc.Child) bool {
-	if _, known := e.walsender(c); known {
+	if _, known := e.findWalsender(c); known {
 		return false
 	}
-	return !c.HasType("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
+	return !c.HasProcessType("walsender", "checkpointer", "archiver", "logger", "io worker", "stats collector")
 }
 
-// walsender returns the row of pg_stat_replication that belongs to a process.
-func (e *expediter) walsender(c pgproc.Child) (postgres.Walsender, bool) {
+// findWalsender returns the row of pg_stat_replication that belongs to a process.
+func (e *expediter) findWalsender(c pgproc.Child) (postgres.Walsender, bool) {
 	for _, w := range slices.Concat(e.plan.Protected, e.plan.Expendable) {
 		if w.PID == c.InnerPID {
 			return w, true
@@ -168,7 +170,7 @@ func (e *expediter) disconnectWalsenders(ctx context.Context, children []pgproc.
 	var blockers []pgproc.Child
 	queues := map[int]uint64{}
 	for _, c := range children {
-		w, known := e.walsender(c)
+		w, known := e.findWalsender(c)
 		if !known || slices.Contains(e.plan.Protected, w) {
 			continue
 		}
@@ -206,7 +208,7 @@ func (e *expediter) describeProcesses(processes []pgproc.Child) []string {
 	var names []string
 	for _, c := range processes[:min(len(processes), maxLoggedProcesses)] {
 		name := fmt.Sprintf("pid %d (%s)", c.InnerPID, c.Title)
-		if w, ok := e.walsender(c); ok {
+		if w, ok := e.findWalsender(c); ok {
 			name += " application_name=" + w.ApplicationName
 		}
 		names = append(names, name)

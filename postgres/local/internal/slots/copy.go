@@ -51,8 +51,8 @@ func (c *slotReadiness) unreadySlots(v *slotPlanner) (names []string) {
 	return names
 }
 
-// update updates readiness from the leader's slots and returns the slots that became ready.
-func (c *slotReadiness) update(v *slotPlanner, names []string, leader map[string]*leaderSlot) (ready []string) {
+// markReadySlots updates readiness from the leader's slots and returns the slots that became ready.
+func (c *slotReadiness) markReadySlots(v *slotPlanner, names []string, leader map[string]*leaderSlot) (ready []string) {
 	through := leader[v.LeaderSlot]
 	if through == nil || through.CatalogXmin == 0 {
 		c.unreadyReason = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
@@ -118,20 +118,20 @@ func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPl
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, name := range m.state.readiness.update(v, unready, leader) {
+	for _, name := range m.state.readiness.markReadySlots(v, unready, leader) {
 		m.log.InfoContext(ctx, "logical slot is ready for failover", "slot", name)
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
 		there := leader[name]
 		return there == nil || describeMismatch(v.Wanted[name], &there.slotRow) != "" || there.Failover && v.usesNativeSync() ||
-			!m.hasWAL(there.RestartLSN)
+			!m.hasWALSegment(there.RestartLSN)
 	})
 	return append(unwanted, missing...), nil
 }
 
-// hasWAL reports whether pg_wal has the segment containing from. A replica that is newer than a slot lacks its WAL
+// hasWALSegment reports whether pg_wal has the segment containing from. A replica that is newer than a slot lacks its WAL
 // until the consumer advances.
-func (m *Manager) hasWAL(from wal.LSN) bool {
+func (m *Manager) hasWALSegment(from wal.LSN) bool {
 	c, err := datadir.ReadControl(m.dir.Path)
 	if err != nil {
 		return false
@@ -168,7 +168,7 @@ func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, fi
 	var denied *pgconn.PgError
 	if files && errors.As(err, &denied) && denied.Code == "42501" {
 		return nil, fmt.Errorf("%w: to allow copying logical slots, run GRANT EXECUTE ON FUNCTION "+
-			"pg_read_binary_file(text) TO %s on the leader", err, pgsql.QuoteIdent(m.client.Credentials(pgclient.Rewind).Username))
+			"pg_read_binary_file(text) TO %s on the leader", err, pgsql.QuoteIdent(m.client.WorkingCredentials(pgclient.Rewind).Username))
 	}
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 	}
 	for _, name := range slices.Sorted(maps.Keys(leader)) {
 		slot := leader[name]
-		if !IsValidName(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWAL(slot.RestartLSN) {
+		if !IsValidName(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWALSegment(slot.RestartLSN) {
 			continue
 		}
 		state, err := ClearSyncedFlag(slot.State)
@@ -218,7 +218,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 			err = m.installSlotState(name, state)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+			errs = append(errs, fmt.Errorf("slot %s: %w", name, err))
 			continue
 		}
 		m.mu.Lock()

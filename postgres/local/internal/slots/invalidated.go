@@ -23,15 +23,16 @@ const (
 	releasePollInterval = 2 * time.Millisecond
 )
 
-// dropActiveSlot terminates the WAL sender that uses a slot, and drops the slot. It is only for an invalidated physical
-// slot, which retains nothing. For the standby this is like any other broken connection: commits that need it wait.
-func dropActiveSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
+// terminateSenderAndDropSlot terminates the WAL sender that uses a slot, and drops the slot. It is only for an
+// invalidated physical slot, which retains nothing. For the standby this is like any other broken connection: commits
+// that need it wait.
+func terminateSenderAndDropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
 	const terminateSQL = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1"
 	for began := time.Now(); time.Since(began) < releaseTimeout; time.Sleep(releasePollInterval) {
 		if _, err := pgsql.QueryText(ctx, conn, terminateSQL, name); err != nil {
 			return false, err
 		}
-		if gone, err := dropSlot(ctx, conn, name); gone || err != nil {
+		if gone, err := dropSlotIfInactive(ctx, conn, name); gone || err != nil {
 			return gone, err
 		}
 	}

@@ -71,7 +71,7 @@ func TestSlotOfRemovedMember(t *testing.T) {
 // TestAdvanceSteps covers advancing a slot over a long distance.
 func TestAdvanceSteps(t *testing.T) {
 	const gb = 1 << 30
-	require.Equal(t, []wal.LSN{7}, splitAdvance(5, 7))
-	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, splitAdvance(5, 6+2*gb))
-	require.Equal(t, []wal.LSN{5 + gb}, splitAdvance(5, 5+gb))
+	require.Equal(t, []wal.LSN{7}, splitAdvanceIntoSteps(5, 7))
+	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, splitAdvanceIntoSteps(5, 6+2*gb))
+	require.Equal(t, []wal.LSN{5 + gb}, splitAdvanceIntoSteps(5, 5+gb))
 }

@@ -32,7 +32,7 @@ type Config struct {
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
-// serialized; UnreadyReason, IsPermanent and NativelySyncedSlots may run concurrently with them.
+// serialized; UnreadyReason, IsDesiredLogicalSlot and NativelySyncedSlots may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -104,7 +104,7 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 				err)
 			missing = append(missing, step.name)
 		case err != nil:
-			errs = append(errs, fmt.Errorf("%s: %w", step.name, err))
+			errs = append(errs, fmt.Errorf("reconcile slot %s: %w", step.name, err))
 		case step.action == slotCopy:
 			missing = append(missing, step.name)
 		}
@@ -140,8 +140,9 @@ func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w po
 	return true
 }
 
-// IsPermanent reports whether the named logical slot was among the desired slots of the last Sync or AdvancePhysical.
-func (m *Manager) IsPermanent(name string) bool {
+// IsDesiredLogicalSlot reports whether the named logical slot was among the desired slots of the last Sync or
+// AdvancePhysical.
+func (m *Manager) IsDesiredLogicalSlot(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.wanted[name].Logical()
@@ -206,9 +207,9 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 	case slotKeep, slotCopy:
 		return nil
 	case slotDrop, slotRecreate:
-		drop := dropSlot
+		drop := dropSlotIfInactive
 		if step.action == slotRecreate && v.existing[step.name].isInvalidatedPhysical() {
-			drop = dropActiveSlot
+			drop = terminateSenderAndDropSlot
 		}
 		gone, err := drop(ctx, conn, step.name)
 		if err != nil || !gone {
@@ -258,7 +259,7 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 	defer pgsql.Close(conn)
 	if step.action == slotAdvance {
 		at := v.existing[step.name].Confirmed
-		for _, next := range splitAdvance(at, desired.At) {
+		for _, next := range splitAdvanceIntoSteps(at, desired.At) {
 			if _, err := pgsql.QueryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
 				return err
 			}
@@ -275,9 +276,9 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 	return err
 }
 
-// splitAdvance splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
-// always exceeds the timeout would never make progress.
-func splitAdvance(from, to wal.LSN) (all []wal.LSN) {
+// splitAdvanceIntoSteps splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a
+// single step that always exceeds the timeout would never make progress.
+func splitAdvanceIntoSteps(from, to wal.LSN) (all []wal.LSN) {
 	const stride = 1 << 30
 	for ; to-from > stride; from += stride {
 		all = append(all, from+stride)
@@ -285,8 +286,8 @@ func splitAdvance(from, to wal.LSN) (all []wal.LSN) {
 	return append(all, to)
 }
 
-// dropSlot drops a slot unless it is active. gone reports whether the slot no longer exists.
-func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
+// dropSlotIfInactive drops a slot unless it is active. gone reports whether the slot no longer exists.
+func dropSlotIfInactive(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
 	if _, err := pgsql.QueryText(ctx, conn, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", name); err != nil {
 		return false, err
 	}

@@ -66,7 +66,7 @@ func SyncedSlotStateFiles(dataDir string) (map[string][]byte, error) {
 			return nil, err
 		}
 		if ok, err := hasSyncFlags(state); err != nil {
-			return nil, fmt.Errorf("slot %s: %w", e.Name(), err)
+			return nil, fmt.Errorf("parse the state file of slot %s: %w", e.Name(), err)
 		} else if ok && state[stateFailoverOffset] != 0 {
 			copies[e.Name()] = withSyncedFlag(state, 1)
 		}

@@ -5,9 +5,10 @@
 // test restore, could therefore lead the members away from commits that they have acknowledged.
 //
 // So pg_wal is made the only source of history files. restore_command runs through a script that hides those in the archive
-// ([InstallFilter]), and the leader's are written to pg_wal after the WAL has been compared ([Adopt]). PostgreSQL then no longer
-// sees which numbers the archive has, so a promotion reserves them first ([Reserve]). If the archive is unreachable,
-// two servers can still use the same number. The script then neither restores nor replaces the other server's files.
+// ([InstallFilterScript]), and the leader's are written to pg_wal after the WAL has been compared
+// ([InstallLeaderHistory]). PostgreSQL then no longer sees which numbers the archive has, so a promotion reserves them
+// first ([Reserve]). If the archive is unreachable, two servers can still use the same number. The script then neither
+// restores nor replaces the other server's files.
 package timelines
 
 import (
@@ -44,9 +45,9 @@ const (
 //go:embed filter.sh
 var filterTemplate string
 
-// InstallFilter writes FilterScript for a restore_command. followArchive lets the archive supply the history files that
-// pg_wal lacks. A running server needs no reload.
-func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
+// InstallFilterScript writes FilterScript for a restore_command. followArchive lets the archive supply the history
+// files that pg_wal lacks. A running server needs no reload.
+func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
 	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quoteShell(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
 	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
@@ -56,14 +57,18 @@ func InstallFilter(dir *datadir.Dir, restoreCommand string, followArchive bool) 
 // NoRestartPoint is what PostgreSQL substitutes for %r when it restores a history file. It allows no cleanup.
 const NoRestartPoint = "000000000000000000000000"
 
-// FilterRestore returns a restore_command that runs command through FilterScript.
-func FilterRestore(command string) string { return restorePrefix + quoteShell(Unfiltered(command)) }
+// WrapRestoreCommand returns a restore_command that runs command through FilterScript.
+func WrapRestoreCommand(command string) string {
+	return restorePrefix + quoteShell(UnwrapCommand(command))
+}
 
-// FilterArchive returns an archive_command that runs command through FilterScript.
-func FilterArchive(command string) string { return archivePrefix + quoteShell(Unfiltered(command)) }
+// WrapArchiveCommand returns an archive_command that runs command through FilterScript.
+func WrapArchiveCommand(command string) string {
+	return archivePrefix + quoteShell(UnwrapCommand(command))
+}
 
-// Unfiltered reverses FilterRestore and FilterArchive. It returns any other value unchanged.
-func Unfiltered(value string) string {
+// UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand. It returns any other value unchanged.
+func UnwrapCommand(value string) string {
 	for _, prefix := range []string{restorePrefix, archivePrefix} {
 		if quoted, ok := strings.CutPrefix(value, prefix+"'"); ok {
 			return strings.ReplaceAll(strings.TrimSuffix(quoted, "'"), `'\''`, "'")

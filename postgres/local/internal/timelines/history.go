@@ -14,30 +14,33 @@ import (
 // stops at the first gap, so the file must exist. It names no parent, so no server can switch to that timeline.
 const placeholder = "# pgregent skipped this timeline\n"
 
-func historyPath(dir *datadir.Dir, tl wal.Timeline) string { return dir.WALFile(wal.HistoryName(tl)) }
+func historyPath(dir *datadir.Dir, tl wal.Timeline) string {
+	return dir.WALFile(wal.HistoryFileName(tl))
+}
 
-// Current returns the latest timeline that pg_control knows.
-func Current(c datadir.Control) wal.Timeline {
+// LatestInControl returns the latest timeline that pg_control knows.
+func LatestInControl(c datadir.Control) wal.Timeline {
 	return max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
 }
 
-// Newest returns the timeline that PostgreSQL takes for the latest when it searches pg_wal from tl on.
-func Newest(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
+// LatestInWALDir returns the timeline that PostgreSQL takes for the latest when it searches pg_wal from tl on.
+func LatestInWALDir(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
 	for fsutil.Exists(historyPath(dir, tl+1)) {
 		tl++
 	}
 	return tl
 }
 
-// Reserve makes the next promotion skip a timeline number.
-func Reserve(dir *datadir.Dir, tl wal.Timeline) error {
+// ReserveNumber makes the next promotion skip a timeline number.
+func ReserveNumber(dir *datadir.Dir, tl wal.Timeline) error {
 	_, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
 	return err
 }
 
-// Adopt writes the history files that lead from the server's timeline to that of leader, and replaces any others with
-// those numbers. With archive set, it asks PostgreSQL to archive them, as a WAL receiver does if archive_mode is always.
-func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
+// InstallLeaderHistory writes the history files that lead from the server's timeline to that of leader, and replaces
+// any others with those numbers. With archive set, it asks PostgreSQL to archive them, as a WAL receiver does if
+// archive_mode is always.
+func InstallLeaderHistory(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 	if leader.Timeline == 0 {
 		return nil
 	}
@@ -45,24 +48,24 @@ func Adopt(dir *datadir.Dir, leader wal.HistoryFile, archive bool) error {
 	if err != nil {
 		return err
 	}
-	// An aborted promotion may have left placeholder history files (see Reserve). Remove them, or PostgreSQL would take
-	// one for the latest timeline and not follow the leader's.
-	if err := removeHistoryFilesAbove(dir, max(leader.Timeline, Current(c)), isPlaceholder); err != nil {
+	// An aborted promotion may have left placeholder history files (see ReserveNumber). Remove them, or PostgreSQL
+	// would take one for the latest timeline and not follow the leader's.
+	if err := removeHistoryFilesAbove(dir, max(leader.Timeline, LatestInControl(c)), isPlaceholder); err != nil {
 		return err
 	}
 	contents := ancestorHistoryFiles(leader)
-	if err := writeMissingHistoryFiles(dir, contents, Current(c)); err != nil {
+	if err := writeMissingHistoryFiles(dir, contents, LatestInControl(c)); err != nil {
 		return err
 	}
 	// In descending order, a running server sees none of the new files until all exist.
-	for tl := leader.Timeline; tl > Current(c); tl-- {
+	for tl := leader.Timeline; tl > LatestInControl(c); tl-- {
 		content, isAncestor := contents[tl]
 		if !isAncestor {
 			content = placeholder
 		}
 		changed, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(content), dir.FileMode())
 		if needsArchiving := archive && isAncestor; changed && needsArchiving {
-			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryName(tl)+".ready"), nil, dir.FileMode())
+			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryFileName(tl)+".ready"), nil, dir.FileMode())
 		}
 		if err != nil {
 			return err
@@ -101,21 +104,21 @@ func ancestorHistoryFiles(f wal.HistoryFile) map[wal.Timeline]string {
 	return contents
 }
 
-// PrepareStart removes what an aborted promotion has left in the pg_wal of a stopped server. PostgreSQL refuses to start
-// if its newest history file is a placeholder.
+// RemoveStaleHistoryFiles removes what an aborted promotion has left in the pg_wal of a stopped server. PostgreSQL
+// refuses to start if its newest history file is a placeholder.
 //
 // With filtered set, it also removes the history files above leader that have neither a promotion ID nor local WAL.
 // PostgreSQL keeps every history file that it has read from the archive, so they may be strays from before the filter
 // was installed.
-func PrepareStart(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
-	if err := Label(dir, c.Checkpoint.Timeline, ""); err != nil {
+func RemoveStaleHistoryFiles(dir *datadir.Dir, c datadir.Control, leader wal.Timeline, filtered bool) error {
+	if err := LabelNextPromotion(dir, c.Checkpoint.Timeline, ""); err != nil {
 		return err
 	}
 	segments, err := dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return err
 	}
-	return removeHistoryFilesAbove(dir, max(leader, Current(c)), func(f wal.HistoryFile) bool {
+	return removeHistoryFilesAbove(dir, max(leader, LatestInControl(c)), func(f wal.HistoryFile) bool {
 		isForeign := len(segments[f.Timeline]) == 0 && !hasPromotionID(f)
 		mayBeStray := filtered && isForeign
 		return mayBeStray || isPlaceholder(f)
@@ -127,7 +130,7 @@ func isPlaceholder(f wal.HistoryFile) bool { return f.Content == placeholder }
 // removeHistoryFilesAbove removes the history files of the timelines after keep, newest first, for as long as they are
 // unwanted.
 func removeHistoryFilesAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(wal.HistoryFile) bool) error {
-	for tl := Newest(dir, keep); tl > keep; tl-- {
+	for tl := LatestInWALDir(dir, keep); tl > keep; tl-- {
 		content, err := os.ReadFile(historyPath(dir, tl))
 		if err != nil || !unwanted(wal.HistoryFile{Timeline: tl, Content: string(content)}) {
 			return err

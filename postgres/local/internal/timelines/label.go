@@ -11,14 +11,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Label makes the history file that the next promotion creates contain the promotion ID id, which distinguishes it from
-// another promotion to the same timeline number. An empty id removes an ID that was set earlier.
+// LabelNextPromotion makes the history file that the next promotion creates contain the promotion ID id, which
+// distinguishes it from another promotion to the same timeline number. An empty id removes an ID that was set earlier.
 //
 // PostgreSQL creates that file from a copy of the parent's, before it writes any WAL on the new timeline. A comment at the
 // end of the parent's file is therefore inherited atomically: after any crash, the timeline has its identity or does not
 // exist. The server may still switch to any timeline from current on, so all of them get the comment.
-func Label(dir *datadir.Dir, current wal.Timeline, id string) error {
-	for tl := Newest(dir, current); tl >= max(current, 1); tl-- {
+func LabelNextPromotion(dir *datadir.Dir, current wal.Timeline, id string) error {
+	for tl := LatestInWALDir(dir, current); tl >= max(current, 1); tl-- {
 		if err := writePromotionID(dir, tl, id); err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ func writePromotionID(dir *datadir.Dir, tl wal.Timeline, id string) error {
 		if content != "" && !strings.HasSuffix(content, "\n") {
 			content += "\n"
 		}
-		content += wal.PromotionComment(id)
+		content += wal.PromotionCommentLine(id)
 	}
 	switch content {
 	case string(old):

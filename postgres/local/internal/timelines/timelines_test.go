@@ -29,7 +29,7 @@ func TestWriteMissing(t *testing.T) {
 	require.NoError(t, writeMissingHistoryFiles(dir, map[wal.Timeline]string{1: "", 2: "b", 3: "c", 4: "d"}, 3))
 	require.NoFileExists(t, historyPath(dir, 1))
 	require.EqualValues(t, len(ownEntry), fsutil.FileSize(historyPath(dir, 2)))
-	require.EqualValues(t, 3, Newest(dir, 1))
+	require.EqualValues(t, 3, LatestInWALDir(dir, 1))
 }
 
 func TestBypass(t *testing.T) {
@@ -46,7 +46,7 @@ func TestBypass(t *testing.T) {
 		"point-in-time recovery": {files: []string{"recovery.signal", "postmaster.pid"}, restores: true},
 	} {
 		dir := newDirOnTimeline2(t)
-		require.NoError(t, InstallFilter(dir, "true", false))
+		require.NoError(t, InstallFilterScript(dir, "true", false))
 		for _, file := range c.files {
 			require.NoError(t, os.WriteFile(dir.Join(file), nil, 0o600))
 		}
@@ -61,7 +61,7 @@ func TestBypass(t *testing.T) {
 func TestCollisionOutlastsOneFailedFetch(t *testing.T) {
 	dir := newDirOnTimeline2(t)
 	archive := func(restoreCommand string) error {
-		require.NoError(t, InstallFilter(dir, restoreCommand, false))
+		require.NoError(t, InstallFilterScript(dir, restoreCommand, false))
 		cmd := exec.CommandContext(t.Context(), "/bin/sh", FilterScript, "archive", "00000002.history", "true")
 		cmd.Dir = dir.Path
 		return cmd.Run()

@@ -20,7 +20,7 @@ import (
 func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (result postgres.UpgradeCheck, err error) {
 	defer op.WrapError(&err, "check upgrade")
 	result.FromMajor = u.programs.Major()
-	earlier := u.current()
+	earlier := u.currentRecord()
 	if earlier.Phase != postgres.UpgradeNone && earlier.Phase != postgres.UpgradePrepared {
 		result.Blockers = []string{errEarlierUpgrade(earlier).Error()}
 		return result, nil
@@ -69,7 +69,7 @@ func findHardLinkBlockers(l layout) (blockers []string) {
 		add("the data directory %s cannot be renamed: make it a subdirectory of its mount point, with a writable parent", l.data)
 	}
 	preserved := []string{l.old}
-	for _, name := range clusterEntries() {
+	for _, name := range clusterTopLevelNames() {
 		path := filepath.Join(l.data, name)
 		if name == "pg_wal" && fsutil.IsSymlink(path) {
 			inPlace := l
@@ -110,7 +110,7 @@ func isInside(path, dir string) bool {
 // checkSpace checks the free space next to the data directory. At its peak, in the dry run, the upgrade holds the
 // catalogs four times: in the old and the new scratch cluster, in their WAL, and in the archive that is built for the
 // standbys.
-func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
+func checkSpace(l layout, p plan, inv serverInventory) (blockers []string) {
 	transactions := fsutil.TreeSize(filepath.Join(l.data, "pg_xact")) + fsutil.TreeSize(filepath.Join(l.data, "pg_multixact"))
 	need := 4*inv.catalogSize + 2*transactions + 8*p.SegmentSize
 	if free, err := fsutil.FreeSpace(filepath.Dir(l.data)); err == nil && free < need {
@@ -121,11 +121,11 @@ func checkSpace(l layout, p plan, inv inventory) (blockers []string) {
 }
 
 // checkStandbySlots returns a warning for each logical slot that is needed on a standby and is not carried over.
-func (u *Upgrader) checkStandbySlots(l layout, p plan, inv inventory) (warnings []string) {
+func (u *Upgrader) checkStandbySlots(l layout, p plan, inv serverInventory) (warnings []string) {
 	for _, slot := range inv.slots {
-		isFailoverSlot := slot.Synced || l.from < 17 && l.to >= 17 // see logicalState.restore
+		isFailoverSlot := slot.Synced || l.from < 17 && l.to >= 17 // see logicalReplicationState.restore
 		isInstalled := isFailoverSlot && slices.Contains(p.SyncedSlots, slot.Name)
-		if u.slots.IsPermanent(slot.Name) && !isInstalled {
+		if u.slots.IsDesiredLogicalSlot(slot.Name) && !isInstalled {
 			warnings = append(warnings, fmt.Sprintf("this standby gets logical slot %s only after the upgrade, and an earlier "+
 				"failover loses changes for its consumer: wait until pg_replication_slots shows it there", slot.Name))
 		}
@@ -138,7 +138,7 @@ func (u *Upgrader) checkStandbySlots(l layout, p plan, inv inventory) (warnings 
 }
 
 // checkPrimary checks the state of a primary that its schema does not show.
-func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blockers, warnings []string, err error) {
+func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv serverInventory) (blockers, warnings []string, err error) {
 	if len(inv.Prepared) > 0 {
 		blockers = append(blockers, fmt.Sprintf("pg_upgrade refuses prepared transactions: commit or roll back %s",
 			strings.Join(inv.Prepared, ", ")))
@@ -188,9 +188,9 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv inventory) (blo
 // checkArchiveNotShared refuses an archive that both versions would share. The new cluster starts on timeline 1 again.
 // Its standbys would fetch the history files of the old cluster and fail to start, and its own files would collide with
 // those that old backups need. pgBackRest separates versions itself.
-func checkArchiveNotShared(inv inventory) (blockers []string) {
+func checkArchiveNotShared(inv serverInventory) (blockers []string) {
 	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
-		name, command := setting[0], timelines.Unfiltered(setting[1])
+		name, command := setting[0], timelines.UnwrapCommand(setting[1])
 		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")
 		separatesVersions := strings.Contains(command, "pgbackrest") || strings.Contains(command, "PG_VERSION")
 		if transfersFiles && !separatesVersions {

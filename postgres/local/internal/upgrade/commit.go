@@ -20,7 +20,7 @@ import (
 // Commit implements postgres.Upgrader.CommitUpgrade.
 func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "commit upgrade")
-	record, err := u.recordInPhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	record, err := u.requirePhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
 	if err != nil || record.Phase == postgres.UpgradeCommitted {
 		return err
 	}
@@ -33,13 +33,13 @@ func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
 // CommitForClone implements postgres.Upgrader.UpgradeByClone.
 func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
 	defer op.WrapError(&err, "upgrade by clone")
-	switch earlier := u.current(); {
+	switch earlier := u.currentRecord(); {
 	case earlier.Phase != postgres.UpgradeCommitting && earlier.Phase != postgres.UpgradeCommitted:
 	case earlier.ID == id:
 		return u.Commit(ctx, id)
 	default:
 		// This member has missed a whole upgrade, and still has the old files of the one before that.
-		if err := u.RemoveOld(ctx); err != nil {
+		if err := u.RemoveOldVersion(ctx); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
 			return err
 		}
 	}
-	if err := u.switchPrograms(record); err != nil {
+	if err := u.switchToNewPrograms(record); err != nil {
 		return err
 	}
 	return u.enterPhase(record, postgres.UpgradeCommitted)
@@ -94,36 +94,36 @@ func installNewCluster(l layout) error {
 
 func installSteps() []func(layout) error {
 	return []func(layout) error{
-		retireOldCluster,
-		carryOverFiles,
+		moveAndDisableOldCluster,
+		moveNonClusterFiles,
 		moveOldWALAside,
 		moveNewWALToExternalDir,
 		// These directories hold hard links to the files in use. pg_rewind copies everything in a tablespace location,
 		// and would overwrite the files through them.
 		func(l layout) error { return removeVersionDirs(l.old, l.from) },
 		func(l layout) error { return datadir.WriteStandbySignal(l.newDir(), "") },
-		func(l layout) error { return rename(l.newDir(), l.data) },
+		func(l layout) error { return renameDurably(l.newDir(), l.data) },
 	}
 }
 
-// retireOldCluster moves a standby's old data directory away and prevents its start, as UpgradePrimary and pg_upgrade
-// have done on the primary. Two servers must never share the linked files.
-func retireOldCluster(l layout) error {
+// moveAndDisableOldCluster moves a standby's old data directory away and prevents its start, as UpgradePrimary and
+// pg_upgrade have done on the primary. Two servers must never share the linked files.
+func moveAndDisableOldCluster(l layout) error {
 	if !fsutil.Exists(l.old) {
-		if err := rename(l.data, l.old); err != nil {
+		if err := renameDurably(l.data, l.old); err != nil {
 			return err
 		}
 	}
 	if fsutil.Exists(controlFile(l.old)) {
-		return rename(controlFile(l.old), disabledControlFile(l.old))
+		return renameDurably(controlFile(l.old), disabledControlFile(l.old))
 	}
 	return nil
 }
 
-// carryOverFiles moves everything that is not part of the cluster, such as configuration files, certificates and logs,
-// from the old data directory to the new one.
-func carryOverFiles(l layout) error {
-	stays := append(clusterEntries(), "postmaster.pid", "postmaster.opts", "current_logfiles", "standby.signal",
+// moveNonClusterFiles moves everything that is not part of the cluster, such as configuration files, certificates and
+// logs, from the old data directory to the new one.
+func moveNonClusterFiles(l layout) error {
+	stays := append(clusterTopLevelNames(), "postmaster.pid", "postmaster.opts", "current_logfiles", "standby.signal",
 		"recovery.signal", "backup_label", "backup_label.old", "backup_manifest", "tablespace_map", "tablespace_map.old")
 	return moveEntries(l.old, l.newDir(), stays...)
 }
@@ -158,9 +158,9 @@ func externalWALDir(l layout) (dir, preserved string) {
 	dir, _ = fsutil.LinkTarget(link)
 	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil || fsutil.IsUnmovable(resolved) {
-		return dir, filepath.Join(dir, oldSuffix(l.from))
+		return dir, filepath.Join(dir, oldDirSuffix(l.from))
 	}
-	return dir, resolved + oldSuffix(l.from)
+	return dir, resolved + oldDirSuffix(l.from)
 }
 
 // moveOldWALAside moves the old WAL out of a separate WAL directory, so that the new cluster can have the same path.
@@ -173,7 +173,7 @@ func moveOldWALAside(l layout) error {
 	if err := os.MkdirAll(preserved, 0o700); err != nil {
 		return err
 	}
-	if err := moveEntries(dir, preserved, "lost+found", oldSuffix(l.from)); err != nil {
+	if err := moveEntries(dir, preserved, "lost+found", oldDirSuffix(l.from)); err != nil {
 		return err
 	}
 	if err := atomicfile.Sync(filepath.Dir(preserved)); err != nil {
@@ -194,7 +194,7 @@ func moveNewWALToExternalDir(l layout) error {
 		if err := copyTree(link, dir); err != nil {
 			return err
 		}
-		if err := rename(link, filepath.Join(l.work, "wal-copied")); err != nil {
+		if err := renameDurably(link, filepath.Join(l.work, "wal-copied")); err != nil {
 			return err
 		}
 	}

@@ -74,14 +74,14 @@ func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	u := New(&datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs.New(log), nil, nil, false, log)
 	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: postgres.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
 	require.NoError(t, u.enterPhase(record, postgres.UpgradeLinking))
-	require.NoError(t, retireOldCluster(l))
+	require.NoError(t, moveAndDisableOldCluster(l))
 	orphan := exec.CommandContext(t.Context(), "sleep", "600")
-	orphan.Env = []string{u.processTag()}
+	orphan.Env = []string{u.processTagEnv()}
 	require.NoError(t, orphan.Start())
-	require.Eventually(t, func() bool { return len(pgproc.FindByEnv(u.processTag())) == 1 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(pgproc.FindPIDsByEnv(u.processTagEnv())) == 1 }, time.Minute, time.Millisecond)
 
 	require.NoError(t, u.RollBack(t.Context()))
-	require.Empty(t, pgproc.FindByEnv(u.processTag()))
+	require.Empty(t, pgproc.FindPIDsByEnv(u.processTagEnv()))
 	require.Error(t, orphan.Wait())
 	require.FileExists(t, controlFile(l.data))
 	require.FileExists(t, filepath.Join(l.data, "standby.signal"))

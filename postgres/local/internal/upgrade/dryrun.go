@@ -23,7 +23,7 @@ import (
 //
 // pg_upgrade --check is not enough, because it does not restore the schema, and some pairs of minor versions fail only
 // there. It also needs a Unix socket of the running server, which may have none.
-func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventory) (outage time.Duration, blockers []string, err error) {
+func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv serverInventory) (outage time.Duration, blockers []string, err error) {
 	work := real.data + checkSuffix
 	l := layout{from: real.from, to: real.to, newBin: real.newBin, work: work, old: filepath.Join(work, "old")}
 	if err := os.Mkdir(work, 0o700); err != nil {
@@ -39,13 +39,13 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv inventor
 		return 0, []string{fmt.Sprintf("PostgreSQL %d cannot create a cluster like this one: %v", l.to, err)}, nil
 	}
 	began := time.Now()
-	err = s.withServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
+	err = s.withTemporaryServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
 	if err != nil {
 		why := strings.ReplaceAll(err.Error(), s.dir+"/", "a copy of ")
 		return 0, []string{why + ": change the configuration so that it suits both versions"}, nil
 	}
 	restart := time.Since(began)
-	err = s.withServer(ctx, l.newCluster(), func(connect connector) error {
+	err = s.withTemporaryServer(ctx, l.newCluster(), func(connect connector) error {
 		blockers, err = findMissingModules(ctx, connect, inv, l)
 		return err
 	})
@@ -85,7 +85,7 @@ func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
 }
 
 // findMissingModules starts a temporary server of the new version, and returns the extensions and libraries that it lacks.
-func findMissingModules(ctx context.Context, connect connector, inv inventory, l layout) (blockers []string, err error) {
+func findMissingModules(ctx context.Context, connect connector, inv serverInventory, l layout) (blockers []string, err error) {
 	var available []string
 	if err := connect.queryJSON(ctx, "", "SELECT json_agg(name) FROM pg_available_extensions", &available); err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func findMissingModules(ctx context.Context, connect connector, inv inventory, l
 		}
 	}
 	// One session loads them in the order of their names, like pg_upgrade, because some need an earlier one.
-	err = connect.session(ctx, "", func(conn *pgconn.PgConn) error {
+	err = connect.withSession(ctx, "", func(conn *pgconn.PgConn) error {
 		for _, name := range inv.libraries {
 			var refused *pgconn.PgError
 			if err := pgsql.Exec(ctx, conn, "LOAD "+pgsql.QuoteLiteral(name)); errors.As(err, &refused) {
@@ -135,15 +135,15 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	if err := u.initdb(ctx, s.plan, c); err != nil {
 		return err
 	}
-	account := u.client.Credentials(pgclient.Superuser)
+	account := u.client.WorkingCredentials(pgclient.Superuser)
 	host, port := u.client.LocalAddress(u.useUnixSocket)
 	env, remove, err := u.client.CreateToolPassFile(account, host, port)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	env = append(env, pgclient.OptionsEnv(u.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
-	_, err = u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
+	env = append(env, pgclient.PGOptionsEnv(u.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
+	_, err = u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
 		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
 		"--lock-wait-timeout=30000", "--role=" + s.plan.InstallUser, "--file=" + dumpFile,
 		"--dbname=" + u.client.ConnInfo(account, host, port, "").With("application_name", "pg_dumpall").String(),
@@ -151,9 +151,9 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	if err != nil {
 		return err
 	}
-	return s.withServer(ctx, c, func(connect connector) error {
-		env := []string{pgclient.OptionsEnv(pgclient.SessionSettings(c.major))} // the dump restores the settings of databases
-		_, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
+	return s.withTemporaryServer(ctx, c, func(connect connector) error {
+		env := []string{pgclient.PGOptionsEnv(pgclient.SessionSettings(c.major))} // the dump restores the settings of databases
+		_, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
 			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",
 			"--file=" + dumpFile,

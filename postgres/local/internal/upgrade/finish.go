@@ -47,7 +47,7 @@ func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 		return warnings, err
 	}
 	for _, s := range statements {
-		err := connect.session(ctx, s.database, func(conn *pgconn.PgConn) error {
+		err := connect.withSession(ctx, s.database, func(conn *pgconn.PgConn) error {
 			if err := pgsql.Exec(ctx, conn, s.settings); err != nil {
 				return err
 			}
@@ -56,26 +56,26 @@ func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
 		if isStatementError(err) {
 			warnings = append(warnings, fmt.Sprintf("%s failed in database %s and must be run again: %v", s.sql, s.database, err))
 		} else if err != nil {
-			return warnings, fmt.Errorf("%s in database %s: %w", s.sql, s.database, err)
+			return warnings, fmt.Errorf("run %s in database %s: %w", s.sql, s.database, err)
 		}
 	}
 	return warnings, nil
 }
 
-// statement is a statement that runs in a session of its own.
-type statement struct {
+// postUpgradeStatement is a statement that runs in a session of its own.
+type postUpgradeStatement struct {
 	database string
 	settings string // SET commands
 	sql      string
 }
 
 // postUpgradeStatements returns the statements that collect statistics and update extensions.
-func postUpgradeStatements(ctx context.Context, connect connector, databases []string, major int) ([]statement, error) {
-	var rough, updates, full []statement
+func postUpgradeStatements(ctx context.Context, connect connector, databases []string, major int) ([]postUpgradeStatement, error) {
+	var rough, updates, full []postUpgradeStatement
 	for _, database := range databases {
 		// From version 18, pg_upgrade carries over all but the extended statistics.
 		if major < 18 {
-			rough = append(rough, statement{database, "SET default_statistics_target = 1; SET vacuum_cost_delay = 0", "ANALYZE"})
+			rough = append(rough, postUpgradeStatement{database, "SET default_statistics_target = 1; SET vacuum_cost_delay = 0", "ANALYZE"})
 		}
 		var outdated []string
 		err := connect.queryJSON(ctx, database, `SELECT json_agg(name ORDER BY e.oid)
@@ -85,9 +85,9 @@ func postUpgradeStatements(ctx context.Context, connect connector, databases []s
 		}
 		for _, name := range outdated {
 			// Limit the lock wait, because clients queue behind an ALTER EXTENSION that waits for a lock.
-			updates = append(updates, statement{database, "SET lock_timeout = '2s'", "ALTER EXTENSION " + pgsql.QuoteIdent(name) + " UPDATE"})
+			updates = append(updates, postUpgradeStatement{database, "SET lock_timeout = '2s'", "ALTER EXTENSION " + pgsql.QuoteIdent(name) + " UPDATE"})
 		}
-		full = append(full, statement{database, "", "ANALYZE"})
+		full = append(full, postUpgradeStatement{database, "", "ANALYZE"})
 	}
 	return slices.Concat(rough, updates, full), nil
 }
@@ -104,7 +104,7 @@ var stanzaOptionPattern = regexp.MustCompile(`^--(stanza|config|config-path|conf
 // stanzaUpgradeArgs returns the command line that upgrades the stanza of an archive_command, or nil if that is not a plain
 // call of pgBackRest.
 func stanzaUpgradeArgs(archiveCommand string) []string {
-	words, err := exec.Split(timelines.Unfiltered(archiveCommand))
+	words, err := exec.Split(timelines.UnwrapCommand(archiveCommand))
 	if err != nil || len(words) == 0 || filepath.Base(words[0]) != "pgbackrest" || !slices.Contains(words, "archive-push") {
 		return nil
 	}

@@ -18,6 +18,6 @@ func TestStanzaUpgradeArgs(t *testing.T) {
 		"":                  "",
 	} {
 		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(command), " "))
-		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(timelines.FilterArchive(command)), " "))
+		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(timelines.WrapArchiveCommand(command)), " "))
 	}
 }

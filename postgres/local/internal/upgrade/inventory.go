@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// inventory lists what a running server contains and needs.
-type inventory struct {
+// serverInventory lists what a running server contains and needs.
+type serverInventory struct {
 	Databases      []string `json:"databases"` // those that allow connections
 	Closed         []string `json:"closed"`    // the other databases, except template0
 	Prepared       []string `json:"prepared"`  // prepared transactions that are not about to end
@@ -43,7 +43,7 @@ const databaseInventorySQL = `SELECT json_build_object(
 	'size', (SELECT sum(pg_total_relation_size(oid)) FROM pg_class
 		WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r' AND relname <> 'pg_largeobject'))`
 
-func (u *Upgrader) takeInventory(ctx context.Context) (inv inventory, err error) {
+func (u *Upgrader) takeInventory(ctx context.Context) (inv serverInventory, err error) {
 	connect := connector(u.connectToRunningServer)
 	if err := connect.queryJSON(ctx, "", inventorySQL, &inv); err != nil {
 		return inv, fmt.Errorf("list the databases: %w", err)

@@ -36,20 +36,20 @@ func layoutOf(record datadir.UpgradeRecord) layout {
 		to:     record.ToMajor,
 		newBin: record.BinDir,
 		data:   record.DataDir,
-		old:    record.DataDir + oldSuffix(record.FromMajor), // at the same depth, so that relative links still resolve
+		old:    record.DataDir + oldDirSuffix(record.FromMajor), // at the same depth, so that relative links still resolve
 		work:   record.DataDir + workSuffix,
 	}
 }
 
-func oldSuffix(major int) string { return ".pg" + strconv.Itoa(major) }
+func oldDirSuffix(major int) string { return ".pg" + strconv.Itoa(major) }
 
 func (l layout) newDir() string     { return filepath.Join(l.work, "new") }
 func (l layout) streamFile() string { return filepath.Join(l.work, "standby.tar.gz") }
 func (l layout) planFile() string   { return filepath.Join(l.work, "plan.json") }
 
-// clusterEntries returns the names in a data directory that make up the cluster itself, as opposed to configuration
+// clusterTopLevelNames returns the names in a data directory that make up the cluster itself, as opposed to configuration
 // files, logs and the like.
-func clusterEntries() []string {
+func clusterTopLevelNames() []string {
 	return []string{"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact",
 		"pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc",
 		"pg_twophase", "pg_wal", "pg_xact"}
@@ -99,8 +99,8 @@ func removeDir(dir string) error {
 	return atomicfile.Sync(filepath.Dir(dir))
 }
 
-// rename durably renames a file or directory. Unlike os.Rename, it replaces an empty directory.
-func rename(from, to string) error {
+// renameDurably durably renames a file or directory. Unlike os.Rename, it replaces an empty directory.
+func renameDurably(from, to string) error {
 	if err := syscall.Rename(from, to); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}

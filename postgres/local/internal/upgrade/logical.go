@@ -9,22 +9,22 @@ import (
 // migratesLogicalState is the first old version whose logical slots and subscription state pg_upgrade carries over.
 const migratesLogicalState = 17
 
-// logicalState is the state of logical replication that pg_upgrade would lose.
-type logicalState struct {
+// logicalReplicationState is the state of logical replication that pg_upgrade would lose.
+type logicalReplicationState struct {
 	slots         []logicalSlot
 	subscriptions []subscription
 }
 
-// saveLogicalState drains the logical slots of the stopped old cluster and returns what must be restored in the new
-// one. It starts a server only if the files show that there is something to do.
-func (u *Upgrader) saveLogicalState(ctx context.Context, s *sandbox, old cluster) (logicalState, error) {
-	var state logicalState
+// drainAndReadLogicalState drains the logical slots of the stopped old cluster and returns what must be restored in the
+// new one. It starts a server only if the files show that there is something to do.
+func (u *Upgrader) drainAndReadLogicalState(ctx context.Context, s *sandbox, old cluster) (logicalReplicationState, error) {
+	var state logicalReplicationState
 	lost := old.major < migratesLogicalState
 	if !mayHaveLogicalSlots(old.dataDir) && !(lost && mayHaveSubscriptions(old.dataDir)) {
 		return state, nil
 	}
 	maxSlots, _ := strconv.Atoi(s.plan.ProtectedSettings["max_replication_slots"])
-	err := s.withServer(ctx, old, func(connect connector) error {
+	err := s.withTemporaryServer(ctx, old, func(connect connector) error {
 		slots, err := u.advanceIdleSlots(ctx, connect)
 		if err != nil || !lost {
 			return err
@@ -37,11 +37,11 @@ func (u *Upgrader) saveLogicalState(ctx context.Context, s *sandbox, old cluster
 }
 
 // restore recreates the state in the stopped new cluster. No client has written to it, so a new slot misses nothing.
-func (state logicalState) restore(ctx context.Context, s *sandbox, c cluster) error {
+func (state logicalReplicationState) restore(ctx context.Context, s *sandbox, c cluster) error {
 	if len(state.slots)+len(state.subscriptions) == 0 {
 		return nil
 	}
-	return s.withServer(ctx, c, func(connect connector) error {
+	return s.withTemporaryServer(ctx, c, func(connect connector) error {
 		for _, sub := range state.subscriptions {
 			if err := sub.restore(ctx, connect); err != nil {
 				return fmt.Errorf("restore the state of subscription %s: %w", sub.Name, err)
@@ -50,7 +50,7 @@ func (state logicalState) restore(ctx context.Context, s *sandbox, c cluster) er
 		for _, slot := range state.slots {
 			// Enable the slot's failover property now. It cannot be set while the slot is in use, and the slot's
 			// consumer may connect to the new primary before the agent does.
-			failover := c.major >= 17 && s.u.slots.IsPermanent(slot.Name)
+			failover := c.major >= 17 && s.u.slots.IsDesiredLogicalSlot(slot.Name)
 			if err := slot.create(ctx, connect, failover); err != nil {
 				return fmt.Errorf("create logical slot %s: %w", slot.Name, err)
 			}

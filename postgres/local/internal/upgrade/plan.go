@@ -99,7 +99,7 @@ func (u *Upgrader) initdb(ctx context.Context, p plan, c cluster) error {
 	if u.dir.FileMode()&0o040 != 0 {
 		args = append(args, "--allow-group-access")
 	}
-	if _, err := u.run(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "initdb"), Args: args}); err != nil {
+	if _, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "initdb"), Args: args}); err != nil {
 		return err
 	}
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {

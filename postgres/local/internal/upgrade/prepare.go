@@ -16,7 +16,7 @@ import (
 // Prepare implements postgres.Upgrader.PrepareUpgrade.
 func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
 	defer op.WrapError(&err, "prepare upgrade")
-	switch earlier := u.current(); earlier.Phase {
+	switch earlier := u.currentRecord(); earlier.Phase {
 	case postgres.UpgradeNone, postgres.UpgradePrepared:
 		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).planFile()) {
 			return nil

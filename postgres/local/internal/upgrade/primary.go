@@ -18,7 +18,7 @@ import (
 // UpgradePrimary implements postgres.Upgrader.
 func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.UpgradeResult, err error) {
 	defer op.WrapError(&err, "upgrade primary")
-	record, err := u.recordInPhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
+	record, err := u.requirePhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
 		postgres.UpgradeCommitted)
 	if err != nil || record.Phase != postgres.UpgradePrepared {
 		return record.Result, err
@@ -31,7 +31,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	if p.InRecovery {
 		return record.Result, errors.New("this member was prepared for the upgrade as a standby, not as the primary")
 	}
-	control, err := u.readStoppedControl()
+	control, err := u.readControlOfStoppedServer()
 	if err != nil {
 		return record.Result, err
 	}
@@ -42,7 +42,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	if err := u.enterPhase(record, postgres.UpgradeLinking); err != nil {
 		return record.Result, err
 	}
-	if err := rename(l.data, l.old); err != nil {
+	if err := renameDurably(l.data, l.old); err != nil {
 		return record.Result, err
 	}
 	// The guard keeps standby.signal in a primary's data directory, to make manual starts harmless. Remove it, or
@@ -58,8 +58,8 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	return record.Result, u.enterPhase(record, postgres.UpgradeLinked)
 }
 
-// readStoppedControl returns the pg_control of the data directory, which must be complete and not in use.
-func (u *Upgrader) readStoppedControl() (datadir.Control, error) {
+// readControlOfStoppedServer returns the pg_control of the data directory, which must be complete and not in use.
+func (u *Upgrader) readControlOfStoppedServer() (datadir.Control, error) {
 	if err := u.dir.CheckStopped(); err != nil {
 		return datadir.Control{}, err
 	}
@@ -100,7 +100,7 @@ func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p pl
 		return none, err
 	}
 	defer s.close()
-	logical, err := u.saveLogicalState(ctx, s, old)
+	logical, err := u.drainAndReadLogicalState(ctx, s, old)
 	if err != nil {
 		return none, err
 	}
@@ -123,7 +123,7 @@ func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p pl
 	if after.State != postgres.ControlShutDown {
 		return none, fmt.Errorf("the new cluster was not shut down cleanly: its state is %q", after.State)
 	}
-	m := manifest{ID: id, OldSystemID: before.SystemID, Checksums: before.DataChecksums,
+	m := streamManifest{ID: id, OldSystemID: before.SystemID, Checksums: before.DataChecksums,
 		Result: postgres.UpgradeResult{SystemID: after.SystemID, Checkpoint: before.Checkpoint}}
 	if err := saveStandbyStream(ctx, l, m, after); err != nil {
 		return none, fmt.Errorf("save the files for the standbys: %w", err)

@@ -88,9 +88,9 @@ func (u *Upgrader) newSandbox(p plan, work string) (*sandbox, error) {
 
 func (s *sandbox) close() { _ = os.RemoveAll(s.dir) }
 
-// options returns the command line options for a temporary server on the cluster c. They take precedence over
+// serverOptions returns the command line options for a temporary server on the cluster c. They take precedence over
 // postgresql.auto.conf. No value needs quoting.
-func (s *sandbox) options(c cluster) []string {
+func (s *sandbox) serverOptions(c cluster) []string {
 	settings := map[string]string{
 		"config_file": filepath.Join(s.dir, "postgresql.conf"),
 		"hba_file":    filepath.Join(s.dir, "pg_hba.conf"),
@@ -145,17 +145,17 @@ func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgc
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// withServer runs a temporary server on the cluster c in binary upgrade mode while it calls f. options are added to its
-// command line.
-func (s *sandbox) withServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
-	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.options(c), options)
+// withTemporaryServer runs a temporary server on the cluster c in binary upgrade mode while it calls f. options are
+// added to its command line.
+func (s *sandbox) withTemporaryServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
+	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.serverOptions(c), options)
 	connect := func(ctx context.Context, database string) (*pgconn.PgConn, error) { return s.connect(ctx, c, database) }
-	return s.u.withServer(ctx, c, args, func() error { return f(connect) })
+	return s.u.withTemporaryServer(ctx, c, args, func() error { return f(connect) })
 }
 
-// withServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly, even if
-// ctx has ended.
-func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f func() error) error {
+// withTemporaryServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly,
+// even if ctx has ended.
+func (u *Upgrader) withTemporaryServer(ctx context.Context, c cluster, args []string, f func() error) error {
 	// Remove the postmaster.pid of a killed server, which would be mistaken for that of the server started here.
 	if err := atomicfile.Remove(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
 		return err
@@ -167,10 +167,10 @@ func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f f
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		out, exitErr = u.run(serverCtx, programs.Invocation{Program: filepath.Join(c.binDir, "postgres"), Args: args,
+		out, exitErr = u.runTagged(serverCtx, programs.Invocation{Program: filepath.Join(c.binDir, "postgres"), Args: args,
 			IsPostmaster: true})
 	}()
-	pid, err := awaitServer(ctx, c.dataDir, exited)
+	pid, err := awaitServerStart(ctx, c.dataDir, exited)
 	if err == nil {
 		err = f()
 	}
@@ -188,8 +188,8 @@ func (u *Upgrader) withServer(ctx context.Context, c cluster, args []string, f f
 	return err
 }
 
-// awaitServer waits until the server in dataDir has started, and returns its process ID as far as it is known.
-func awaitServer(ctx context.Context, dataDir string, exited <-chan struct{}) (pid int, err error) {
+// awaitServerStart waits until the server in dataDir has started, and returns its process ID as far as it is known.
+func awaitServerStart(ctx context.Context, dataDir string, exited <-chan struct{}) (pid int, err error) {
 	for {
 		file, _ := pgproc.ReadRawPIDFile(dataDir) // it may be incomplete
 		if file.Status == "ready" || file.Status == "standby" {

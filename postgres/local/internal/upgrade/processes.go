@@ -20,23 +20,23 @@ const stopTimeout = time.Minute
 // pollInterval is short, because most waits are part of the outage.
 const pollInterval = 5 * time.Millisecond
 
-// processTag returns the environment variable that marks the processes of this member's upgrades. The servers that
+// processTagEnv returns the environment variable that marks the processes of this member's upgrades. The servers that
 // pg_upgrade starts leave its process group, and its other children outlive it if the agent is killed.
-func (u *Upgrader) processTag() string { return "PGREGENT_UPGRADE=" + u.dir.Path }
+func (u *Upgrader) processTagEnv() string { return "PGREGENT_UPGRADE=" + u.dir.Path }
 
-// run runs a program with the processTag.
-func (u *Upgrader) run(ctx context.Context, invocation programs.Invocation) (programs.Output, error) {
-	invocation.Env = append(slices.Clone(invocation.Env), u.processTag())
+// runTagged runs a program with the processTagEnv.
+func (u *Upgrader) runTagged(ctx context.Context, invocation programs.Invocation) (programs.Output, error) {
+	invocation.Env = append(slices.Clone(invocation.Env), u.processTagEnv())
 	return u.programs.Run(ctx, invocation)
 }
 
-// stopLeftoverProcesses ends the processes that have the processTag. Servers get a fast shutdown, which spares the old
+// stopLeftoverProcesses ends the processes that have the processTagEnv. Servers get a fast shutdown, which spares the old
 // cluster a crash recovery.
 func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	for {
-		left := pgproc.FindByEnv(u.processTag())
+		left := pgproc.FindPIDsByEnv(u.processTagEnv())
 		if len(left) == 0 {
 			return nil
 		}

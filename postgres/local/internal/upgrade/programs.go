@@ -27,7 +27,7 @@ const programsFile = "upgraded-bin-dir.json"
 func (u *Upgrader) locateCurrentPrograms(binDir string, binNames map[string]string) error {
 	configuredErr := u.programs.LocatePrograms(binDir, binNames)
 	var upgraded postgres.UpgradeTarget
-	if record := u.current(); record.Phase == postgres.UpgradeCommitting {
+	if record := u.currentRecord(); record.Phase == postgres.UpgradeCommitting {
 		upgraded = postgres.UpgradeTarget{Major: record.ToMajor, BinDir: record.BinDir}
 	} else if text, found := u.dir.ReadMarker(programsFile); found {
 		if err := json.Unmarshal([]byte(text), &upgraded); err != nil {
@@ -44,8 +44,8 @@ func (u *Upgrader) locateCurrentPrograms(binDir string, binNames map[string]stri
 	return u.programs.LocatePrograms(upgraded.BinDir, nil)
 }
 
-// switchPrograms makes the new programs the current ones, also for later runs of the agent.
-func (u *Upgrader) switchPrograms(record datadir.UpgradeRecord) error {
+// switchToNewPrograms makes the new programs the current ones, also for later runs of the agent.
+func (u *Upgrader) switchToNewPrograms(record datadir.UpgradeRecord) error {
 	content, _ := json.Marshal(postgres.UpgradeTarget{Major: record.ToMajor, BinDir: record.BinDir})
 	if err := u.dir.WriteMarker(programsFile, string(content)); err != nil {
 		return err

@@ -20,8 +20,8 @@ func (u *Upgrader) connectToRunningServer(ctx context.Context, database string) 
 	return u.client.ConnectLocalWithoutFallback(ctx, database, nil)
 }
 
-// session calls f with a new session in a database.
-func (connect connector) session(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
+// withSession calls f with a new session in a database.
+func (connect connector) withSession(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
 	conn, err := connect(ctx, database)
 	if err != nil {
 		return err
@@ -32,13 +32,13 @@ func (connect connector) session(ctx context.Context, database string, f func(*p
 
 // exec runs statements in a new session.
 func (connect connector) exec(ctx context.Context, database, sql string) error {
-	return connect.session(ctx, database, func(conn *pgconn.PgConn) error { return pgsql.Exec(ctx, conn, sql) })
+	return connect.withSession(ctx, database, func(conn *pgconn.PgConn) error { return pgsql.Exec(ctx, conn, sql) })
 }
 
 // queryJSON runs a query that returns one JSON value in a new session, and decodes that into result. NULL leaves result
 // unchanged.
 func (connect connector) queryJSON(ctx context.Context, database, sql string, result any) error {
-	return connect.session(ctx, database, func(conn *pgconn.PgConn) error {
+	return connect.withSession(ctx, database, func(conn *pgconn.PgConn) error {
 		text, err := pgsql.QueryText(ctx, conn, sql)
 		if err != nil || text == "" {
 			return err

@@ -31,13 +31,13 @@ import (
 // prove nothing, because hint bits and empty pages differ.
 func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err error) {
 	defer op.WrapError(&err, "relink standby")
-	record, err := u.recordInPhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
+	record, err := u.requirePhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
 		postgres.UpgradeCommitted)
 	if err != nil || record.Phase != postgres.UpgradePrepared {
 		return err
 	}
 	l := layoutOf(record)
-	control, err := u.readStoppedControl()
+	control, err := u.readControlOfStoppedServer()
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 	if err != nil {
 		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
-	if err := m.checkStandby(id, control); err != nil {
+	if err := m.checkStandbyMatches(id, control); err != nil {
 		return err
 	}
 	if err := errors.Join(u.stopLeftoverProcesses(ctx), discardNewCluster(l)); err != nil {
@@ -82,8 +82,8 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 	return u.enterPhase(record, postgres.UpgradeLinked)
 }
 
-func readManifest(archive *tar.Reader) (manifest, error) {
-	var m manifest
+func readManifest(archive *tar.Reader) (streamManifest, error) {
+	var m streamManifest
 	header, err := archive.Next()
 	if err != nil {
 		return m, err
@@ -94,8 +94,8 @@ func readManifest(archive *tar.Reader) (manifest, error) {
 	return m, json.NewDecoder(archive).Decode(&m)
 }
 
-// checkStandby checks that the files of a stopped standby are equivalent to those that the primary linked.
-func (m manifest) checkStandby(id string, c datadir.Control) error {
+// checkStandbyMatches checks that the files of a stopped standby are equivalent to those that the primary linked.
+func (m streamManifest) checkStandbyMatches(id string, c datadir.Control) error {
 	want := m.Result.Checkpoint
 	switch {
 	case m.ID != id:
@@ -176,7 +176,7 @@ func dirModeFor(fileMode fs.FileMode) fs.FileMode { return fileMode | fileMode>>
 // tablespaces.
 func checkEntryName(name string, major int, tablespaces map[string]string) error {
 	parts := strings.Split(name, "/")
-	valid := filepath.IsLocal(name) && filepath.Clean(name) == name && slices.Contains(clusterEntries(), parts[0])
+	valid := filepath.IsLocal(name) && filepath.Clean(name) == name && slices.Contains(clusterTopLevelNames(), parts[0])
 	switch {
 	case !valid || len(parts) == 1:
 	case parts[0] == "pg_replslot":
@@ -200,12 +200,12 @@ func createFile(path string, mode fs.FileMode, content io.Reader) error {
 	return errors.Join(err, file.Close())
 }
 
-// relationPathPattern matches the paths in manifest.Relations.
+// relationPathPattern matches the paths in streamManifest.Relations.
 var relationPathPattern = regexp.MustCompile(`^(base|pg_tblspc/\d+/PG_\d+_\d+)/\d+/\d+$`)
 
 // linkRelations links all segments and forks that the standby has of each relation into the new data directory.
 func linkRelations(ctx context.Context, l layout, relations map[string]string) error {
-	entries, err := listCluster(l.data, l.from, "base")
+	entries, err := listClusterFiles(l.data, l.from, "base")
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 // initializeAsStandby runs the new cluster as a standby for a moment, without an upstream. Until then its pg_control is
 // that of a stopped primary, and a start as a primary would write WAL that diverges from the real primary's on the same
 // timeline.
-func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m manifest) error {
+func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m streamManifest) error {
 	if err := datadir.WriteStandbySignal(l.newDir(), ""); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m 
 		return err
 	}
 	defer s.close()
-	if err := s.withServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hot_standby=off"); err != nil {
+	if err := s.withTemporaryServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hot_standby=off"); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(l.newDir())
@@ -264,7 +264,7 @@ func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m 
 // its own, and invalidates one if the primary has removed catalog rows that it needs.
 //
 // It must follow initializeAsStandby, because a server without hot_standby refuses to start with a logical slot.
-func installSyncedSlots(l layout, p plan, m manifest, fileMode fs.FileMode) error {
+func installSyncedSlots(l layout, p plan, m streamManifest, fileMode fs.FileMode) error {
 	for _, name := range p.SyncedSlots {
 		state, ok := m.Slots[name]
 		if !ok {

@@ -58,11 +58,11 @@ func TestLinkRelations(t *testing.T) {
 
 func TestCheckStandby(t *testing.T) {
 	at := wal.Position{Timeline: 2, LSN: 0x3000028}
-	m := manifest{ID: "1", OldSystemID: "7", Result: postgres.UpgradeResult{Checkpoint: at}}
+	m := streamManifest{ID: "1", OldSystemID: "7", Result: postgres.UpgradeResult{Checkpoint: at}}
 	good := postgres.Control{SystemID: "7", State: postgres.ControlShutDownInRecovery, Checkpoint: at,
 		MinRecovery: wal.Position{Timeline: 2, LSN: 0x30000A0}}
-	require.NoError(t, m.checkStandby("1", datadir.Control{Control: good}))
-	require.Error(t, m.checkStandby("2", datadir.Control{Control: good}))
+	require.NoError(t, m.checkStandbyMatches("1", datadir.Control{Control: good}))
+	require.Error(t, m.checkStandbyMatches("2", datadir.Control{Control: good}))
 	for name, change := range map[string]func(*postgres.Control){
 		"another cluster":  func(c *postgres.Control) { c.SystemID = "8" },
 		"checksums":        func(c *postgres.Control) { c.DataChecksums = true },
@@ -73,6 +73,6 @@ func TestCheckStandby(t *testing.T) {
 	} {
 		c := good
 		change(&c)
-		require.ErrorIs(t, m.checkStandby("1", datadir.Control{Control: c}), postgres.ErrNotAtCheckpoint, name)
+		require.ErrorIs(t, m.checkStandbyMatches("1", datadir.Control{Control: c}), postgres.ErrNotAtCheckpoint, name)
 	}
 }

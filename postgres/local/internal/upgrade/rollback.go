@@ -18,7 +18,7 @@ import (
 // never to a linked file, so the old cluster is intact until the commit.
 func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "roll back upgrade")
-	record := u.current()
+	record := u.currentRecord()
 	l := layoutOf(record)
 	switch record.Phase {
 	case postgres.UpgradeNone:
@@ -54,14 +54,14 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 // restoreOldCluster moves the old data directory back to its place.
 func restoreOldCluster(l layout) error {
 	if !fsutil.Exists(controlFile(l.old)) {
-		if err := rename(disabledControlFile(l.old), controlFile(l.old)); err != nil {
+		if err := renameDurably(disabledControlFile(l.old), controlFile(l.old)); err != nil {
 			return err
 		}
 	}
 	if err := datadir.WriteStandbySignal(l.old, ""); err != nil {
 		return err
 	}
-	return rename(l.old, l.data)
+	return renameDurably(l.old, l.data)
 }
 
 // removeLeftovers removes what an interrupted check or preparation has left.
@@ -84,10 +84,10 @@ func (u *Upgrader) removeLeftovers(ctx context.Context) error {
 	return removeDir(data + checkSuffix)
 }
 
-// RemoveOld implements postgres.Upgrader.RemoveOldVersion.
-func (u *Upgrader) RemoveOld(ctx context.Context) (err error) {
+// RemoveOldVersion implements postgres.Upgrader.RemoveOldVersion.
+func (u *Upgrader) RemoveOldVersion(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "remove old version")
-	record := u.current()
+	record := u.currentRecord()
 	if record.Phase == postgres.UpgradeNone {
 		return u.removeLeftovers(ctx)
 	}

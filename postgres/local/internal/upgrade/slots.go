@@ -52,7 +52,7 @@ func mayHaveLogicalSlots(dataDir string) bool {
 // does not save when it shuts down.
 func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "drain logical slots")
-	return connector(u.connectToRunningServer).session(ctx, "", func(conn *pgconn.PgConn) error {
+	return connector(u.connectToRunningServer).withSession(ctx, "", func(conn *pgconn.PgConn) error {
 		end, err := pgsql.QueryText(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]l
 	confirmed := u.confirmed
 	u.mu.Unlock()
 	for _, slot := range slots {
-		err := connect.session(ctx, slot.Database, func(conn *pgconn.PgConn) error {
+		err := connect.withSession(ctx, slot.Database, func(conn *pgconn.PgConn) error {
 			return slot.advanceIfIdle(ctx, conn, cmp.Or(confirmed[slot.Name], "0/0"))
 		})
 		if err != nil {

@@ -35,8 +35,8 @@ const (
 	maxManifestSize = 256 << 20 // bytes; enough for millions of relations
 )
 
-// manifest is the first entry of the archive that the primary sends to the standbys, and describes the rest.
-type manifest struct {
+// streamManifest is the first entry of the archive that the primary sends to the standbys, and describes the rest.
+type streamManifest struct {
 	ID          string                 `json:"id"`
 	OldSystemID string                 `json:"old_system_id"`
 	Checksums   bool                   `json:"checksums"`
@@ -62,15 +62,15 @@ func relationOf(file string) (relation, fork string) {
 	return filepath.Join(filepath.Dir(file), found[1]), found[2]
 }
 
-// entry is a directory or regular file of a cluster.
-type entry struct {
+// clusterFile is a directory or regular file of a cluster.
+type clusterFile struct {
 	path string // relative to the data directory
 	info fs.FileInfo
 }
 
-// listCluster recursively lists the named top-level entries of a data directory and the directories of the version
+// listClusterFiles recursively lists the named top-level entries of a data directory and the directories of the version
 // major in its tablespaces. Parents come first.
-func listCluster(dataDir string, major int, names ...string) ([]entry, error) {
+func listClusterFiles(dataDir string, major int, names ...string) ([]clusterFile, error) {
 	roots := slices.Clone(names)
 	for oid, location := range tablespaceLocations(dataDir) {
 		found, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(location), fmt.Sprintf("PG_%d_*", major)))
@@ -78,11 +78,11 @@ func listCluster(dataDir string, major int, names ...string) ([]entry, error) {
 			roots = append(roots, filepath.Join("pg_tblspc", oid, filepath.Base(dir)))
 		}
 	}
-	var entries []entry
+	var entries []clusterFile
 	for _, root := range roots {
 		err := filepath.Walk(filepath.Join(dataDir, root), func(path string, info fs.FileInfo, err error) error {
 			if err == nil && (info.IsDir() || info.Mode().IsRegular()) {
-				entries = append(entries, entry{strings.TrimPrefix(path, dataDir+"/"), info})
+				entries = append(entries, clusterFile{strings.TrimPrefix(path, dataDir+"/"), info})
 			}
 			return err
 		})
@@ -93,20 +93,20 @@ func listCluster(dataDir string, major int, names ...string) ([]entry, error) {
 	return entries, nil
 }
 
-// findLinkedRelations returns manifest.Relations for the entries of the new cluster, including unlogged relations.
-func findLinkedRelations(l layout, entries []entry) (map[string]string, error) {
-	oldEntries, err := listCluster(l.old, l.from, "base")
+// findLinkedRelations returns streamManifest.Relations for the entries of the new cluster, including unlogged relations.
+func findLinkedRelations(l layout, entries []clusterFile) (map[string]string, error) {
+	oldEntries, err := listClusterFiles(l.old, l.from, "base")
 	if err != nil {
 		return nil, err
 	}
 	oldPaths := map[fsutil.FileID]string{}
 	for _, e := range oldEntries {
-		id, _ := fsutil.Identify(e.info)
+		id, _ := fsutil.FileIDAndLinkCount(e.info)
 		oldPaths[id] = e.path
 	}
 	relations := map[string]string{}
 	for _, e := range entries {
-		id, links := fsutil.Identify(e.info)
+		id, links := fsutil.FileIDAndLinkCount(e.info)
 		if relation, _ := relationOf(e.path); relation == e.path && e.info.Mode().IsRegular() && links > 1 && oldPaths[id] != "" {
 			relations[relation] = oldPaths[id]
 		}
@@ -116,8 +116,8 @@ func findLinkedRelations(l layout, entries []entry) (map[string]string, error) {
 
 // saveStandbyStream writes the archive from which the standbys build their new data directories. The new cluster, whose
 // pg_control is control, must not have run for clients.
-func saveStandbyStream(ctx context.Context, l layout, m manifest, control datadir.Control) error {
-	entries, err := listCluster(l.newDir(), l.to, clusterEntries()...)
+func saveStandbyStream(ctx context.Context, l layout, m streamManifest, control datadir.Control) error {
+	entries, err := listClusterFiles(l.newDir(), l.to, clusterTopLevelNames()...)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func saveStandbyStream(ctx context.Context, l layout, m manifest, control datadi
 			delete(m.Relations, relation) // a standby has only the init fork of an unlogged relation
 		}
 	}
-	entries = slices.DeleteFunc(entries, func(e entry) bool {
+	entries = slices.DeleteFunc(entries, func(e clusterFile) bool {
 		if relation, fork := relationOf(e.path); linked[relation] != "" && !e.info.IsDir() {
 			return fork != "init"
 		}
@@ -149,7 +149,7 @@ func saveStandbyStream(ctx context.Context, l layout, m manifest, control datadi
 }
 
 // neededByStandby reports whether a standby needs an entry that is not linked.
-func neededByStandby(e entry, control datadir.Control) bool {
+func neededByStandby(e clusterFile, control datadir.Control) bool {
 	// Plain copies would be ordinary slots on the standby. They would prevent slot synchronization, and deliver changes
 	// again after a promotion. The manifest has the slots instead.
 	if strings.HasPrefix(e.path, "pg_replslot/") {
@@ -165,7 +165,7 @@ func neededByStandby(e entry, control datadir.Control) bool {
 	return name <= wal.SegmentName(at.Timeline, at.LSN+datadir.PageSize, control.SegmentSize)
 }
 
-func writeStream(ctx context.Context, w io.Writer, dataDir string, m manifest, entries []entry) error {
+func writeStream(ctx context.Context, w io.Writer, dataDir string, m streamManifest, entries []clusterFile) error {
 	// gzip provides the checksum. Compression would prolong the outage by more than it saves on a local network.
 	framed, _ := gzip.NewWriterLevel(w, gzip.NoCompression) // the level is valid
 	archive := tar.NewWriter(framed)
@@ -184,7 +184,7 @@ func writeStream(ctx context.Context, w io.Writer, dataDir string, m manifest, e
 	return errors.Join(archive.Close(), framed.Close())
 }
 
-func writeEntry(archive *tar.Writer, dataDir string, e entry) error {
+func writeEntry(archive *tar.Writer, dataDir string, e clusterFile) error {
 	if e.info.IsDir() {
 		return archive.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: e.path, Mode: 0o700})
 	}
@@ -202,7 +202,7 @@ func writeEntry(archive *tar.Writer, dataDir string, e entry) error {
 // OpenStream implements postgres.Upgrader.OpenUpgradeStream.
 func (u *Upgrader) OpenStream(id string) (_ io.ReadCloser, err error) {
 	defer op.WrapError(&err, "open upgrade stream")
-	record, err := u.recordInPhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	record, err := u.requirePhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}

@@ -24,10 +24,10 @@ type subscription struct {
 	Enabled  bool   `json:"enabled"`
 	Applied  string `json:"applied"` // the publisher's LSN up to which changes were applied; empty: none
 	// Tables holds the states in pg_subscription_rel by OID, which pg_upgrade preserves for tables.
-	Tables map[uint32]tableState `json:"-"`
+	Tables map[uint32]subscriptionTableState `json:"-"`
 }
 
-type tableState struct {
+type subscriptionTableState struct {
 	State string `json:"state"`
 	LSN   string `json:"lsn"`
 }

@@ -49,10 +49,10 @@ func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slo
 	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, useUnixSocket: useUnixSocket, log: log}
 }
 
-// Load reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade has replaced
-// them.
-func (u *Upgrader) Load(binDir string, binNames map[string]string) error {
-	record, err := u.dir.ReadUpgrade()
+// LoadStateAndPrograms reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade
+// has replaced them.
+func (u *Upgrader) LoadStateAndPrograms(binDir string, binNames map[string]string) error {
+	record, err := u.dir.ReadUpgradeRecord()
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (u *Upgrader) Load(binDir string, binNames map[string]string) error {
 }
 
 // State returns the state of the upgrade. It does no I/O and is safe for concurrent use.
-func (u *Upgrader) State() postgres.UpgradeState { return u.current().UpgradeState }
+func (u *Upgrader) State() postgres.UpgradeState { return u.currentRecord().UpgradeState }
 
 // MayHaveOldVersionData reports whether the data directory may still be of the old version although the new programs are in
 // use.
@@ -70,7 +70,7 @@ func (u *Upgrader) MayHaveOldVersionData() bool {
 	return outdated || u.State().Phase == postgres.UpgradeCommitting
 }
 
-func (u *Upgrader) current() datadir.UpgradeRecord {
+func (u *Upgrader) currentRecord() datadir.UpgradeRecord {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.record
@@ -95,7 +95,7 @@ func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase postgres.Upgra
 	}
 	if err != nil {
 		// The write may have replaced the file and failed only to sync it, so read back which phase is on disk.
-		if onDisk, readErr := u.dir.ReadUpgrade(); readErr == nil {
+		if onDisk, readErr := u.dir.ReadUpgradeRecord(); readErr == nil {
 			u.setRecord(onDisk)
 		}
 		return err
@@ -105,9 +105,9 @@ func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase postgres.Upgra
 	return nil
 }
 
-// recordInPhase returns the state of the upgrade, provided that it has the given id and is in one of the phases.
-func (u *Upgrader) recordInPhase(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
-	record := u.current()
+// requirePhase returns the state of the upgrade, provided that it has the given id and is in one of the phases.
+func (u *Upgrader) requirePhase(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
+	record := u.currentRecord()
 	if record.Phase == postgres.UpgradeNone || record.ID != id {
 		return record, fmt.Errorf("this member was not prepared for the upgrade %s", id)
 	}

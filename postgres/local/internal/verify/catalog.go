@@ -61,7 +61,7 @@ const (
 )
 
 func queryList[T any](ctx context.Context, s *session, sql string, args ...any) (list []T, err error) {
-	text, err := s.query(ctx, sql, args...)
+	text, err := s.queryValue(ctx, sql, args...)
 	if len(text) > 0 {
 		err = json.Unmarshal(text, &list)
 	}
@@ -69,7 +69,7 @@ func queryList[T any](ctx context.Context, s *session, sql string, args ...any) 
 }
 
 // listRelations returns the relations of a database, or only the one with the given OID. A dropped database has none.
-func (r *run) listRelations(ctx context.Context, databaseOID, oid string) ([]relation, error) {
+func (r *verificationRun) listRelations(ctx context.Context, databaseOID, oid string) ([]relation, error) {
 	// A connection fails while the database is being dropped, renamed or moved.
 	const attempts, backoff = 3, 500 * time.Millisecond
 	for attempt := 1; ; attempt++ {
@@ -89,7 +89,7 @@ func (r *run) listRelations(ctx context.Context, databaseOID, oid string) ([]rel
 
 // readLocalOrPeerCatalog reads the local catalog. It turns to a peer if that fails, because the catalog may be what is
 // damaged.
-func (r *run) readLocalOrPeerCatalog(ctx context.Context, db database, oid string) ([]relation, error) {
+func (r *verificationRun) readLocalOrPeerCatalog(ctx context.Context, db database, oid string) ([]relation, error) {
 	list, err := r.readCatalog(ctx, r.local, db, oid)
 	if conclusive := err == nil && !db.Closed; conclusive || len(r.peers) == 0 {
 		return list, err
@@ -98,7 +98,7 @@ func (r *run) readLocalOrPeerCatalog(ctx context.Context, db database, oid strin
 	if confirming := oid != allOIDs; confirming {
 		// The caller is checking whether one relation still exists. Let the peer catch up, so that it does not list a
 		// relation that has been dropped here.
-		if err := peer.catchUp(ctx, r.local, awaitTimeout); err != nil {
+		if err := peer.awaitCatchUpWith(ctx, r.local, awaitTimeout); err != nil {
 			return nil, err
 		}
 	}
@@ -116,13 +116,13 @@ func (r *run) readLocalOrPeerCatalog(ctx context.Context, db database, oid strin
 	}
 	// Let the local server catch up with the peer. Otherwise a relation that the peer has just created would be
 	// reported as missing here.
-	if err := r.local.catchUp(ctx, peer, awaitTimeout); err != nil {
+	if err := r.local.awaitCatchUpWith(ctx, peer, awaitTimeout); err != nil {
 		return nil, err
 	}
 	return append(list, theirs...), nil
 }
 
-func (r *run) readCatalog(ctx context.Context, on *session, db database, oid string) ([]relation, error) {
+func (r *verificationRun) readCatalog(ctx context.Context, on *session, db database, oid string) ([]relation, error) {
 	if db.Closed {
 		return queryList[relation](ctx, on, filesSQL, db.OID, oid)
 	}
@@ -136,7 +136,7 @@ func (r *run) readCatalog(ctx context.Context, on *session, db database, oid str
 }
 
 // isInCatalog reports whether the relation still exists and has the same file.
-func (r *run) isInCatalog(ctx context.Context, rel relation) (bool, error) {
+func (r *verificationRun) isInCatalog(ctx context.Context, rel relation) (bool, error) {
 	list, err := r.listRelations(ctx, rel.DatabaseOID, rel.OID)
 	return slices.ContainsFunc(list, func(now relation) bool { return now.Path == rel.Path }), err
 }

@@ -24,8 +24,8 @@ const (
 const finishedXactsSQL = "SELECT xidsend(oldest_xid) || xidsend(oldest_active_xid) FROM pg_control_checkpoint()"
 
 // verifyCommitLog adds damage to the result if a peer has a commit in pg_xact that the local files must have and do not.
-func (r *run) verifyCommitLog(ctx context.Context) error {
-	bounds, err := r.local.query(ctx, finishedXactsSQL)
+func (r *verificationRun) verifyCommitLog(ctx context.Context) error {
+	bounds, err := r.local.queryValue(ctx, finishedXactsSQL)
 	if err != nil {
 		return err
 	}
@@ -45,14 +45,14 @@ func (r *run) verifyCommitLog(ctx context.Context) error {
 }
 
 // verifyCommitSegment verifies count transactions that are in one file.
-func (r *run) verifyCommitSegment(ctx context.Context, first, count uint32) (damaged bool, _ error) {
+func (r *verificationRun) verifyCommitSegment(ctx context.Context, first, count uint32) (damaged bool, _ error) {
 	path := fmt.Sprintf("pg_xact/%04X", first/xactsPerSegment)
 	ours, err := os.ReadFile(r.dir.Join(path))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 	for _, p := range r.peers {
-		theirs, err := p.query(ctx, "SELECT pg_read_binary_file($1, 0, $2, true)", path, xactsPerSegment/xactsPerByte)
+		theirs, err := p.queryValue(ctx, "SELECT pg_read_binary_file($1, 0, $2, true)", path, xactsPerSegment/xactsPerByte)
 		if err != nil {
 			return false, err
 		}
@@ -65,7 +65,7 @@ func (r *run) verifyCommitSegment(ctx context.Context, first, count uint32) (dam
 		if !isNeeded {
 			return false, err
 		}
-		if err := errors.Join(r.checkSameHistory(ctx, p), r.checkServerStateUnchanged(ctx)); err != nil {
+		if err := errors.Join(r.checkPeerHasLocalHistory(ctx, p), r.checkServerStateUnchanged(ctx)); err != nil {
 			return false, err
 		}
 		r.result.Damage = append(r.result.Damage,

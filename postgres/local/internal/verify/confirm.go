@@ -13,8 +13,8 @@ import (
 // tornReadDelay is the time allowed for a write that overlapped a read to finish.
 const tornReadDelay = time.Second
 
-// confirmPageInvalid returns a defect if a page is invalid or ahead of the WAL, and stays so.
-func (r *run) confirmPageInvalid(ctx context.Context, rel relation, block uint32) error {
+// confirmPageInvalid returns a damageError if a page is invalid or ahead of the WAL, and stays so.
+func (r *verificationRun) confirmPageInvalid(ctx context.Context, rel relation, block uint32) error {
 	const attempts = 10
 	var previous page
 	for range attempts {
@@ -22,7 +22,7 @@ func (r *run) confirmPageInvalid(ctx context.Context, rel relation, block uint32
 		if err != nil {
 			return err
 		}
-		if err := r.updateWALEnd(ctx); err != nil {
+		if err := r.refreshLocalWALEnd(ctx); err != nil {
 			return err
 		}
 		switch valid := p.isValid(block, r.result.Checksums); {
@@ -31,9 +31,9 @@ func (r *run) confirmPageInvalid(ctx context.Context, rel relation, block uint32
 		case *p != previous:
 			previous = *p
 		case valid:
-			return defect(fmt.Sprintf("block %d has LSN %s, which is beyond the end of the WAL", block, p.lsn()))
+			return damageError(fmt.Sprintf("block %d has LSN %s, which is beyond the end of the WAL", block, p.lsn()))
 		default:
-			return defect(fmt.Sprintf("block %d has an invalid checksum or header", block))
+			return damageError(fmt.Sprintf("block %d has an invalid checksum or header", block))
 		}
 		if err := op.Sleep(ctx, tornReadDelay); err != nil {
 			return err
@@ -42,8 +42,8 @@ func (r *run) confirmPageInvalid(ctx context.Context, rel relation, block uint32
 	return fmt.Errorf("block %d of %s was invalid and different in each of %d reads", block, rel.Path, attempts)
 }
 
-func (r *run) updateWALEnd(ctx context.Context) error {
-	text, err := r.local.query(ctx,
+func (r *verificationRun) refreshLocalWALEnd(ctx context.Context) error {
+	text, err := r.local.queryValue(ctx,
 		"SELECT (CASE WHEN pg_is_in_recovery() THEN "+standbyEndSQL+" ELSE pg_current_wal_insert_lsn() END)::text")
 	if err != nil {
 		return err
@@ -54,10 +54,10 @@ func (r *run) updateWALEnd(ctx context.Context) error {
 const unlockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
 	AND relation = $2 AND mode = 'AccessExclusiveLock' AND granted)`
 
-// confirmPageOutdated returns a defect if the peer's version of a page proves that the local one has lost a change. The
-// package comment explains how its steps rule out differences that are not damage, such as hint bits or a truncation by
-// VACUUM.
-func (r *run) confirmPageOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
+// confirmPageOutdated returns a damageError if the peer's version of a page proves that the local one has lost a
+// change. The package comment explains how its steps rule out differences that are not damage, such as hint bits or a
+// truncation by VACUUM.
+func (r *verificationRun) confirmPageOutdated(ctx context.Context, rel relation, block uint32, p peer) error {
 	ours, err := r.readLocalPage(rel, block)
 	if err != nil {
 		return err
@@ -68,18 +68,18 @@ func (r *run) confirmPageOutdated(ctx context.Context, rel relation, block uint3
 	isOutdated := func() (bool, error) {
 		theirs, err := p.readPage(ctx, rel, block)
 		isEvidence := theirs.isValid(block, p.checksums) && r.mustBeOnDisk(theirs.lsn())
-		return isEvidence && ours.lacksChangeOf(theirs), err
+		return isEvidence && ours.isOutdatedBy(theirs), err
 	}
 	if outdated, err := isOutdated(); !outdated {
 		return err
 	}
-	if err := p.catchUp(ctx, r.local, awaitTimeout); err != nil {
+	if err := p.awaitCatchUpWith(ctx, r.local, awaitTimeout); err != nil {
 		return err
 	}
-	if err := p.await(ctx, awaitTimeout, "release its lock on "+rel.Name, unlockedSQL, rel.DatabaseOID, rel.OID); err != nil {
+	if err := p.awaitCondition(ctx, awaitTimeout, "release its lock on "+rel.Name, unlockedSQL, rel.DatabaseOID, rel.OID); err != nil {
 		return err
 	}
-	if err := r.checkSameHistory(ctx, p); err != nil {
+	if err := r.checkPeerHasLocalHistory(ctx, p); err != nil {
 		return err
 	}
 	if outdated, err := isOutdated(); !outdated {
@@ -90,13 +90,13 @@ func (r *run) confirmPageOutdated(ctx context.Context, rel relation, block uint3
 		return err
 	}
 	if ours.isNew() {
-		return defect(fmt.Sprintf("block %d is missing or zeroed, but has data on %s", block, p.source.Name))
+		return damageError(fmt.Sprintf("block %d is missing or zeroed, but has data on %s", block, p.source.Name))
 	}
-	return defect(fmt.Sprintf("block %d is older than on %s", block, p.source.Name))
+	return damageError(fmt.Sprintf("block %d is older than on %s", block, p.source.Name))
 }
 
-// checkSameHistory returns an error unless the peer's history includes the WAL that has changed the local files.
-func (r *run) checkSameHistory(ctx context.Context, p peer) error {
+// checkPeerHasLocalHistory returns an error unless the peer's history includes the WAL that has changed the local files.
+func (r *verificationRun) checkPeerHasLocalHistory(ctx context.Context, p peer) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	control, err := datadir.ReadControl(r.dir.Path)

@@ -43,8 +43,8 @@ func (p *page) isValid(block uint32, checksums bool) bool {
 	return !checksums || p.uint16At(checksumOffset) == p.checksum(block)
 }
 
-// lacksChangeOf reports whether other is a later version of p that differs in more than hint bits. Both must be valid.
-func (p *page) lacksChangeOf(other *page) bool {
+// isOutdatedBy reports whether other is a later version of p that differs in more than hint bits. Both must be valid.
+func (p *page) isOutdatedBy(other *page) bool {
 	switch {
 	case p.lsn() >= other.lsn():
 		return false

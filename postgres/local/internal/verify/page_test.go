@@ -8,7 +8,7 @@ import (
 )
 
 func TestPlaceholderLSNsAreNoEvidence(t *testing.T) {
-	var r run
+	var r verificationRun
 	r.result.Horizon = 1 << 24
 	assert.False(t, r.mustBeOnDisk(0))
 	assert.False(t, r.mustBeOnDisk(1))
@@ -50,10 +50,10 @@ func TestOnlyLoggedChangesOutdateAPage(t *testing.T) {
 		newer := old
 		order.PutUint32(newer[4:], 200)
 		newer[c.offset] += 4
-		assert.Equal(t, c.logged, old.lacksChangeOf(&newer), name)
-		assert.False(t, newer.lacksChangeOf(&old), name)
+		assert.Equal(t, c.logged, old.isOutdatedBy(&newer), name)
+		assert.False(t, newer.isOutdatedBy(&old), name)
 	}
-	assert.True(t, new(page).lacksChangeOf(&old))
+	assert.True(t, new(page).isOutdatedBy(&old))
 	order.PutUint16(old[12:], pageHeaderSize)
-	assert.False(t, new(page).lacksChangeOf(&old), "an empty page may be absent")
+	assert.False(t, new(page).isOutdatedBy(&old), "an empty page may be absent")
 }

@@ -19,8 +19,8 @@ const maxDamage = 5
 
 const checksumsSQL = "current_setting('data_checksums') = 'on'"
 
-// run is one verification.
-type run struct {
+// verificationRun is one verification.
+type verificationRun struct {
 	*Verifier
 	options   postgres.VerifyOptions
 	local     *session
@@ -39,14 +39,14 @@ type peer struct {
 }
 
 // recordSkipReason records the first reason for which something was not verified. It ignores nil.
-func (r *run) recordSkipReason(err error) {
+func (r *verificationRun) recordSkipReason(err error) {
 	if err != nil {
 		r.result.Incomplete = cmp.Or(r.result.Incomplete, err.Error())
 	}
 }
 
 // execute opens the sessions, calls work, and returns the result.
-func (r *run) execute(ctx context.Context, work func(context.Context) error) postgres.Verification {
+func (r *verificationRun) execute(ctx context.Context, work func(context.Context) error) postgres.Verification {
 	var err error
 	if r.local, err = r.connect(ctx, postgres.Source{Name: r.cfg.Name}, ""); err != nil {
 		r.recordSkipReason(err)
@@ -68,13 +68,13 @@ func (r *run) execute(ctx context.Context, work func(context.Context) error) pos
 	return r.result
 }
 
-// checkpoint requests a checkpoint or restartpoint, so that more changes are known to be in the files and can be
+// requestCheckpoint requests a checkpoint or restartpoint, so that more changes are known to be in the files and can be
 // verified. A standby can advance only to the last checkpoint of the primary that it has replayed.
-func (r *run) checkpoint(ctx context.Context) error {
+func (r *verificationRun) requestCheckpoint(ctx context.Context) error {
 	const replayTimeout, checkpointTimeout = 10 * time.Second, 30 * time.Minute
 	for _, p := range r.peers {
 		// Ignore the error: a delayed standby does not catch up, and is verified as of an earlier restartpoint.
-		_ = r.local.catchUp(ctx, p.session, replayTimeout)
+		_ = r.local.awaitCatchUpWith(ctx, p.session, replayTimeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
@@ -82,7 +82,7 @@ func (r *run) checkpoint(ctx context.Context) error {
 }
 
 // recordInitialState records the server's role, redo position and checksum setting at the start of the verification.
-func (r *run) recordInitialState(ctx context.Context) error {
+func (r *verificationRun) recordInitialState(ctx context.Context) error {
 	supported, err := r.local.evalCondition(ctx, "database_block_size = $1 AND blocks_per_segment = $2 FROM pg_control_init()",
 		pageSize, segmentPages)
 	if !supported {
@@ -99,7 +99,7 @@ func (r *run) recordInitialState(ctx context.Context) error {
 }
 
 // checkServerStateUnchanged returns an error if the state saved by recordInitialState no longer holds.
-func (r *run) checkServerStateUnchanged(ctx context.Context) error {
+func (r *verificationRun) checkServerStateUnchanged(ctx context.Context) error {
 	same, err := r.local.evalCondition(ctx, "pg_is_in_recovery() = $1 AND ("+checksumsSQL+") = $2", r.isStandby, r.result.Checksums)
 	if !same {
 		return cmp.Or(err, errors.New("the server's role or data_checksums changed during the verification"))
@@ -107,7 +107,7 @@ func (r *run) checkServerStateUnchanged(ctx context.Context) error {
 	return nil
 }
 
-func (r *run) verifyDatabases(ctx context.Context) error {
+func (r *verificationRun) verifyDatabases(ctx context.Context) error {
 	if err := r.recordInitialState(ctx); err != nil {
 		return err
 	}
@@ -136,14 +136,14 @@ func (r *run) verifyDatabases(ctx context.Context) error {
 	}
 	r.recordSkipReason(r.verifyCommitLog(ctx))
 	for _, p := range r.peers {
-		r.recordSkipReason(r.checkSameHistory(ctx, p))
+		r.recordSkipReason(r.checkPeerHasLocalHistory(ctx, p))
 	}
 	return r.checkServerStateUnchanged(ctx)
 }
 
 // verifyRelation adds the first defect of a relation to the result, unless the relation was dropped or rewritten meanwhile.
-func (r *run) verifyRelation(ctx context.Context, rel relation) error {
-	var found defect
+func (r *verificationRun) verifyRelation(ctx context.Context, rel relation) error {
+	var found damageError
 	if err := r.scanRelation(ctx, rel); !errors.As(err, &found) {
 		return err
 	}

@@ -23,13 +23,13 @@ const (
 	readSize = 32 * pageSize
 )
 
-// defect is an error that describes damage, as opposed to a failure to verify.
-type defect string
+// damageError is an error that describes damage, as opposed to a failure to verify.
+type damageError string
 
-func (d defect) Error() string { return string(d) }
+func (d damageError) Error() string { return string(d) }
 
 // scanRelation returns the first defect of a relation. It continues to the end of the longest copy among the servers.
-func (r *run) scanRelation(ctx context.Context, rel relation) error {
+func (r *verificationRun) scanRelation(ctx context.Context, rel relation) error {
 	for first := uint32(0); ; first += chunkPages {
 		pages, err := r.scanChunk(ctx, rel, first)
 		if err != nil {
@@ -42,12 +42,12 @@ func (r *run) scanRelation(ctx context.Context, rel relation) error {
 }
 
 // scanChunk verifies the chunk that begins at the block first, and returns the most pages that a server has in it.
-func (r *run) scanChunk(ctx context.Context, rel relation, first uint32) (pages int, err error) {
+func (r *verificationRun) scanChunk(ctx context.Context, rel relation, first uint32) (pages int, err error) {
 	theirs := make([][]byte, len(r.peers))
 	failures := make([]error, len(r.peers))
 	var wg sync.WaitGroup
 	for i, p := range r.peers {
-		wg.Go(func() { theirs[i], failures[i] = p.readLSNs(ctx, rel, first) })
+		wg.Go(func() { theirs[i], failures[i] = p.readPageLSNs(ctx, rel, first) })
 	}
 	ours, err := r.scanLocalChunk(ctx, rel, first)
 	wg.Wait()
@@ -76,7 +76,7 @@ func (r *run) scanChunk(ctx context.Context, rel relation, first uint32) (pages 
 }
 
 // mustBeOnDisk reports whether the local files must have the change that gave a page this LSN.
-func (r *run) mustBeOnDisk(lsn wal.LSN) bool {
+func (r *verificationRun) mustBeOnDisk(lsn wal.LSN) bool {
 	// The primary writes the pages of a new GiST index with this placeholder and logs them afterwards. It says nothing about
 	// their age, and a standby may have them only in shared buffers.
 	const gistBuildLSN = 1
@@ -85,8 +85,8 @@ func (r *run) mustBeOnDisk(lsn wal.LSN) bool {
 
 // scanLocalChunk runs the page checks that need no peer, and returns the LSNs of the pages. The next call overwrites
 // them.
-func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([]wal.LSN, error) {
-	f, offset, err := r.open(rel, first)
+func (r *verificationRun) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([]wal.LSN, error) {
+	f, offset, err := r.openBlockFile(rel, first)
 	if f == nil {
 		return nil, err
 	}
@@ -112,8 +112,9 @@ func (r *run) scanLocalChunk(ctx context.Context, rel relation, first uint32) ([
 	return lsns, nil
 }
 
-// open opens the local file of a block. Only the first segment must exist; for another, the file can be nil without an error.
-func (r *run) open(rel relation, block uint32) (f *os.File, offset int64, err error) {
+// openBlockFile opens the local file of a block. Only the first segment must exist; for another, the file can be nil
+// without an error.
+func (r *verificationRun) openBlockFile(rel relation, block uint32) (f *os.File, offset int64, err error) {
 	path, offset := rel.locateBlock(block)
 	f, err = os.OpenFile(r.dir.Join(path), os.O_RDWR, 0) // as PostgreSQL does, even to read
 	if errors.Is(err, fs.ErrNotExist) && block >= segmentPages {
@@ -122,9 +123,9 @@ func (r *run) open(rel relation, block uint32) (f *os.File, offset int64, err er
 	return f, offset, classifyFileError(err)
 }
 
-func (r *run) readLocalPage(rel relation, block uint32) (*page, error) {
+func (r *verificationRun) readLocalPage(rel relation, block uint32) (*page, error) {
 	p := new(page)
-	f, offset, err := r.open(rel, block)
+	f, offset, err := r.openBlockFile(rel, block)
 	if f == nil {
 		return p, err
 	}
@@ -135,24 +136,24 @@ func (r *run) readLocalPage(rel relation, block uint32) (*page, error) {
 	return p, classifyFileError(err)
 }
 
-// classifyFileError returns a defect for an error that PostgreSQL would get too, and nil for the end of a file.
+// classifyFileError returns a damageError for an error that PostgreSQL would get too, and nil for the end of a file.
 func classifyFileError(err error) error {
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return defect("the file is missing")
+		return damageError("the file is missing")
 	case errors.Is(err, fs.ErrPermission):
-		return defect("PostgreSQL may not open the file for writing; correcting its owner and mode may be enough")
+		return damageError("PostgreSQL may not open the file for writing; correcting its owner and mode may be enough")
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EISDIR):
-		return defect("the file is unreadable: " + fsutil.StripPath(err).Error())
+		return damageError("the file is unreadable: " + fsutil.StripPathFromError(err).Error())
 	}
 	return err
 }
 
 // throttle waits until MaxRate allows for the pages that were just read. Time that was spent waiting for something else is
 // not made up for with a burst.
-func (r *run) throttle(ctx context.Context, pages int) error {
+func (r *verificationRun) throttle(ctx context.Context, pages int) error {
 	const maxCredit = 100 * time.Millisecond
 	if r.options.MaxRate <= 0 {
 		return ctx.Err()

@@ -44,8 +44,8 @@ func (v *Verifier) connect(ctx context.Context, to postgres.Source, database str
 	return s, err
 }
 
-// query returns the only value of a statement in binary format, or nil if it is NULL or there is no row.
-func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte, err error) {
+// queryValue returns the only value of a statement in binary format, or nil if it is NULL or there is no row.
+func (s *session) queryValue(ctx context.Context, sql string, args ...any) (_ []byte, err error) {
 	defer op.WrapError(&err, "query "+s.source.Name)
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -62,7 +62,7 @@ func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte,
 		values[i] = fmt.Append([]byte{}, arg)
 	}
 	const binaryFormat = 1
-	result := pgsql.Read(ctx, s.conn, func() *pgconn.ResultReader {
+	result := pgsql.ReadWithReplayRetry(ctx, s.conn, func() *pgconn.ResultReader {
 		return s.conn.ExecPrepared(ctx, name, values, nil, []int16{binaryFormat})
 	})
 	if result.Err != nil || len(result.Rows) == 0 {
@@ -73,12 +73,12 @@ func (s *session) query(ctx context.Context, sql string, args ...any) (_ []byte,
 
 // evalCondition evaluates a boolean expression.
 func (s *session) evalCondition(ctx context.Context, condition string, args ...any) (bool, error) {
-	value, err := s.query(ctx, "SELECT "+condition, args...)
+	value, err := s.queryValue(ctx, "SELECT "+condition, args...)
 	return string(value) == "\x01", err
 }
 
-// await waits until a boolean expression is true. what describes it for the error.
-func (s *session) await(ctx context.Context, timeout time.Duration, what, condition string, args ...any) error {
+// awaitCondition waits until a boolean expression is true. what describes it for the error.
+func (s *session) awaitCondition(ctx context.Context, timeout time.Duration, what, condition string, args ...any) error {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
 		if ok, err := s.evalCondition(ctx, condition, args...); ok || err != nil {
 			return err
@@ -93,14 +93,14 @@ func (s *session) await(ctx context.Context, timeout time.Duration, what, condit
 // standbyEndSQL is a position beyond every record that a streaming standby has begun to replay.
 const standbyEndSQL = "greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
 
-// catchUp waits until the server has applied all WAL that the other one has now.
-func (s *session) catchUp(ctx context.Context, other *session, timeout time.Duration) error {
-	end, err := other.query(ctx,
+// awaitCatchUpWith waits until the server has applied all WAL that the other one has now.
+func (s *session) awaitCatchUpWith(ctx context.Context, other *session, timeout time.Duration) error {
+	end, err := other.queryValue(ctx,
 		"SELECT (CASE WHEN pg_is_in_recovery() THEN "+standbyEndSQL+" ELSE pg_current_wal_flush_lsn() END)::text")
 	if err != nil {
 		return err
 	}
-	return s.await(ctx, timeout, "replay the WAL of "+other.source.Name,
+	return s.awaitCondition(ctx, timeout, "replay the WAL of "+other.source.Name,
 		"NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= $1", string(end))
 }
 
@@ -113,16 +113,16 @@ const pageLSNsSQL = `SELECT string_agg(
 			$4::bigint) start
 		OFFSET 0) pieces`
 
-// readLSNs returns the concatenated LSNs of the chunk that begins at the given block.
-func (s *session) readLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
+// readPageLSNs returns the concatenated LSNs of the chunk that begins at the given block.
+func (s *session) readPageLSNs(ctx context.Context, rel relation, block uint32) ([]byte, error) {
 	path, offset := rel.locateBlock(block)
-	return s.query(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
+	return s.queryValue(ctx, pageLSNsSQL, path, offset, chunkPages*pageSize, readSize)
 }
 
 // readPage reads a page from the server's files, bypassing its shared buffers.
 func (s *session) readPage(ctx context.Context, rel relation, block uint32) (*page, error) {
 	path, offset := rel.locateBlock(block)
-	data, err := s.query(ctx, "SELECT pg_read_binary_file($1, $2, $3, true)", path, offset, pageSize)
+	data, err := s.queryValue(ctx, "SELECT pg_read_binary_file($1, $2, $3, true)", path, offset, pageSize)
 	if len(data) < pageSize {
 		return new(page), err
 	}

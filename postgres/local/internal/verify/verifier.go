@@ -57,15 +57,15 @@ func New(cfg Config, dir *datadir.Dir, client *pgclient.Client, inspector *remot
 
 // Verify runs a verification after any that is in progress. It returns when ctx ends, even if a read hangs.
 func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) postgres.Verification {
-	r := &run{Verifier: v, options: options}
+	r := &verificationRun{Verifier: v, options: options}
 	if options.CheckpointOnly {
-		return r.execute(ctx, r.checkpoint)
+		return r.execute(ctx, r.requestCheckpoint)
 	}
 	select {
 	case v.sem <- struct{}{}:
-		result, ok := op.RunCancellable(ctx, func() postgres.Verification {
+		result, ok := op.RunOrAbandon(ctx, func() postgres.Verification {
 			defer func() { <-v.sem }()
-			r.recordSkipReason(v.record(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
+			r.recordSkipReason(v.saveVerdict(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
 			v.log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
 				"damaged_relations", len(r.result.Damage), "incomplete", r.result.Incomplete)
 			return r.result
@@ -78,9 +78,9 @@ func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) p
 	return postgres.Verification{Incomplete: context.Cause(ctx).Error()}
 }
 
-// record saves the result of a verification. A verification that could have overlooked the damage found earlier does
+// saveVerdict saves the result of a verification. A verification that could have overlooked the damage found earlier does
 // not clear that damage.
-func (v *Verifier) record(result postgres.Verification, compared bool) error {
+func (v *Verifier) saveVerdict(result postgres.Verification, compared bool) error {
 	last := v.last.Load()
 	if needsPeer := len(last.Damage) > 0 && last.Compared; needsPeer && !compared {
 		return fmt.Errorf("no other member is available to show that the damage on %s is repaired", v.cfg.Name)
@@ -97,8 +97,8 @@ func (v *Verifier) record(result postgres.Verification, compared bool) error {
 	return v.dir.WriteMarker(verdictFile, string(text))
 }
 
-// Forget discards the verdict after the data has been replaced.
-func (v *Verifier) Forget() {
+// ForgetVerdict discards the verdict after the data has been replaced.
+func (v *Verifier) ForgetVerdict() {
 	v.last.Store(&verdict{})
 	if err := v.dir.RemoveMarker(verdictFile); err != nil {
 		v.log.Warn("failed to remove the result of the last data verification", "error", err)
