@@ -29,7 +29,7 @@ func New(c Config) (*Node, error) {
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
 	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {
-		return check.Judge(ctx, diagnostics, o)
+		return check.EvaluateObservation(ctx, diagnostics, o)
 	}
 	a, err := agent.New(config)
 	if err != nil {

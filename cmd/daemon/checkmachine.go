@@ -67,7 +67,7 @@ func (m *machineCheck) bootstrapPostgreSQLSection() map[string]any {
 func (m *machineCheck) checkPrograms(ctx context.Context) {
 	var names []string
 	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.bootstrapPostgreSQLSection()} {
-		for _, section := range dynconfig.ParameterSections() {
+		for _, section := range dynconfig.ParameterSectionNames() {
 			parameters, _ := pg[section].(map[string]any)
 			names = append(names, slices.Sorted(maps.Keys(parameters))...)
 		}

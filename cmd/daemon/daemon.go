@@ -62,7 +62,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 			configfile.EmbeddedSection)
 	}
 	unsetPatroniEnv(environ)
-	fence.Prioritize()
+	fence.RaiseCPUPriority()
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
 	}

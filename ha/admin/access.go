@@ -120,7 +120,7 @@ func (c *Client) isClientConfigError(err error) bool {
 // readStateForChange is like read, but refuses a DCS that the cluster has left.
 func (c *Client) readStateForChange(ctx context.Context) (ops.State, error) {
 	s, err := c.readState(ctx)
-	if err == nil && s.Moved() {
+	if err == nil && s.HasLeftThisDCS() {
 		err = ErrMoved
 	}
 	return s, err

@@ -50,7 +50,7 @@ func (c *Client) PlanDeleteCluster(ctx context.Context, o DeleteOptions) (Delete
 	switch {
 	case err != nil:
 		return DeletePlan{}, err
-	case s.Moved() && len(s.Members) > 0:
+	case s.HasLeftThisDCS() && len(s.Members) > 0:
 		return DeletePlan{}, ErrMoved
 	case s.Leader.Name != "" && s.Leader.Name != o.Leader:
 		return DeletePlan{}, newError(ErrRejected, "%s is the leader of the cluster; stop the members, or confirm the leader's name",

@@ -83,7 +83,7 @@ func (c *Client) addProbeResults(ctx context.Context, members []cluster.Member, 
 }
 
 // Machines returns the sorted names of the members, and of the witnesses of an embedded DCS.
-func (f *Forecaster) Machines() []string { return forecast.Machines(f.snapshot) }
+func (f *Forecaster) Machines() []string { return forecast.MemberAndVoterNames(f.snapshot) }
 
 // WhatIf predicts what would happen if the named machines failed together. [health.LostDCS] adds a DCS outage. The error
 // for an unknown name wraps [ErrInvalid].

@@ -81,12 +81,12 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 	for _, slot := range slots {
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		switch {
-		case c.DeclaresSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
+		case c.IsPermanentOrMemberSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
 		case how == restarted && (onLeader || standbyKeepsUnusedSlot(c, slot)):
 		default:
 			texts = append(texts, fmt.Sprintf("replication slot %q on %s is not listed in slots and will not be preserved, so its "+
-				"consumer cannot resume; to declare it, run `%s`", slot.Name, member, declaration.DeclareCommand(slot.Name)))
+				"consumer cannot resume; to declare it, run `%s`", slot.Name, member, declaration.EditConfigCommandLine(slot.Name)))
 		}
 	}
 	return texts

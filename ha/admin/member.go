@@ -112,7 +112,7 @@ func newMember(c *cluster.Cluster, m cluster.Member) Member {
 	}
 	member := Member{
 		Name:             m.Name,
-		Role:             Role(c.ListedRole(m.Name)),
+		Role:             Role(c.DisplayRole(m.Name)),
 		ServerRole:       m.Role,
 		State:            m.State,
 		ReplicationState: m.ReplicationState,

@@ -38,7 +38,7 @@ func (c *Client) Overview(ctx context.Context, status Status, o OverviewOptions)
 	now := time.Now()
 	overview := forecast.NewOverview(status.Cluster, s.Snapshot, results, now)
 	observation := api.ClusterObservation{Scope: status.Cluster, At: overview.At, Snapshot: s.Snapshot, Statuses: results}
-	overview.SetVerdict(check.Judge(ctx, c.rest, observation))
+	overview.SetVerdict(check.EvaluateObservation(ctx, c.rest, observation))
 	if c.isClosed() { // Healthy members would be reported as unreachable.
 		return health.Overview{}, newError(ErrUnavailable, "%w", errClosed)
 	}

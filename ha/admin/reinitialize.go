@@ -32,7 +32,7 @@ func (c *Client) PlanReinitialize(ctx context.Context, member string, o Reinitia
 	if err := ops.CheckReinitializeRole(s.Cluster, member, false); err != nil {
 		return Plan{}, err
 	}
-	if why := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" {
+	if why := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" {
 		return Plan{}, newError(ErrRejected, "%s", why)
 	}
 	source := "the leader, or a running member tagged clonefrom"

@@ -114,7 +114,7 @@ func (c *Client) PlanRestart(ctx context.Context, members []string, o RestartOpt
 	if err := cmp.Or(o.check(s.Config.Pause), ops.CheckRestartTime(o.At, time.Now())); err != nil {
 		return plan, err
 	}
-	if why := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" && o.At.IsZero() {
+	if why := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" && o.At.IsZero() {
 		return plan, newError(ErrRejected, "%s", why)
 	}
 	for _, name := range members {
@@ -177,7 +177,7 @@ func (c *Client) Restart(ctx context.Context, member string, o RestartOptions) e
 // classOfRestartResponse returns the class of a negative response to POST /restart. Patroni's API uses status 503 for a
 // refusal, a failure and a timeout alike, so only the text tells them apart.
 func classOfRestartResponse(s ops.State, r response) error {
-	excluded := policy.WhyExcluded(s.Cluster, policy.OpMemberRestart, time.Now())
+	excluded := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now())
 	isExcluded := excluded != "" && strings.HasSuffix(r.text, excluded)
 	switch {
 	case strings.Contains(r.text, ErrConditionsNotMet.Error()):

@@ -26,7 +26,8 @@ type Status struct {
 	Paused          bool // the cluster is in maintenance mode, without automatic failover
 	StandbyCluster  bool // the leader replicates from another cluster and accepts no writes
 	SynchronousMode SynchronousMode
-	// InCutover reports whether the leader is running pg_upgrade for a major upgrade. Its server is stopped on purpose.
+	// InUpgradeCutover reports whether the leader is running pg_upgrade for a major upgrade. Its server is stopped on
+	// purpose.
 	InCutover bool
 	// Moved reports whether the cluster has left this DCS for another one. The other fields are then out of date.
 	Moved bool
@@ -98,12 +99,12 @@ func newStatus(name string, s ops.State) Status {
 		Paused:          s.Config.Pause,
 		StandbyCluster:  s.Config.StandbyCluster,
 		SynchronousMode: SynchronousMode(s.Config.SynchronousMode),
-		InCutover:       s.InCutover(),
-		Moved:           s.Moved(),
+		InCutover:       s.InUpgradeCutover(),
+		Moved:           s.HasLeftThisDCS(),
 		RollingRestart:  latestRollingRestart(s),
 		Snapshot:        s.Snapshot,
 	}
-	voters := forecast.Voters(s.Snapshot)
+	voters := forecast.EmbeddedDCSVoters(s.Snapshot)
 	status.DCSVoters = voters.Names
 	status.UnreachableDCSVoters = voters.Unreachable
 	for _, m := range s.Members {

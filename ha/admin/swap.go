@@ -83,7 +83,7 @@ func (c *Client) checkClusterSwap(ctx context.Context, standby *Client, o Demote
 	if o.Host != "" && o.Port != 0 {
 		return o, next, nil
 	}
-	host, port, ok := next.UpstreamHostPort()
+	host, port, ok := next.StandbyClusterHostPort()
 	if !ok {
 		return o, next, newError(ErrInvalid, "the members of %s use different ports, but standby_cluster has only one; specify "+
 			"--host and --port (Host and Port in SwapOptions)", standby.Name())

@@ -116,7 +116,7 @@ func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State
 	_, best := evaluateCandidates(s, f, statuses, s.Leader.Name != "")
 	next := health.Forecast{Leader: cmp.Or(f.Candidate, best)}
 	if i := slices.IndexFunc(statuses, func(r api.PollResult) bool { return r.Member == next.Leader }); i >= 0 {
-		next.UnreadySlots = forecast.UnreadySlots(s.Cluster, statuses[i])
+		next.UnreadySlots = forecast.UnreadyLogicalSlots(s.Cluster, statuses[i])
 	}
 	if len(next.UnreadySlots) == 0 {
 		return nil, nil

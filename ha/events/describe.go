@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// toThirdPerson rewrites a member's own message, replacing "this node" with its name.
-func toThirdPerson(member, text string) string {
+// replaceThisNodeWithName rewrites a member's own message, replacing "this node" with its name.
+func replaceThisNodeWithName(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
@@ -20,7 +20,7 @@ func explainLeaderChoice(next term, decisions []Decision) (why string) {
 	for _, n := range decisions {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == reasonNotBest && n.Member != next.member && slices.Contains(words, next.member) {
-			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, toThirdPerson(n.Member, n.Detail))
+			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, replaceThisNodeWithName(n.Member, n.Detail))
 		}
 	}
 	return why
@@ -42,7 +42,7 @@ func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 // describeTermEnd describes why a member stopped accepting writes.
 func (h *history) describeTermEnd(t term) string {
 	if e := t.endEvent; e != nil && e.Reason != ReasonLost {
-		return toThirdPerson(t.member, e.Detail)
+		return replaceThisNodeWithName(t.member, e.Detail)
 	}
 	if h.findLogGap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
 		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
@@ -78,8 +78,8 @@ func (h *history) rejoinEvent(t term) *Event {
 	return nil
 }
 
-// rejoinAfterGap returns the member's first Follows event after both the term and a gap in its log, or nil.
-func (h *history) rejoinAfterGap(t term) *Event {
+// rejoinEventAfterLogGap returns the member's first Follows event after both the term and a gap in its log, or nil.
+func (h *history) rejoinEventAfterLogGap(t term) *Event {
 	for e := range h.eventsSince(t.until.at, Follows) {
 		if e.Member == t.member && h.findLogGap(t.member, t.until.at, e.At) != nil {
 			return e
@@ -88,14 +88,14 @@ func (h *history) rejoinAfterGap(t term) *Event {
 	return nil
 }
 
-// describeLastLeaderFate describes whether the previous leader has rejoined, and what became of its diverged WAL.
-func (h *history) describeLastLeaderFate(last, next term) string {
+// describePreviousLeaderRejoin describes whether the previous leader has rejoined, and what became of its diverged WAL.
+func (h *history) describePreviousLeaderRejoin(last, next term) string {
 	e := h.rejoinEvent(last)
 	switch {
 	case last.member == next.member:
 		return ""
 	case e == nil:
-		if e := h.rejoinAfterGap(last); e != nil {
+		if e := h.rejoinEventAfterLogGap(last); e != nil {
 			return fmt.Sprintf("%s rejoined as a replica of %s at %s; whether it had diverged WAL is unknown, "+
 				"because its earlier events are missing",
 				e.Member, e.Other, formatTimeOfDay(e.At))
@@ -137,7 +137,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 
 // assessLoss describes the commits that the next leader lacked.
 func (h *history) assessLoss(last, next term) Loss {
-	if n := h.unrecordedLeaders(last, next); n > 0 {
+	if n := h.minUnrecordedLeaders(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatCount(n))}
 	}
 	if loss, ok := rollbackLoss(last, next); ok {
@@ -186,7 +186,7 @@ func (h *history) assessLoss(last, next term) Loss {
 		return Loss{Text: fmt.Sprintf("unknown; %s rejoined, but there is no record of which of its commits %s lacked",
 			last.member, next.member)}
 	}
-	if h.rejoinAfterGap(last) != nil {
+	if h.rejoinEventAfterLogGap(last) != nil {
 		return Loss{Text: fmt.Sprintf("unknown; the events of %s that would show whether %s lacked any commits are missing",
 			last.member, next.member)}
 	}

@@ -8,7 +8,7 @@ import (
 
 // outageBetween describes the interval between two terms. The argument next is nil if no member has taken over yet.
 func (h *history) outageBetween(last term, next *term) Outage {
-	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.isObserved(), From: last.member,
+	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.isPrecise(), From: last.member,
 		Cause: h.describeTermEnd(last)}
 	if next == nil {
 		o.Patroni = last.mayIncludePatroni
@@ -22,14 +22,14 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if o.Began.After(o.Ended) { // Both members accepted writes for a while.
 		o.Began = o.Ended
 	}
-	o.UnrecordedLeaders, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveBeenLeader(last, *next)
+	o.UnrecordedLeaders, o.Patroni = h.minUnrecordedLeaders(last, *next), patroniMayHaveBeenLeader(last, *next)
 	o.Caveat = describeUnrecordedLeaders(o)
-	o.AtMost = o.AtMost || !next.from.isObserved() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumedWrites(last, *next)
+	o.AtMost = o.AtMost || !next.from.isPrecise() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumedWrites(last, *next)
 	o.Kind = h.classifyOutage(last, *next)
 	if e := next.startEvent; e != nil && o.Kind != KindRestart {
-		o.Why = toThirdPerson(e.Member, e.Detail)
+		o.Why = replaceThisNodeWithName(e.Member, e.Detail)
 	}
-	o.Loss, o.After = h.assessLoss(last, *next), h.describeLastLeaderFate(last, *next)
+	o.Loss, o.After = h.assessLoss(last, *next), h.describePreviousLeaderRejoin(last, *next)
 	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
@@ -37,7 +37,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if e := next.startEvent; e != nil && e.Last != nil && e.Last.RestoredTo != "" {
 		// However the last leader stopped, its successor did not continue with its data.
 		o.Kind = KindRestore
-		o.Why = toThirdPerson(e.Member, e.Detail)
+		o.Why = replaceThisNodeWithName(e.Member, e.Detail)
 		o.Loss = Loss{Text: fmt.Sprintf("any commits after the recovery target (%s), because %s was restored from a backup",
 			e.Last.RestoredTo, o.To)}
 	}
@@ -63,12 +63,13 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		}
 	}
 	o.Released = predecessorAsRecordedByNext(last, *next).Released
-	h.addStandbyWait(&o, *next)
+	h.extendBySyncStandbyWait(&o, *next)
 	return o
 }
 
-// addStandbyWait extends an outage by the time for which the next leader's commits waited for a synchronous standby.
-func (h *history) addStandbyWait(o *Outage, next term) {
+// extendBySyncStandbyWait extends an outage by the time for which the next leader's commits waited for a synchronous
+// standby.
+func (h *history) extendBySyncStandbyWait(o *Outage, next term) {
 	for e := range h.eventsSince(o.Ended, CommitsResumed, BecamePrimary, StoppedWrites) {
 		if e.Member != next.member || e == next.startEvent {
 			continue
@@ -76,7 +77,7 @@ func (h *history) addStandbyWait(o *Outage, next term) {
 		withinTerm := next.until.at.IsZero() || e.At.Before(next.until.earliest())
 		if e.Kind == CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
 			o.StandbyWait, o.Ended = Seconds(e.At.Sub(o.Ended)), e.At
-			o.AtMost = o.AtMost || !uncertainTimeOf(e).isObserved()
+			o.AtMost = o.AtMost || !uncertainTimeOf(e).isPrecise()
 			if len(o.Phases) > 0 {
 				o.Phases = append(o.Phases, Phase{Name: PhaseStandby, Took: o.StandbyWait})
 			}
@@ -104,7 +105,7 @@ func (h *history) classifyOutage(last, next term) string {
 	switch {
 	case last.member == next.member:
 		return KindRestart
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isObserved() || previous.Released):
+	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isPrecise() || previous.Released):
 		return KindSwitchover
 	case e == nil && previous.Complete && !previous.Crashed:
 		return KindSwitchover // The previous leader shut down cleanly and published the end of its WAL.
@@ -120,9 +121,9 @@ func predecessorAsRecordedByNext(last, next term) PreviousLeader {
 	return PreviousLeader{}
 }
 
-// unrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
+// minUnrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
 // skipped epochs, from timelines that Patroni members created, or from a different recorded predecessor.
-func (h *history) unrecordedLeaders(last, next term) int {
+func (h *history) minUnrecordedLeaders(last, next term) int {
 	n := 0
 	if next.firstEpoch != 0 && last.lastEpoch != 0 {
 		n = int(next.firstEpoch) - int(last.lastEpoch) - 1

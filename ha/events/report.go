@@ -94,13 +94,13 @@ type uncertainTime struct {
 // once per second.
 const maxObservedUncertainty = 2500 * time.Millisecond
 
-func (i uncertainTime) isObserved() bool {
+func (i uncertainTime) isPrecise() bool {
 	return !i.imprecise && (i.lowerBound.IsZero() || i.at.Sub(i.lowerBound) <= maxObservedUncertainty)
 }
 
 // earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
 func (i uncertainTime) earliest() time.Time {
-	if i.lowerBound.IsZero() || i.isObserved() {
+	if i.lowerBound.IsZero() || i.isPrecise() {
 		return i.at
 	}
 	return i.lowerBound

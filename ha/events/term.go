@@ -20,13 +20,13 @@ type term struct {
 
 func (t term) toLeadership() Leadership {
 	l := Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
-	if l.ApproximateStart = !t.from.isObserved(); t.startEvent != nil {
+	if l.ApproximateStart = !t.from.isPrecise(); t.startEvent != nil {
 		l.From = t.from.at
 	}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
 		l.From = t.from.earliest()
 	}
-	l.PresumedEnd = !l.Until.IsZero() && !t.until.isObserved()
+	l.PresumedEnd = !l.Until.IsZero() && !t.until.isPrecise()
 	return l
 }
 
@@ -73,7 +73,7 @@ func (h *history) terms() []term {
 	slices.SortStableFunc(terms, func(a, b term) int {
 		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.lastEpoch, b.lastEpoch))
 	})
-	terms = slices.DeleteFunc(terms, func(t term) bool { return isStaleRestart(t, terms) })
+	terms = slices.DeleteFunc(terms, func(t term) bool { return isRestartOfDeposedLeader(t, terms) })
 	markPatroniTerms(terms)
 	for i := range terms {
 		var next *term
@@ -107,9 +107,9 @@ func markPatroniTerms(terms []term) {
 	}
 }
 
-// isStaleRestart reports whether t is only the restart of a server whose agent did not know yet that another member had
-// replaced it. Such a server has no standbys, so no commit completed on it.
-func isStaleRestart(t term, all []term) bool {
+// isRestartOfDeposedLeader reports whether t is only the restart of a server whose agent did not know yet that another
+// member had replaced it. Such a server has no standbys, so no commit completed on it.
+func isRestartOfDeposedLeader(t term, all []term) bool {
 	return t.startEvent != nil && t.startEvent.Reason == reasonRestarting && slices.ContainsFunc(all, func(other term) bool {
 		return other.member != t.member && other.firstEpoch > t.lastEpoch && other.from.at.Before(t.from.at) &&
 			slices.ContainsFunc(all, func(before term) bool {
@@ -138,7 +138,7 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 			// The member lost its log and is repeating a known term.
 		case e.Kind == StoppedWrites:
 			t := &terms[i]
-			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isObserved() && !t.until.lowerBound.After(t.from.at) {
+			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isPrecise() && !t.until.lowerBound.After(t.from.at) {
 				t.until.lowerBound = t.from.lowerBound // Neither the start nor the end of the term was observed.
 			}
 			delete(open, e.Member)

@@ -19,9 +19,9 @@ type UnreachableLeader struct {
 	Unreachable []string // the other members that By cannot reach
 }
 
-// Presume adds the presumed outage to a report, unless the report already has an ongoing one. It does not modify its
-// arguments.
-func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, now time.Time) ([]Leadership, []Outage) {
+// AddPresumedOutage adds the presumed outage to a report, unless the report already has an ongoing one. It does not
+// modify its arguments.
+func (u UnreachableLeader) AddPresumedOutage(leaderships []Leadership, outages []Outage, now time.Time) ([]Leadership, []Outage) {
 	if len(outages) > 0 && outages[0].Ended.IsZero() {
 		return leaderships, outages
 	}

@@ -15,7 +15,7 @@ func TestUnreachableLeader(t *testing.T) {
 		{Member: "b", Epoch: 1, From: at(0), Until: at(9)}}
 	outages := []events.Outage{{Kind: events.KindFailover, Began: at(9), Ended: at(10), From: "b", To: "a"}}
 	u := events.UnreachableLeader{By: "b", Leader: "a", LastSeen: at(100), Store: at(90), Lease: at(130), Unreachable: []string{"c"}}
-	terms, out := u.Presume(leaderships, outages, at(120))
+	terms, out := u.AddPresumedOutage(leaderships, outages, at(120))
 	require.Len(t, out, 2)
 	require.Equal(t, []any{events.KindVacancy, "b", "a", "", at(100), time.Time{}},
 		[]any{out[0].Kind, out[0].By, out[0].From, out[0].To, out[0].Began, out[0].Ended})
@@ -25,13 +25,13 @@ func TestUnreachableLeader(t *testing.T) {
 	require.Zero(t, leaderships[0].Until, "the argument must not be modified")
 
 	u.Unreachable = nil
-	_, out = u.Presume(leaderships, outages, at(140))
+	_, out = u.AddPresumedOutage(leaderships, outages, at(140))
 	require.Empty(t, out[0].Caveat)
 	u.Lease = time.Time{}
-	_, out = u.Presume(leaderships, outages, at(140))
+	_, out = u.AddPresumedOutage(leaderships, outages, at(140))
 	require.Contains(t, out[0].Caveat, "nothing fences it")
 
 	outages[0].Ended = time.Time{}
-	_, out = u.Presume(leaderships, outages, at(140))
+	_, out = u.AddPresumedOutage(leaderships, outages, at(140))
 	require.Equal(t, outages, out)
 }

@@ -24,8 +24,8 @@ type addressRemoval struct {
 // primary has them too.
 const addressHandoverTimeout = 2 * time.Second
 
-// reconcileAddresses removes the primary's addresses once this host no longer runs a primary.
-func (g *guard) reconcileAddresses() {
+// removeVirtualIPsUnlessPrimary removes the primary's addresses once this host no longer runs a primary.
+func (g *guard) removeVirtualIPsUnlessPrimary() {
 	a := &g.addressRemoval
 	a.agentKeepsUntil = 0
 	if len(g.options.Addresses) == 0 {
@@ -35,7 +35,7 @@ func (g *guard) reconcileAddresses() {
 		a.checkedSinceLastAdd = false
 		return
 	}
-	if until := g.agentKeepsAddressesUntil(); g.clock.Now() < until {
+	if until := g.virtualIPRemovalDeadline(); g.clock.Now() < until {
 		a.agentKeepsUntil, a.checkedSinceLastAdd = until, false
 		return
 	}
@@ -53,7 +53,7 @@ func (g *guard) reconcileAddresses() {
 		}
 		g.completions <- func() {
 			a.inProgress = false
-			g.setProblem(&g.problems.addresses, err)
+			g.setMechanismProblem(&g.problems.addresses, err)
 		}
 	}()
 }
@@ -61,12 +61,12 @@ func (g *guard) reconcileAddresses() {
 // isDone reports whether no address removal is pending, so that the guard may exit.
 func (a *addressRemoval) isDone() bool { return a.agentKeepsUntil == 0 && !a.inProgress }
 
-// agentKeepsAddressesUntil returns how long the agent may keep the addresses without a primary, to restart the server
+// virtualIPRemovalDeadline returns how long the agent may keep the addresses without a primary, to restart the server
 // or to wait for the next primary. Connections are refused meanwhile.
 //
 // A running replica ends this period. It would accept clients that want to write, including PgBouncer's, whereas a
 // connection to an unassigned address is simply retried.
-func (g *guard) agentKeepsAddressesUntil() time.Duration {
+func (g *guard) virtualIPRemovalDeadline() time.Duration {
 	s := g.rules.State()
 	switch {
 	case g.agent == nil, s.Postmaster.Running && !g.rules.ShuttingDown():

@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// admissionControl uses nftables to cut TCP clients off from a primary at its deadline, without help from user space.
+// clientFirewall uses nftables to cut TCP clients off from a primary at its deadline, without help from user space.
 // When a set element times out, the kernel drops all packets to and from the port, including those of established
 // connections, so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program,
-// and does not cover Unix-domain sockets. The port is open while the server is a replica. A nil admissionControl does
+// and does not cover Unix-domain sockets. The port is open while the server is a replica. A nil clientFirewall does
 // nothing.
 //
 // nft creates the table once, while no server runs. After that the guard uses netlink directly: starting a program
 // while a primary runs could delay fencing (invariant I21), and the child would be mistaken for one of PostgreSQL's.
-type admissionControl struct {
+type clientFirewall struct {
 	port         uint16
 	nftTable     string
 	netlinkFD    int
@@ -30,12 +30,12 @@ type admissionControl struct {
 	inLeadingSet bool // the port is in the set `leading`
 }
 
-// newAdmissionControl recreates the table, which opens the port. No process of an earlier primary may remain.
-func newAdmissionControl(port int) (*admissionControl, error) {
+// newClientFirewall recreates the table, which opens the port. No process of an earlier primary may remain.
+func newClientFirewall(port int) (*clientFirewall, error) {
 	if port <= 0 || port > 65535 {
 		return nil, fmt.Errorf("cannot create firewall rules for the invalid PostgreSQL port %d", port)
 	}
-	a := &admissionControl{port: uint16(port), nftTable: fmt.Sprintf("pgregent_%d", port)}
+	a := &clientFirewall{port: uint16(port), nftTable: fmt.Sprintf("pgregent_%d", port)}
 	nft, err := exec.LookPath("nft")
 	if err != nil {
 		nft = "/usr/sbin/nft"
@@ -66,10 +66,10 @@ table inet NAME {
 	return a, nil
 }
 
-func (a *admissionControl) active() bool { return a != nil }
+func (a *clientFirewall) active() bool { return a != nil }
 
 // admitClientsFor accepts clients for the duration d.
-func (a *admissionControl) admitClientsFor(d time.Duration) error {
+func (a *clientFirewall) admitClientsFor(d time.Duration) error {
 	if a == nil {
 		return nil
 	}
@@ -94,7 +94,7 @@ func (a *admissionControl) admitClientsFor(d time.Duration) error {
 }
 
 // admitAll lifts admission control. No process of a primary may remain.
-func (a *admissionControl) admitAll() error {
+func (a *clientFirewall) admitAll() error {
 	if a == nil || !a.inLeadingSet {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (a *admissionControl) admitAll() error {
 }
 
 // setElementMessage returns a message that adds the port to a set or removes it (linux/netfilter/nf_tables.h).
-func (a *admissionControl) setElementMessage(kind uint16, set string, timeout int64) []byte {
+func (a *clientFirewall) setElementMessage(kind uint16, set string, timeout int64) []byte {
 	key := netlinkAttribute(unix.NFTA_DATA_VALUE, binary.BigEndian.AppendUint16(nil, a.port))
 	elem := nestedNetlinkAttribute(unix.NFTA_SET_ELEM_KEY, key)
 	if timeout > 0 {
@@ -126,7 +126,7 @@ func (a *admissionControl) setElementMessage(kind uint16, set string, timeout in
 }
 
 // sendBatch submits messages as one nftables transaction and returns the first error.
-func (a *admissionControl) sendBatch(batch [][]byte) error {
+func (a *clientFirewall) sendBatch(batch [][]byte) error {
 	b := nfnetlinkMessage(unix.NFNL_MSG_BATCH_BEGIN, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES, nil)
 	for _, m := range batch {
 		b = append(b, m...)
@@ -151,7 +151,7 @@ func (a *admissionControl) sendBatch(batch [][]byte) error {
 }
 
 // drainResponses discards the remaining responses.
-func (a *admissionControl) drainResponses(buf []byte) {
+func (a *clientFirewall) drainResponses(buf []byte) {
 	for {
 		if _, _, err := unix.Recvfrom(a.netlinkFD, buf, unix.MSG_DONTWAIT); err != nil {
 			return

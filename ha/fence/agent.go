@@ -84,7 +84,7 @@ func Open(ctx context.Context, c Config) (*Guard, error) {
 }
 
 func connectOrSpawnGuard(ctx context.Context, c Config) (_ *Guard, err error) {
-	release, err := claimDataDir(ctx, c.Options.DataDir)
+	release, err := lockDataDirForAgent(ctx, c.Options.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -338,11 +338,11 @@ func (g *Guard) Adopt(ctx context.Context, pid int) error {
 	return err
 }
 
-// Retire performs a fast shutdown of the epoch's primary. It closes the epoch permanently as soon as there is proof
-// that the server can no longer acknowledge a write, and returns that proof. With ProofShutdown, the postmaster may
-// still be waiting for its archiver and walsenders; Stop waits for it to exit. If ctx is done first, the signal has
-// been sent and the epoch may still be open.
-func (g *Guard) Retire(ctx context.Context, epoch uint64) (Proof, error) {
+// CloseEpochGracefully performs a fast shutdown of the epoch's primary. It closes the epoch permanently as soon as
+// there is proof that the server can no longer acknowledge a write, and returns that proof. With ProofShutdown, the
+// postmaster may still be waiting for its archiver and walsenders; Stop waits for it to exit. If ctx is done first, the
+// signal has been sent and the epoch may still be open.
+func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (Proof, error) {
 	r, err := g.call(ctx, request{Op: opRetire, Epoch: epoch})
 	return r.Proof, err
 }

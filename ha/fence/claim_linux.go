@@ -19,11 +19,11 @@ const dataDirClaimTimeout = time.Second
 // statTimeout limits the stat call that identifies the data directory.
 const statTimeout = 200 * time.Millisecond
 
-// claimDataDir makes this agent the only one for a data directory until release is called. Two agents with separate
+// lockDataDirForAgent makes this agent the only one for a data directory until release is called. Two agents with separate
 // guards would keep killing each other's server. The claim is an abstract socket name, which the kernel frees when the
 // process exits, regardless of files and of PostgreSQL. Agents in different network namespaces do not see each other's
 // claims.
-func claimDataDir(ctx context.Context, dataDir string) (release func(), err error) {
+func lockDataDirForAgent(ctx context.Context, dataDir string) (release func(), err error) {
 	noop := func() {}
 	id := dataDirID(ctx, dataDir)
 	if id == "" {
@@ -38,7 +38,7 @@ func claimDataDir(ctx context.Context, dataDir string) (release func(), err erro
 			// A concurrent second call also waits until the name is free, so it can be claimed again immediately.
 			return sync.OnceFunc(func() { _ = l.Close() }), nil
 		}
-		holder, timedOut := claimHolderPID(name), time.Since(began) > dataDirClaimTimeout
+		holder, timedOut := dataDirLockHolderPID(name), time.Since(began) > dataDirClaimTimeout
 		timedOut = timedOut || holder == os.Getpid() // this process releases its claim before it claims again
 		switch {
 		case holder < 0, holder == 0 && timedOut: // held by another user, or abstract sockets are unavailable: do not block startup
@@ -92,9 +92,9 @@ func acceptAndClose(l net.Listener) {
 	}
 }
 
-// claimHolderPID returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another
+// dataDirLockHolderPID returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another
 // user.
-func claimHolderPID(name *net.UnixAddr) int {
+func dataDirLockHolderPID(name *net.UnixAddr) int {
 	conn, err := net.DialUnix("unix", nil, name)
 	if err != nil {
 		return 0

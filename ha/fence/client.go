@@ -17,9 +17,9 @@ type Client interface {
 	OpenEpoch(ctx context.Context, t Term) error
 	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
 	Extend(ctx context.Context, t Term) error
-	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as the server can acknowledge no
-	// more writes. The lease may be released afterwards (rule R8).
-	Retire(ctx context.Context, epoch uint64) (Proof, error)
+	// CloseEpochGracefully shuts the epoch's primary down gracefully, and closes the epoch as soon as the server can
+	// acknowledge no more writes. The lease may be released afterwards (rule R8).
+	CloseEpochGracefully(ctx context.Context, epoch uint64) (Proof, error)
 	// CloseEpoch kills the epoch's primary, if any, and closes the epoch permanently. The lease may be released
 	// afterwards (rule R8).
 	CloseEpoch(ctx context.Context, epoch uint64) error

@@ -29,10 +29,10 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 			}
 		case fencerules.AdmitClients:
 			if g.admission != nil {
-				g.setProblem(&g.problems.admission, g.admission.admitClientsFor(e.Until-g.clock.Now()))
+				g.setMechanismProblem(&g.problems.admission, g.admission.admitClientsFor(e.Until-g.clock.Now()))
 			}
 		case fencerules.AdmitAllClients:
-			g.setProblem(&g.problems.admission, g.admission.admitAll())
+			g.setMechanismProblem(&g.problems.admission, g.admission.admitAll())
 		case fencerules.WriteStandbySignal:
 			g.writeStandbySignalAsync()
 		case fencerules.WatchControlFile:
@@ -80,12 +80,12 @@ func (g *guard) armTimers() {
 // runDueStep performs the fencing step that is due.
 func (g *guard) runDueStep() {
 	now := g.clock.Now()
-	g.applyEffects(g.rules.Step(now, g.observeSessions(now)))
+	g.applyEffects(g.rules.Step(now, g.reportFreezeAndCountChildren(now)))
 }
 
-// observeSessions tells the state machine whether all sessions have been sent SIGSTOP. It returns the number of the
-// postmaster's children if the step that is due needs it, and 0 otherwise.
-func (g *guard) observeSessions(now time.Duration) int {
+// reportFreezeAndCountChildren tells the state machine whether all sessions have been sent SIGSTOP. It returns the
+// number of the postmaster's children if the step that is due needs it, and 0 otherwise.
+func (g *guard) reportFreezeAndCountChildren(now time.Duration) int {
 	if g.freezer.isComplete() {
 		g.rules.SessionsFrozen()
 	}
@@ -145,10 +145,10 @@ func (g *guard) serverProcesses() []int {
 	self := os.Getpid()
 	switch p := g.rules.State().Postmaster; {
 	case g.adoptedPostmaster != nil:
-		return append(g.descendantsExceptReleaser(self, g.adoptedPostmaster.pid),
+		return append(g.descendantsExceptReleaseProgram(self, g.adoptedPostmaster.pid),
 			findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)...)
 	case !kernelListsChildren():
-		return g.descendantsExceptReleaser(self)
+		return g.descendantsExceptReleaseProgram(self)
 	case p.Running:
 		// The order matters: when the postmaster exits, its children are reparented to the guard.
 		return append(childPIDs(p.PID), childPIDs(self)...)
@@ -160,7 +160,7 @@ func (g *guard) serverProcesses() []int {
 // remain.
 func (g *guard) reapServerProcesses() {
 	none := g.reapExitedChildren()
-	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.ServerPresent(), 0
+	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.ServerExitUnconfirmed(), 0
 	if !running && g.adoptedPostmaster != nil {
 		none = len(findLeftoverProcesses(g.dataDir, g.adoptedPostmaster.executable)) == 0
 	}
@@ -168,8 +168,8 @@ func (g *guard) reapServerProcesses() {
 		orphans = max(len(g.serverProcesses()), 1)
 	}
 	g.applyEffects(g.rules.SetOrphanCount(g.clock.Now(), orphans))
-	if occupied && !g.rules.ServerPresent() {
-		g.updateGuarantee()
+	if occupied && !g.rules.ServerExitUnconfirmed() {
+		g.updateFencingStatus()
 	}
 }
 
@@ -207,10 +207,10 @@ func (g *guard) onServerGone() {
 	}
 }
 
-// setProblem records why a fencing mechanism does not work, or clears the problem if err is nil.
-func (g *guard) setProblem(problems *string, err error) {
+// setMechanismProblem records why a fencing mechanism does not work, or clears the problem if err is nil.
+func (g *guard) setMechanismProblem(problems *string, err error) {
 	if *problems != errorText(err) {
 		*problems = errorText(err)
-		g.updateGuarantee()
+		g.updateFencingStatus()
 	}
 }

@@ -43,14 +43,14 @@ func (g *guard) adoptPostmaster(pid int) error {
 		g.watchForPromotion()
 	}
 	go func() {
-		pollExit(fd, -1)
+		waitForPidfdExit(fd, -1)
 		g.completions <- func() {
 			if g.adoptedPostmaster == f && g.rules.State().Postmaster.Running {
 				g.onProcessExited(pid, 0) // reapServerProcesses kills any orphans
 			}
 		}
 	}()
-	g.updateGuarantee()
+	g.updateFencingStatus()
 	return nil
 }
 

@@ -37,7 +37,7 @@ func (g *guard) freezeSessions() *sessionFreezer {
 					f.freezeProcess(pid)
 				}
 			}
-			if !f.finishScan() {
+			if !f.finishScanAndCheckForMore() {
 				return
 			}
 		}
@@ -53,8 +53,8 @@ func (f *sessionFreezer) freezeProcess(pid int) {
 	}
 }
 
-// finishScan records that a scan is complete and reports whether to scan again.
-func (f *sessionFreezer) finishScan() (more bool) {
+// finishScanAndCheckForMore records that a scan is complete and reports whether to scan again.
+func (f *sessionFreezer) finishScanAndCheckForMore() (more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.initialSessionsFrozen = true

@@ -38,5 +38,5 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	}, 10*time.Second, time.Millisecond)
 	g.applyEffects(g.rules.PostmasterExited(Exit{PID: server.Process.Pid}))
 	g.applyEffects(g.rules.SetOrphanCount(g.clock.Now(), 0))
-	require.False(t, f.finishScan(), "no further process may be stopped")
+	require.False(t, f.finishScanAndCheckForMore(), "no further process may be stopped")
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// updateGuarantee updates the fields of State that describe the active fencing mechanisms, their guarantee and their
+// updateFencingStatus updates the fields of State that describe the active fencing mechanisms, their guarantee and their
 // problems.
-func (g *guard) updateGuarantee() {
+func (g *guard) updateFencingStatus() {
 	s, p := &g.state, g.rules.State().Postmaster
 	s.Mechanisms = nil
 	add := func(r Mechanism, active bool) {

@@ -77,7 +77,7 @@ type guard struct {
 	kernelTimer          kernelTimer
 	cgroup               *cgroup
 	cgroupSequence       int
-	admission            *admissionControl
+	admission            *clientFirewall
 	watchdog             *watchdog
 	freezer              *sessionFreezer    // non-nil while sessions are being frozen
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
@@ -136,17 +136,17 @@ func runGuard(dir string) error {
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
 	// A full disk must not keep the member down. If this guard's ID is not saved, a later guard merely fails to
 	// recognize a paused lease of this one as its own, and does not take it over.
-	if g.state.PreviousNonces, err = rememberNonce(dir, g.state.Nonce); err != nil {
+	if g.state.PreviousNonces, err = appendGuardNonce(dir, g.state.Nonce); err != nil {
 		fmt.Fprintln(os.Stderr, "failed to save the guard's nonce:", err)
 	}
 	protectGuardProcess()
 	dropAmbientCapabilities()
-	closeInheritedOnExec()
+	setCloseOnExecForInheritedFDs()
 	g.problems.kernelTimer = errorText(g.kernelTimer.create())
 	go watchWallClock(g.clock, func(by time.Duration) {
 		g.completions <- func() { g.applyEffects(g.rules.ClockJumped(g.clock.Now(), by)) }
 	})
-	g.updateGuarantee()
+	g.updateFencingStatus()
 	// The garbage collector allocates its own structures in its first cycles. Run them now, so that fencing needs no
 	// additional memory later.
 	for range 4 {
@@ -154,7 +154,7 @@ func runGuard(dir string) error {
 	}
 	go g.acceptAgents(l)
 	g.loop()
-	g.awaitServerLog()
+	g.awaitServerLogFlush()
 	g.cgroup.remove()
 	_ = withSocketPath(dir, os.Remove)
 	return nil
@@ -178,9 +178,9 @@ func lockStateDir(dir string) (*os.File, error) {
 	}
 }
 
-// rememberNonce durably adds this guard's random ID to the list in dir, and returns the IDs of earlier guards. No
+// appendGuardNonce durably adds this guard's random ID to the list in dir, and returns the IDs of earlier guards. No
 // server runs yet, so it may block on the disk.
-func rememberNonce(dir, nonce string) (earlier []string, err error) {
+func appendGuardNonce(dir, nonce string) (earlier []string, err error) {
 	path := filepath.Join(dir, noncesFileName)
 	if b, err := os.ReadFile(path); err == nil {
 		earlier = strings.Fields(string(b))
@@ -291,7 +291,7 @@ func (g *guard) loop() {
 			go runtime.GC()
 		}
 		g.reapServerProcesses()
-		g.reconcileAddresses()
+		g.removeVirtualIPsUnlessPrimary()
 		ended = g.exiting && !g.writingStandbySignal && !g.rules.HasLiveProcesses() && g.addressRemoval.isDone()
 	}
 }

@@ -13,8 +13,8 @@ import (
 // Main does nothing, because the guard runs only on Linux.
 func Main() {}
 
-// Prioritize does nothing on this system.
-func Prioritize() {}
+// RaiseCPUPriority does nothing on this system.
+func RaiseCPUPriority() {}
 
 // FindPostmaster finds no postmaster on this system.
 func FindPostmaster(dataDir string) (pid int, ok bool) { return 0, false }
@@ -27,11 +27,11 @@ func KillAll(dataDir, program string) error {
 	return fmt.Errorf("fence: kill PostgreSQL: %w", osproc.ErrUnsupported)
 }
 
-// Usable returns an error that matches [errors.ErrUnsupported].
-func (Watchdog) Usable(ttl, loopWait time.Duration) error {
+// CheckUsable returns an error that matches [errors.ErrUnsupported].
+func (Watchdog) CheckUsable(ttl, loopWait time.Duration) error {
 	return fmt.Errorf("use a watchdog: %w", osproc.ErrUnsupported)
 }
 
-func claimDataDir(context.Context, string) (release func(), err error) {
+func lockDataDirForAgent(context.Context, string) (release func(), err error) {
 	return nil, osproc.ErrUnsupported
 }

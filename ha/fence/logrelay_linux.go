@@ -52,7 +52,7 @@ type logRelay struct {
 func (r *logRelay) copyTo(path string) {
 	defer func() { _ = r.in.Close() }()
 	out := os.Stderr
-	r.awaitDisk(func() {
+	r.discardOutputIfBlocked(func() {
 		if f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err == nil {
 			out = f
 		} else { // The disk may be full. The guard's log is already open.
@@ -69,7 +69,7 @@ func (r *logRelay) copyTo(path string) {
 		}
 		dropped := r.dropped
 		r.dropped = 0
-		r.awaitDisk(func() {
+		r.discardOutputIfBlocked(func() {
 			if dropped > 0 {
 				_, _ = fmt.Fprintf(out, "\npgregent: dropped %d bytes of output while the disk was stalled\n", dropped)
 			}
@@ -78,8 +78,8 @@ func (r *logRelay) copyTo(path string) {
 	}
 }
 
-// awaitDisk calls access. If that hangs, it discards the oldest output, so that the pipe does not fill up.
-func (r *logRelay) awaitDisk(access func()) {
+// discardOutputIfBlocked calls access. If that hangs, it discards the oldest output, so that the pipe does not fill up.
+func (r *logRelay) discardOutputIfBlocked(access func()) {
 	returned, discarded := make(chan struct{}), make(chan struct{})
 	stalled := time.AfterFunc(logStallTimeout, func() {
 		defer close(discarded)
@@ -102,8 +102,8 @@ func (r *logRelay) awaitDisk(access func()) {
 	}
 }
 
-// awaitServerLog lets the last output of a stopped server reach its log before the guard exits.
-func (g *guard) awaitServerLog() {
+// awaitServerLogFlush lets the last output of a stopped server reach its log before the guard exits.
+func (g *guard) awaitServerLogFlush() {
 	if g.serverLogDone == nil {
 		return
 	}

@@ -168,10 +168,10 @@ func TestWatchdog(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = device.Close() })
 	watchdog := fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo, Margin: 5 * time.Second, Testing: true}
-	require.NoError(t, watchdog.Usable(8*time.Second, 2*time.Second))
-	require.ErrorContains(t, watchdog.Usable(8*time.Second, 10*time.Second), "loop_wait")
+	require.NoError(t, watchdog.CheckUsable(8*time.Second, 2*time.Second))
+	require.ErrorContains(t, watchdog.CheckUsable(8*time.Second, 10*time.Second), "loop_wait")
 	require.ErrorContains(t, fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo + "x",
-		Margin: -1}.Usable(8*time.Second, 2*time.Second), "is not writable")
+		Margin: -1}.CheckUsable(8*time.Second, 2*time.Second), "is not writable")
 
 	g, _, deadline := openFor(t, "", fence.Options{Watchdog: watchdog}, time.Minute)
 	output := bufio.NewReader(device)

@@ -31,7 +31,7 @@ func FindPostmaster(dataDir string) (pid int, ok bool) {
 		return 0, false
 	}
 	if pid == 1 {
-		return findInPIDNamespace(dataDir)
+		return findPostmasterInPIDNamespace(dataDir)
 	}
 	if !hasWorkingDir(pid, dataDir) && !isUninspectablePostgres(pid) {
 		return 0, false
@@ -47,8 +47,8 @@ func isUninspectablePostgres(pid int) bool {
 	return errors.Is(err, fs.ErrPermission) && strings.HasPrefix(string(name), "postgres")
 }
 
-// findInPIDNamespace finds the init process of a PID namespace whose working directory is dataDir.
-func findInPIDNamespace(dataDir string) (int, bool) {
+// findPostmasterInPIDNamespace finds the init process of a PID namespace whose working directory is dataDir.
+func findPostmasterInPIDNamespace(dataDir string) (int, bool) {
 	for _, pid := range listPIDs() {
 		if !hasWorkingDir(pid, dataDir) {
 			continue
@@ -177,9 +177,9 @@ func Alive(pid int) bool {
 // postmasterIDFileName is the file in the guard's directory that identifies its postmaster, for the next guard.
 const postmasterIDFileName = "postmaster"
 
-// recordPostmaster saves the postmaster's identity, so that the next guard can kill it if this one dies. It writes in
+// savePostmasterIdentity saves the postmaster's identity, so that the next guard can kill it if this one dies. It writes in
 // the background, because the main goroutine must not block on disk I/O while a primary runs.
-func (g *guard) recordPostmaster(pid int) {
+func (g *guard) savePostmasterIdentity(pid int) {
 	path, id := filepath.Join(g.stateDir, postmasterIDFileName), []byte(processIdentity(pid))
 	go func() { _ = os.WriteFile(path, id, 0o600) }()
 }
@@ -193,11 +193,11 @@ func processIdentity(pid int) string {
 	return strconv.Itoa(pid) + " " + f[19]
 }
 
-// killPredecessorProcesses kills the processes that a killed guard left in the data directory, and writes
+// killProcessesOfPreviousGuard kills the processes that a killed guard left in the data directory, and writes
 // standby.signal. This cannot wait for the next start: orphans still acknowledge writes, as do the sessions of a
 // postmaster that was stopped when its guard died and never handled the signal (hazards A4, A5). A postmaster that no
 // guard started is left alone.
-func (g *guard) killPredecessorProcesses() error {
+func (g *guard) killProcessesOfPreviousGuard() error {
 	if pid, ok := FindPostmaster(g.dataDir); ok {
 		b, err := os.ReadFile(filepath.Join(g.stateDir, postmasterIDFileName))
 		if err != nil || string(b) == "" || string(b) != processIdentity(pid) {
@@ -247,11 +247,11 @@ func waitForExit(pid int, d time.Duration) {
 		return
 	}
 	defer func() { _ = unix.Close(fd) }()
-	pollExit(fd, int(d.Milliseconds()))
+	waitForPidfdExit(fd, int(d.Milliseconds()))
 }
 
-// pollExit waits up to ms milliseconds for the process of a pidfd to exit; -1 means no timeout.
-func pollExit(fd, ms int) {
+// waitForPidfdExit waits up to ms milliseconds for the process of a pidfd to exit; -1 means no timeout.
+func waitForPidfdExit(fd, ms int) {
 	_, _ = retryOnEINTR(func() (int, error) {
 		return unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, ms)
 	})

@@ -19,10 +19,10 @@ const (
 	agentNice = -10
 )
 
-// Prioritize raises the CPU priority of this process. A program that embeds a node may call it at startup, so that a
+// RaiseCPUPriority raises the CPU priority of this process. A program that embeds a node may call it at startup, so that a
 // busy PostgreSQL server cannot delay lease renewals or make the host appear to have failed. It does nothing without
 // CAP_SYS_NICE. The guard, PostgreSQL and the programs that a node runs do not inherit the priority.
-func Prioritize() { setNice(agentNice) }
+func RaiseCPUPriority() { setNice(agentNice) }
 
 // protectGuardProcess raises the guard's priority and disables the OOM killer for it, ignoring permission errors.
 func protectGuardProcess() {
@@ -58,8 +58,10 @@ func dropAmbientCapabilities() {
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 }
 
-// closeInheritedOnExec prevents PostgreSQL from inheriting descriptors that the guard inherited from its agent.
-func closeInheritedOnExec() { _ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) }
+// setCloseOnExecForInheritedFDs prevents PostgreSQL from inheriting descriptors that the guard inherited from its agent.
+func setCloseOnExecForInheritedFDs() {
+	_ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC)
+}
 
 // resetPriorityAndOOMScore resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend
 // that exhausts memory.

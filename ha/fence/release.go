@@ -18,11 +18,11 @@ type Program struct {
 func Self() (Program, error) {
 	executable, err := os.Executable()
 	if err != nil {
-		return Program{}, fmt.Errorf("fence: find the executable: %w", err)
+		return Program{}, fmt.Errorf("fence: find the executable of this process: %w", err)
 	}
 	dir, err := os.Getwd()
 	if err != nil {
-		return Program{}, fmt.Errorf("fence: find the working directory: %w", err)
+		return Program{}, fmt.Errorf("fence: find the working directory of this process: %w", err)
 	}
 	return Program{Args: append([]string{executable}, os.Args[1:]...), Env: os.Environ(), Dir: dir}, nil
 }

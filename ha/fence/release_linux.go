@@ -54,7 +54,7 @@ func (g *guard) startReleaseProgram(e fencerules.ReleaseLease) {
 	}()
 }
 
-// descendantsExceptReleaser returns the descendants of the given processes, except the Options.Release program.
-func (g *guard) descendantsExceptReleaser(roots ...int) []int {
+// descendantsExceptReleaseProgram returns the descendants of the given processes, except the Options.Release program.
+func (g *guard) descendantsExceptReleaseProgram(roots ...int) []int {
 	return slices.DeleteFunc(descendantPIDs(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
 }

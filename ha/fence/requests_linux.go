@@ -92,7 +92,7 @@ func (g *guard) applyOptions(o Options) error {
 		g.options.PIDNamespace = namespace
 	} else if o.DataDir != "" {
 		g.dataDir = o.DataDir
-		if err := g.killPredecessorProcesses(); err != nil {
+		if err := g.killProcessesOfPreviousGuard(); err != nil {
 			return err
 		}
 	}
@@ -100,7 +100,7 @@ func (g *guard) applyOptions(o Options) error {
 		g.watchdog.disarm()
 		g.watchdog = newWatchdog(o.Watchdog)
 	}
-	g.updateGuarantee()
+	g.updateFencingStatus()
 	return nil
 }
 
@@ -166,12 +166,12 @@ func (g *guard) stopServer(r request, requester deferredRequest) {
 		g.onBecamePrimary() // just promoted without the guard's permission
 	}
 	now := g.clock.Now()
-	sessions := g.observeSessions(now)
+	sessions := g.reportFreezeAndCountChildren(now)
 	switch r.Op {
 	case opStop:
 		g.applyEffects(g.rules.StopServer(now, sessions, r.Mode, requester))
 	case opRetire:
-		g.applyEffects(g.rules.RetireEpoch(now, sessions, r.Epoch, requester))
+		g.applyEffects(g.rules.CloseEpochGracefully(now, sessions, r.Epoch, requester))
 	case opClose:
 		g.applyEffects(g.rules.CloseEpoch(now, sessions, r.Epoch, requester))
 	}
@@ -182,7 +182,7 @@ func (g *guard) stopServer(r request, requester deferredRequest) {
 func (g *guard) feedWatchdog(t Term) error {
 	if t.Paused(g.clock.Now()) {
 		g.watchdog.disarm()
-		g.updateGuarantee()
+		g.updateFencingStatus()
 		return nil
 	}
 	was := g.watchdog.active()
@@ -191,9 +191,9 @@ func (g *guard) feedWatchdog(t Term) error {
 	if errors.Is(err, fs.ErrNotExist) && !required {
 		err = nil // this host has no watchdog device
 	}
-	g.setProblem(&g.problems.watchdog, err)
+	g.setMechanismProblem(&g.problems.watchdog, err)
 	if was != g.watchdog.active() {
-		g.updateGuarantee()
+		g.updateFencingStatus()
 	}
 	if err != nil && required {
 		return fmt.Errorf("%w: %w", ErrWatchdog, err)

@@ -60,7 +60,7 @@ func (g *guard) writeStandbySignalAsync() {
 			g.writingStandbySignal = false
 			g.rules.StandbySignalDone(pid, err == nil)
 			if pid == g.rules.State().Postmaster.PID {
-				g.setProblem(&g.problems.standbySignal, err)
+				g.setMechanismProblem(&g.problems.standbySignal, err)
 			}
 		}
 	}()
@@ -77,7 +77,7 @@ func (g *guard) watchForCleanShutdown() {
 		if pollUntil(serverCtx, shutdownPollInterval, cond) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil {
-					g.applyEffects(g.rules.ShutdownProved(g.clock.Now()))
+					g.applyEffects(g.rules.CleanShutdownObserved(g.clock.Now()))
 				}
 			}
 		}
@@ -160,7 +160,7 @@ func (g *guard) watchForPromotion() {
 // onBecamePrimary records that the server has become a primary.
 func (g *guard) onBecamePrimary() {
 	g.watchingForPromotion = false
-	g.applyEffects(g.rules.FoundPrimary(g.clock.Now()))
+	g.applyEffects(g.rules.PrimaryDetected(g.clock.Now()))
 }
 
 // writeStandbySignal durably creates standby.signal. It does nothing if dir is not a data directory.

@@ -30,8 +30,8 @@ func (g *guard) startServer(req StartRequest) (int, error) {
 		g.watchForPromotion()
 	}
 	resetPriorityAndOOMScore(pid)
-	g.recordPostmaster(pid)
-	g.updateGuarantee()
+	g.savePostmasterIdentity(pid)
+	g.updateFencingStatus()
 	return pid, nil
 }
 
@@ -77,7 +77,7 @@ func (g *guard) prepareFencingMechanisms() {
 		g.cgroup, g.problems.cgroup = c, errorText(err)
 	}
 	if port := g.options.AdmissionPort; port != 0 && (g.admission == nil || int(g.admission.port) != port) {
-		a, err := newAdmissionControl(port)
+		a, err := newClientFirewall(port)
 		g.admission, g.problems.admission = a, errorText(err)
 	}
 }

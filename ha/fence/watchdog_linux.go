@@ -32,9 +32,9 @@ func newWatchdog(c Watchdog) *watchdog {
 	return &watchdog{config: c}
 }
 
-// Usable checks, without arming it, that the watchdog can be used with the given lease TTL and loop_wait. In mode
+// CheckUsable checks, without arming it, that the watchdog can be used with the given lease TTL and loop_wait. In mode
 // "required", the agent calls it before it acquires the lease.
-func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
+func (c Watchdog) CheckUsable(ttl, loopWait time.Duration) error {
 	if _, err := c.deviceTimeout(ttl, loopWait); err != nil {
 		return err
 	}

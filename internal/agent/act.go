@@ -79,7 +79,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		// out as well.
 		if errors.Is(err, dcs.ErrUnknown) {
 			v.Lease = n.lease.View(n.host.Now())
-			if policy.GrantsDue(v, policy.Config{Dynamic: n.config.Dynamic}) {
+			if policy.ShouldRequestGrants(v, policy.Config{Dynamic: n.config.Dynamic}) {
 				n.failsafe.RequestGrants(ctx)
 			}
 		}

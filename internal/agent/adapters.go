@@ -213,8 +213,8 @@ func (g guardAdapter) Extend(ctx context.Context, t fence.Term) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Extend(ctx, t) })
 }
 
-func (g guardAdapter) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	return sched.Call(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
+func (g guardAdapter) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	return sched.Call(g.host, func() (fence.Proof, error) { return g.guard.CloseEpochGracefully(ctx, epoch) })
 }
 
 func (g guardAdapter) CloseEpoch(ctx context.Context, epoch uint64) error {

@@ -111,7 +111,7 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	}
 	// A member with the tag nofailover never replaces the leader, and may be set up for another purpose.
 	if c.leader.Name == self.Name || n.config.Tags().NoFailover() {
-		result.Differences = append(result.Differences, compare.BrokenCommands(self, self)...)
+		result.Differences = append(result.Differences, compare.FindBrokenCommands(self, self)...)
 		return result
 	}
 	leader, isPresent := n.store.Member(c.leader.Name)
@@ -126,8 +126,8 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	default:
 		c.leader.Profile = theirs.Profile
 	}
-	result.Differences = slices.Concat(result.Differences, compare.BrokenCommands(self, c.leader),
-		compare.WithLeader(self, c.leader, n.config.Settings.Roles))
+	result.Differences = slices.Concat(result.Differences, compare.FindBrokenCommands(self, c.leader),
+		compare.StandbyWithLeader(self, c.leader, n.config.Settings.Roles))
 	return result
 }
 

@@ -22,8 +22,8 @@ type lingering struct {
 	archiver atomic.Bool
 }
 
-func (g *lingering) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	if _, err := g.Guard.Retire(ctx, epoch); err != nil {
+func (g *lingering) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	if _, err := g.Guard.CloseEpochGracefully(ctx, epoch); err != nil {
 		return "", err
 	}
 	g.archiver.Store(true)
@@ -73,21 +73,21 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 	}
 }
 
-// slowRetire is a guard whose response to Retire arrives late, after the epoch has been closed. A cycle that began
-// earlier still finds the epoch open.
+// slowRetire is a guard whose response to CloseEpochGracefully arrives late, after the epoch has been closed. A cycle
+// that began earlier still finds the epoch open.
 type slowRetire struct {
 	*fencetest.Guard
 	stateBefore atomic.Pointer[fence.State]
 }
 
-func (g *slowRetire) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+func (g *slowRetire) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	before, err := g.Guard.State(ctx)
 	if err != nil {
 		return "", err
 	}
 	g.stateBefore.Store(&before)
 	defer g.stateBefore.Store(nil)
-	proof, err := g.Guard.Retire(ctx, epoch)
+	proof, err := g.Guard.CloseEpochGracefully(ctx, epoch)
 	<-time.After(2500 * time.Millisecond)
 	return proof, err
 }

@@ -129,7 +129,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	if err := ops.CheckReinitializeRole(n.store.Cluster, n.cfg.Name, open); err != nil {
 		return err
 	}
-	blocked := policy.WhyExcluded(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
+	blocked := policy.WhyOperationBlocked(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
 	switch {
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}

@@ -59,7 +59,7 @@ func (c *overviewCache) get(ctx context.Context) (health.Overview, error) {
 		c.refreshing = true
 		c.host.Go(func() {
 			next, err := c.compute(context.WithoutCancel(ctx))
-			forecast.CarryLastContact(next.Members, c.lastOverview)
+			forecast.CopyLastContactTimes(next.Members, c.lastOverview)
 			c.lastOverview, c.lastErr = next, err
 			c.computedAt = c.host.Now()
 			c.hasOverview = true

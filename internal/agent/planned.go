@@ -49,7 +49,7 @@ func (t *plannedOperationTracker) update(r *api.Report) {
 // switchover or restart is not a task and does not count, because it interrupts nothing.
 func plannedOperationKind(r *api.Report) string {
 	switch reason := policy.Reason(r.Reason); {
-	case r.Cluster.InCutover():
+	case r.Cluster.InUpgradeCutover():
 		return "upgrade"
 	case r.Task == "":
 	case reason == policy.ReasonUpgrading:

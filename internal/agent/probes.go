@@ -60,7 +60,7 @@ func (n *Node) probePostgres(ctx context.Context, r *api.Report, options postgre
 	switch {
 	case prober == nil:
 		return untestedProbeResults(postgres.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
-	case !isRunning || r.Cluster.InCutover(): // pg_upgrade must find no new WAL and no other session.
+	case !isRunning || r.Cluster.InUpgradeCutover(): // pg_upgrade must find no new WAL and no other session.
 		return untestedProbeResults(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}
 	return prober.Probe(ctx, options)

@@ -385,7 +385,7 @@ func (n *Node) stateAndRole() (state, role string) {
 // transaction increments the counter in the lease record. Otherwise members could not detect that the DCS was restored
 // from a backup with an older sync key, and might promote a standby that lacks commits (rule R16).
 func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
-	txn, err := n.lease.AdvanceTxn()
+	txn, err := n.lease.NextStampTxn()
 	if err != nil {
 		n.syncRep.RecordSyncKeyWrite(err)
 		return

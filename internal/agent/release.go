@@ -39,7 +39,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
 		// The promotion that was published in the lease metadata never happened. Remove it, or members would compare
 		// their WAL with a timeline that does not exist.
-		metadata = ancestry.WithoutPromotion(metadata)
+		metadata = ancestry.WithoutLatestPromotion(metadata)
 	}
 	metadata = n.standbyLeaderMetadata(metadata)
 	metadata.Target, metadata.End = a.Target, a.End

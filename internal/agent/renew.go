@@ -124,7 +124,7 @@ func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage 
 		metadata, changed = ancestry.WithPromotion(metadata, announce, n.lineage.LocalBranch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
-		actual := ancestry.ForPrimary(metadata, n.lineage.LocalBranch())
+		actual := ancestry.MetadataForPrimary(metadata, n.lineage.LocalBranch())
 		changed = changed || !ancestry.SameLineage(metadata, actual)
 		metadata = actual
 	}
@@ -150,7 +150,7 @@ func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.Lea
 	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
 	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
 		receives := n.server.Streaming && n.server.UpstreamMember() == policy.RemoteUpstream || n.config.Remote.Host == ""
-		return ancestry.ForStandbyLeader(metadata, n.lineage.LocalBranch(), receives)
+		return ancestry.MetadataForStandbyLeader(metadata, n.lineage.LocalBranch(), receives)
 	}
 	return metadata
 }

@@ -74,12 +74,12 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	}
 	n.tracer.StartPhase(api.StepStop)
 	plan := n.server.PlanShutdown(ctx, candidate)
-	// Retire returns once the shutdown checkpoint is written. awaitArchiverAndSendersExit waits for the remaining
+	// CloseEpochGracefully returns once the shutdown checkpoint is written. awaitArchiverAndSendersExit waits for the remaining
 	// processes.
 	stop, cancel := n.server.SuperviseShutdown(ctx, plan, d.stopTimeout, func([]string) {})
 	stopBegan := n.host.Now()
 	n.writeTracker.RecordStopRequest(stopBegan)
-	proof, err := n.guard.Retire(stop, d.epoch)
+	proof, err := n.guard.CloseEpochGracefully(stop, d.epoch)
 	cancel()
 	if err != nil {
 		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "duration",

@@ -170,7 +170,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 	}
 	// A canceled task or a declined start says nothing about the next attempt, so neither counts toward the backoff.
 	if !errors.Is(old.err, context.Canceled) && !errors.Is(old.err, lineage.ErrStartDeclined) {
-		next.retries = next.retries.TaskFinished(next.Outcome, next.finishedAt)
+		next.retries = next.retries.WithTaskOutcome(next.Outcome, next.finishedAt)
 	}
 	t.reportDataTaskError(old)
 	t.LastOutcome = next
@@ -189,7 +189,7 @@ func (t *tasks) recordPostmasterExit(e fence.Event) {
 func (t *tasks) reportPostgresDown() {
 	if t.LastOutcome.crashedAt != 0 && t.Current == nil {
 		why := cmp.Or(t.server.ExitReason, "no error was logged")
-		t.LastOutcome.retries, t.LastOutcome.crashedAt = t.LastOutcome.retries.ServerCrashed(why, t.LastOutcome.crashedAt), 0
+		t.LastOutcome.retries, t.LastOutcome.crashedAt = t.LastOutcome.retries.WithServerCrash(why, t.LastOutcome.crashedAt), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
@@ -198,7 +198,7 @@ func (t *tasks) reportPostgresDown() {
 	case t.server.Responding && running:
 		t.problems.Clear(problem.PostgresNotRunning)
 		if t.Current == nil {
-			t.LastOutcome.retries = t.LastOutcome.retries.ServerResponded(t.host.Now())
+			t.LastOutcome.retries = t.LastOutcome.retries.WithServerResponse(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
 		t.problems.Clear(problem.PostgresNotRunning)

@@ -171,7 +171,7 @@ func (n *Node) ineligibleReason() string {
 		}
 	}
 	if w := n.cfg.Fence.Watchdog; w.Mode == fence.WatchdogRequired {
-		if err := w.Usable(n.config.TTL, n.config.LoopWait); err != nil {
+		if err := w.CheckUsable(n.config.TTL, n.config.LoopWait); err != nil {
 			why = append(why, "watchdog.mode is required: "+err.Error())
 		}
 	}

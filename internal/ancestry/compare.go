@@ -23,7 +23,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 		return RelationRestored, wal.Position{}
 	}
 	if _, on := local.History.StartLSN(local.End.Timeline); !on {
-		return compareBeyondHistory(local, remote)
+		return compareOnUnknownTimeline(local, remote)
 	}
 	// Find the first timeline of local that comes from a different promotion than the remote timeline with the same ID.
 	for _, tl := range timelinesWithWAL(local) {
@@ -65,10 +65,10 @@ func lacksLatestRestore(b Branch, h wal.History) bool {
 	return !on || b.History.BranchPoint(r) != h.BranchPoint(r)
 }
 
-// compareBeyondHistory compares WAL that ends on a timeline missing from local.History. This happens when pg_control
+// compareOnUnknownTimeline compares WAL that ends on a timeline missing from local.History. This happens when pg_control
 // predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
 // so only its promotion ID can prove a match. Without a match, the returned position of divergence is a lower bound.
-func compareBeyondHistory(local, remote Branch) (Relation, wal.Position) {
+func compareOnUnknownTimeline(local, remote Branch) (Relation, wal.Position) {
 	tip, end := local.History.Tip, local.End.Timeline
 	if end < tip {
 		return RelationUnknown, wal.Position{} // the history contradicts the end of WAL

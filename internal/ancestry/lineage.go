@@ -79,9 +79,9 @@ func discardedPromotionIDs(n cluster.LeaseMetadata, kept []cluster.Promotion) (i
 	return ids[max(0, len(ids)-maxRemotePromotions):]
 }
 
-// ForPrimary returns the lease metadata n updated to list the promotions of the running primary, whose WAL local
+// MetadataForPrimary returns the lease metadata n updated to list the promotions of the running primary, whose WAL local
 // describes.
-func ForPrimary(n cluster.LeaseMetadata, local Branch) cluster.LeaseMetadata {
+func MetadataForPrimary(n cluster.LeaseMetadata, local Branch) cluster.LeaseMetadata {
 	for _, p := range local.Promotions {
 		if p.Timeline != local.History.Tip {
 			continue
@@ -95,7 +95,7 @@ func ForPrimary(n cluster.LeaseMetadata, local Branch) cluster.LeaseMetadata {
 		return n
 	}
 	// Another tool has promoted the server, so the recorded promotion is no longer the latest.
-	n = ForStandbyLeader(n, local, true)
+	n = MetadataForStandbyLeader(n, local, true)
 	n.StandbyLeader = false
 	return n
 }
@@ -113,11 +113,11 @@ func SameLineage(n cluster.LeaseMetadata, other cluster.LeaseMetadata) bool {
 	return slices.Equal(Lineage(n), Lineage(other)) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
 }
 
-// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's
+// MetadataForStandbyLeader returns the metadata for a standby leader whose server has the WAL local. It lists this cluster's
 // promotions that are in the history of local, and all others as remote promotions. The argument receives
 // reports whether the server receives WAL from the remote cluster. Until it does, local may still be the server's
 // previous WAL, so the list of remote promotions is left unchanged.
-func ForStandbyLeader(n cluster.LeaseMetadata, local Branch, receives bool) cluster.LeaseMetadata {
+func MetadataForStandbyLeader(n cluster.LeaseMetadata, local Branch, receives bool) cluster.LeaseMetadata {
 	if n.StandbyLeader = true; !local.History.Known() {
 		return n
 	}
@@ -154,9 +154,9 @@ func truncateBeforeChain(n *cluster.LeaseMetadata, maximum int) *cluster.LeaseMe
 		Discarded: n.Discarded, Before: truncateBeforeChain(n.Before, maximum-1)}
 }
 
-// WithoutPromotion returns the lease metadata as it was before the leader published Promotion. Use it if that promotion
-// never happened.
-func WithoutPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
+// WithoutLatestPromotion returns the lease metadata as it was before the leader published Promotion. Use it if that
+// promotion never happened.
+func WithoutLatestPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
 	if n.Before == nil { // Publishing the promotion dropped no earlier one.
 		return popPromotion(n)
 	}

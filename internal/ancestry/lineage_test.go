@@ -38,11 +38,11 @@ func TestReplacedLineageIsKept(t *testing.T) {
 	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 9}}
 	announced := WithPromotion(old, cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}, behind)
 	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 9, ID: "3-c/s"}}, Lineage(announced))
-	require.Equal(t, old, WithoutPromotion(announced))
+	require.Equal(t, old, WithoutLatestPromotion(announced))
 
 	again := WithPromotion(announced, cluster.Promotion{Timeline: 2, LSN: 9, ID: "4-d/s"}, behind)
-	require.Equal(t, announced, WithoutPromotion(again))
-	require.Equal(t, old, WithoutPromotion(WithoutPromotion(again)))
+	require.Equal(t, announced, WithoutLatestPromotion(again))
+	require.Equal(t, old, WithoutLatestPromotion(WithoutLatestPromotion(again)))
 
 	made := WithPromotion(announced, cluster.Promotion{Timeline: 2, LSN: 10, ID: "3-c/s"}, behind)
 	require.Nil(t, made.Before, "a corrected announcement was performed")
@@ -50,8 +50,8 @@ func TestReplacedLineageIsKept(t *testing.T) {
 		End: wal.Position{Timeline: 2, LSN: 90}, Promotions: []cluster.Promotion{{Timeline: 2, LSN: 9, ID: "3-c/s"}}}
 	next := WithPromotion(announced, cluster.Promotion{Timeline: 3, LSN: 90, ID: "4-d/s"}, on)
 	require.Nil(t, next.Before, "the next promotion continues the lineage")
-	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 9, ID: "3-c/s"}}, Lineage(WithoutPromotion(next)))
-	require.Equal(t, cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}, WithoutPromotion(next).Promotion, "others are compared with it")
+	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 9, ID: "3-c/s"}}, Lineage(WithoutLatestPromotion(next)))
+	require.Equal(t, cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}, WithoutLatestPromotion(next).Promotion, "others are compared with it")
 
 	for i := range 20 {
 		again = WithPromotion(again, cluster.Promotion{Timeline: 2, LSN: 9, ID: fmt.Sprintf("%d-c/s", i+5)}, behind)
@@ -61,5 +61,5 @@ func TestReplacedLineageIsKept(t *testing.T) {
 		depth++
 	}
 	require.Equal(t, maxBeforeChainLength+1, depth)
-	require.Empty(t, Lineage(WithoutPromotion(cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}})))
+	require.Empty(t, Lineage(WithoutLatestPromotion(cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}})))
 }

@@ -60,7 +60,7 @@ func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) Rollin
 		s.State = RollingScheduled
 	}
 	plan := policy.PlanRollingRestart(c, r)
-	s.Warning = policy.DescribeDegradation(c, plan)
+	s.Warning = policy.DescribeSyncStandbyImpact(c, plan)
 	if i := slices.IndexFunc(plan, func(step cluster.RestartStep) bool { return step.Member == r.Step.Member }); i >= 0 {
 		plan = slices.Delete(plan, i, i+1)
 	}

@@ -94,13 +94,13 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	defer cancelQueries()
 	var wg sync.WaitGroup
 	for i := range facts.Members {
-		wg.Go(func() { facts.Members[i].query(querying, source.Client) })
+		wg.Go(func() { facts.Members[i].fetchStatusDiagnosticsAndProbes(querying, source.Client) })
 		wg.Go(func() {
-			facts.Members[i].Comparison = fetchComparison(querying, source.Client, facts.Members[i].APIURL)
+			facts.Members[i].Comparison = fetchLeaderComparison(querying, source.Client, facts.Members[i].APIURL)
 		})
 	}
 	wg.Wait()
-	repeatFailedComparisons(querying, source.Client, facts.Members, state.Leader.Name)
+	retryFailedLeaderComparisons(querying, source.Client, facts.Members, state.Leader.Name)
 	repollPlannedOperations(ctx, source.Client, facts.Members, state.Leader.Name)
 	facts.At = time.Now()
 	return facts
@@ -181,7 +181,7 @@ func fetchFreshestDCSCopy(ctx context.Context, source Source, urls []string, tim
 	return stale
 }
 
-func (m *Member) query(ctx context.Context, client *rest.Client) {
+func (m *Member) fetchStatusDiagnosticsAndProbes(ctx context.Context, client *rest.Client) {
 	m.Status, m.Err = client.Status(ctx, m.APIURL)
 	if m.Err != nil {
 		return

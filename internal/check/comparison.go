@@ -19,8 +19,8 @@ const (
 	confirmationTimeout = 2 * time.Second
 )
 
-// fetchComparison returns nil for a member that does not compare itself with the leader.
-func fetchComparison(ctx context.Context, client *rest.Client, apiURL string) *api.Comparison {
+// fetchLeaderComparison returns nil for a member that does not compare itself with the leader.
+func fetchLeaderComparison(ctx context.Context, client *rest.Client, apiURL string) *api.Comparison {
 	comparison, err := client.Comparison(ctx, apiURL)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
@@ -44,9 +44,9 @@ func fetchComparison(ctx context.Context, client *rest.Client, apiURL string) *a
 	return &comparison
 }
 
-// repeatFailedComparisons spends the remaining time of ctx on the comparisons that should have been possible. A member cannot
-// compare itself while it applies a change, and a busy one may need longer.
-func repeatFailedComparisons(ctx context.Context, client *rest.Client, members []Member, leaderName string) {
+// retryFailedLeaderComparisons spends the remaining time of ctx on the comparisons that should have been possible. A
+// member cannot compare itself while it applies a change, and a busy one may need longer.
+func retryFailedLeaderComparisons(ctx context.Context, client *rest.Client, members []Member, leaderName string) {
 	const maxAttempts = 3
 	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == leaderName })
 	if i < 0 {
@@ -57,13 +57,13 @@ func repeatFailedComparisons(ctx context.Context, client *rest.Client, members [
 	for i := range members {
 		m := &members[i]
 		wg.Go(func() {
-			for attempt := 0; attempt < maxAttempts && m.lacksComparisonWith(leader); attempt++ {
+			for attempt := 0; attempt < maxAttempts && m.comparisonFailedUnexpectedly(leader); attempt++ {
 				select {
 				case <-ctx.Done():
 					return
 				case <-time.After(time.Duration(attempt) * confirmationDelay):
 				}
-				if again := fetchComparison(ctx, client, m.APIURL); again != nil && again.Error == "" {
+				if again := fetchLeaderComparison(ctx, client, m.APIURL); again != nil && again.Error == "" {
 					m.Comparison = again
 				}
 			}
@@ -72,21 +72,22 @@ func repeatFailedComparisons(ctx context.Context, client *rest.Client, members [
 	wg.Wait()
 }
 
-// lacksComparisonWith reports whether the member's comparison has failed although both servers run and provide a profile.
-func (m Member) lacksComparisonWith(leader Member) bool {
+// comparisonFailedUnexpectedly reports whether the member's comparison has failed although both servers run and provide
+// a profile.
+func (m Member) comparisonFailedUnexpectedly(leader Member) bool {
 	hasFailedProbe := m.Comparison != nil && m.Comparison.Error != ""
 	bothRun := m.Status.HasPosition && leader.Status.HasPosition
 	return hasFailedProbe && bothRun && leader.Comparison != nil
 }
 
-// withComparison adds the result of the requested comparison to the problems in the member's status. Those can include the
-// result of an earlier one, which it replaces.
-func (m Member) withComparison(problems []problem.Problem) []problem.Problem {
+// withComparisonProblems adds the result of the requested comparison to the problems in the member's status. Those can
+// include the result of an earlier one, which it replaces.
+func (m Member) withComparisonProblems(problems []problem.Problem) []problem.Problem {
 	if m.Comparison == nil || m.Comparison.Member == "" {
 		return problems
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
-		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && compare.IsPromotionCommand(p.Subject)
+		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && compare.IsCommandRequiredForPromotion(p.Subject)
 	})
 	for _, p := range m.Comparison.Differences {
 		// A failed comparison repeats old differences. Those that degrade the member still affect an election.
@@ -106,7 +107,7 @@ func (e *evaluation) checkComparisonFailure(m Member) {
 	}
 	isPlanned := slices.ContainsFunc(e.Members, func(other Member) bool { return other.agentStatus().Planned.Kind != "" })
 	severity := OK
-	if m.lacksComparisonWith(leader) && !isPlanned {
+	if m.comparisonFailedUnexpectedly(leader) && !isPlanned {
 		severity = Unknown
 	}
 	e.addFinding(severity, codeNotCompared, m.Name, "whether the members differ is unknown: "+m.Comparison.Error,

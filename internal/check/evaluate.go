@@ -66,12 +66,12 @@ func Evaluate(facts Facts, options Options) Result {
 		}
 		if result.Failover != nil && !e.isDCSOutage() {
 			if !options.omitSurvival {
-				result.Survival = forecast.DescribeSurvival(e.Snapshot, e.statuses())
+				result.Survival = forecast.DescribeFaultTolerance(e.Snapshot, e.statuses())
 			}
 			result.Sites = e.checkSites()
 		}
 	}
-	e.excusePlannedOperations()
+	e.suppressPlannedOperationFindings()
 	e.checkProbes()
 	e.checkAnyWALArchived()
 
@@ -114,7 +114,7 @@ func (e *evaluation) checkDCS() {
 	remedy := e.dcsRemedy()
 	switch {
 	case e.ThroughMembers && e.DCSErr != nil:
-		e.reportFailedReadThroughMembers(remedy)
+		e.reportNoMemberCanReadDCS(remedy)
 	case e.isDCSOutage():
 		e.addFinding(Critical, problem.DCSUnreachable, "",
 			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
@@ -136,9 +136,9 @@ func (e *evaluation) checkDCS() {
 	}
 }
 
-// reportFailedReadThroughMembers reports that no member has read the DCS for this host. If none responds at all, nothing
+// reportNoMemberCanReadDCS reports that no member has read the DCS for this host. If none responds at all, nothing
 // is known about the DCS.
-func (e *evaluation) reportFailedReadThroughMembers(remedy string) {
+func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 	switch {
 	case e.isDCSOutage():
 		e.addFinding(Critical, problem.DCSUnreachable, "", e.DCSErr.Error(), remedy)
@@ -162,7 +162,7 @@ func (e *evaluation) checkMissingMembers() {
 
 // checkDCSVoters reports an embedded DCS that has lost a vote, or that has none to spare.
 func (e *evaluation) checkDCSVoters() {
-	voters := forecast.Voters(e.Snapshot)
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
 	for _, name := range voters.Unreachable {
 		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`"
 		if _, responds := e.respondingMember(name); responds {
@@ -171,17 +171,17 @@ func (e *evaluation) checkDCSVoters() {
 		}
 		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
 	}
-	if e.hasTooFewVoters() {
+	if e.dcsToleratesNoVoterLoss() {
 		e.addFinding(Warning, codeDCSTooFewVoters, "",
 			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
 			"add a member or a witness with `pgregent join`, until three machines vote")
 	}
 }
 
-// hasTooFewVoters reports whether a cluster of several machines has an embedded DCS that needs all its votes.
-func (e *evaluation) hasTooFewVoters() bool {
-	voters := forecast.Voters(e.Snapshot)
-	return voters.Embedded() && len(voters.Names) < 3 && len(forecast.Machines(e.Snapshot)) > 1
+// dcsToleratesNoVoterLoss reports whether a cluster of several machines has an embedded DCS that needs all its votes.
+func (e *evaluation) dcsToleratesNoVoterLoss() bool {
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
+	return voters.Embedded() && len(voters.Names) < 3 && len(forecast.MemberAndVoterNames(e.Snapshot)) > 1
 }
 
 func (e *evaluation) checkPause() {
@@ -219,10 +219,10 @@ func (e *evaluation) checkSyncStandbys() {
 
 // checkUpgradeCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is
 // one. The finding remains only if the cutover is overdue, which is an outage like any other; see
-// excusePlannedOperations.
+// suppressPlannedOperationFindings.
 func (e *evaluation) checkUpgradeCutover() bool {
 	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
-	if !ok || !e.clusterState.InCutover() {
+	if !ok || !e.clusterState.InUpgradeCutover() {
 		return false
 	}
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NotStreaming })
@@ -252,7 +252,7 @@ func (e *evaluation) checkAvailability() *Failover {
 		e.reportNoLeader(predicted)
 		return failover
 	}
-	e.checkWrites()
+	e.checkLeaderCanCommit()
 
 	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag; " +
 		"`pgregent explain` shows what each one needs"
@@ -268,22 +268,22 @@ func (e *evaluation) checkAvailability() *Failover {
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
 		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
-	case !failover.Possible && e.hasTooFewVoters(): // checkDCSVoters has reported it.
+	case !failover.Possible && e.dcsToleratesNoVoterLoss(): // checkDCSVoters has reported it.
 	case !failover.Possible:
 		remedy := addReplica
 		if len(e.findings) > 0 {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
 		e.addFinding(Critical, codeFailoverImpossible, "",
-			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.LinkRemedy(predicted), remedy))
+			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy))
 	case failover.Obstacle != "":
 		remedy := "add a replica that can be a synchronous standby"
-		if mode := e.clusterState.Config.SynchronousCrossSite; mode.Relaxed() != mode {
-			remedy += ", or set synchronous_cross_site to " + string(mode.Relaxed())
+		if mode := e.clusterState.Config.SynchronousCrossSite; mode.WithFallbackToOtherSites() != mode {
+			remedy += ", or set synchronous_cross_site to " + string(mode.WithFallbackToOtherSites())
 		}
 		e.addFinding(Warning, codeFailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", predicted.Leader, leader, predicted.Why),
-			cmp.Or(forecast.LinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
+			cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
 	}
 	for _, name := range failover.HeldStandbys {
 		e.reportReplayDelayedStandby(name)
@@ -309,7 +309,7 @@ func (e *evaluation) reportReplayDelayedStandby(name string) {
 	e.addFinding(Warning, codeStandbyCannotFollow, name,
 		cause+", and a standby follows a new leader only after it has replayed its WAL; until then, the new leader would "+
 			"lack a synchronous standby",
-		forecast.ReleaseReplayRemedy(m)+", or add a replica, or give it the tag nosync if commits are not to rely on it")
+		forecast.ResumeReplayRemedy(m)+", or add a replica, or give it the tag nosync if commits are not to rely on it")
 }
 
 // forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.
@@ -367,11 +367,11 @@ func (e *evaluation) reportNoLeader(f health.Forecast) {
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NoLeader })
 	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
-		remedyOf(f, "start the members that are down; `pgregent explain` shows what each one needs"))
+		forecastRemedyOr(f, "start the members that are down; `pgregent explain` shows what each one needs"))
 }
 
-// checkWrites reports a leader that responds but cannot commit.
-func (e *evaluation) checkWrites() {
+// checkLeaderCanCommit reports a leader that responds but cannot commit.
+func (e *evaluation) checkLeaderCanCommit() {
 	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
 	if !ok || e.clusterState.Config.StandbyCluster {
 		return
@@ -388,11 +388,11 @@ func (e *evaluation) checkWrites() {
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
 		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why,
-			remedyOf(forecast, "start a synchronous standby"))
+			forecastRemedyOr(forecast, "start a synchronous standby"))
 	}
 }
 
-// remedyOf lists the changes that would restore writes according to a forecast.
-func remedyOf(f health.Forecast, otherwise string) string {
+// forecastRemedyOr lists the changes that would restore writes according to a forecast.
+func forecastRemedyOr(f health.Forecast, otherwise string) string {
 	return cmp.Or(strings.Join(f.Remedies, "; or "), otherwise)
 }

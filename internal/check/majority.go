@@ -15,7 +15,7 @@ import (
 // would create a second primary, so the text states the condition.
 func LostMajorityRemedy(snap dcs.Snapshot, survivor string) string {
 	const restore = "start a majority of the machines of the embedded DCS, or repair the network between them"
-	voters := forecast.Voters(snap)
+	voters := forecast.EmbeddedDCSVoters(snap)
 	if !voters.Embedded() || survivor == "" {
 		return restore + "; only if they are off for good, run `pgregent dcs recover` on a remaining member"
 	}
@@ -39,7 +39,7 @@ func (e *evaluation) dcsRemedy() string {
 	case e.Copy == nil && e.EmbeddedDCS:
 		return LostMajorityRemedy(e.Snapshot, "")
 	case e.Copy == nil || !e.Copy.Stale:
-	case forecast.Voters(e.Snapshot).Embedded():
+	case forecast.EmbeddedDCSVoters(e.Snapshot).Embedded():
 		return LostMajorityRemedy(e.Snapshot, e.Copy.By)
 	}
 	return "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"

@@ -45,7 +45,7 @@ func (e *evaluation) checkMember(m Member) {
 		e.reportNoStatus(m)
 		return
 	}
-	e.checkProblems(m)
+	e.checkReportedProblems(m)
 	e.checkAgent(m)
 	e.checkReplication(m)
 	e.checkPendingRestart(m)
@@ -68,7 +68,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 	}
 	e.addFinding(severity, codeMemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
-	e.checkProblems(m)
+	e.checkReportedProblems(m)
 }
 
 func (e *evaluation) checkAgent(m Member) {
@@ -95,7 +95,7 @@ func (e *evaluation) checkReplication(m Member) {
 		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.LoginFailed,
 		problem.PostgresUnresponsive, problem.PostmasterSuspended, problem.CannotJoin)
 	switch {
-	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkWrites
+	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkLeaderCanCommit
 	case isLeader && !running:
 		e.addFinding(Critical, codePostgresUnavailable, m.Name, "the standby leader is not available: "+m.describeState(),
 			"read the logs of the agent and of PostgreSQL")
@@ -136,7 +136,7 @@ func (e *evaluation) checkLag(m Member) {
 				fmt.Sprintf("the replica has not received %s of WAL from %s", humanize.Bytes(lag.FlushBytes), upstream.Name),
 				"check the network to "+upstream.Name+" and the replica's disk throughput")
 		case lag.ReplayBytes > e.options.MaxLag && !m.Status.Tags.NoFailover(): // a delayed replica lags on purpose
-			cause, remedy := m.blameReplayBlockers(
+			cause, remedy := m.withReplayBlockers(
 				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", humanize.Bytes(lag.ReplayBytes)),
 				"look for paused replay, queries that block replay, recovery_min_apply_delay, or an overloaded disk")
 			e.addFinding(Warning, codeReplicaLagging, m.Name, cause, remedy)
@@ -144,9 +144,9 @@ func (e *evaluation) checkLag(m Member) {
 	}
 }
 
-// blameReplayBlockers adds the sessions that block the member's replay to a cause, and returns the remedy for them. If none
+// withReplayBlockers adds the sessions that block the member's replay to a cause, and returns the remedy for them. If none
 // is known, it returns its arguments.
-func (m Member) blameReplayBlockers(cause, remedy string) (string, string) {
+func (m Member) withReplayBlockers(cause, remedy string) (string, string) {
 	inspection := m.Diagnostics.Inspection
 	if inspection == nil || len(inspection.ReplayBlockers) == 0 {
 		return cause, remedy

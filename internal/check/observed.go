@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// DiagnosticsClient is the part of rest.Client that Judge uses.
+// DiagnosticsClient is the part of rest.Client that EvaluateObservation uses.
 type DiagnosticsClient interface {
 	ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error)
 }
@@ -21,10 +21,10 @@ type DiagnosticsClient interface {
 // observedTimeout limits a request that a member serves from memory.
 const observedTimeout = 2 * time.Second
 
-// Judge returns the verdict that the metrics, the status page, list and explain show. It applies the rules of Evaluate,
-// with the default thresholds, to what the agents have already observed, so it causes no work in PostgreSQL or the DCS.
-// If client is nil, the disks, slots and certificates of other members are not checked.
-func Judge(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) health.Verdict {
+// EvaluateObservation returns the verdict that the metrics, the status page, list and explain show. It applies the
+// rules of Evaluate, with the default thresholds, to what the agents have already observed, so it causes no work in
+// PostgreSQL or the DCS. If client is nil, the disks, slots and certificates of other members are not checked.
+func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) health.Verdict {
 	options := DefaultOptions()
 	options.omitSurvival = true
 	return verdictOf(Evaluate(collectDiagnostics(ctx, client, o), options))

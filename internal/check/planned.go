@@ -55,10 +55,10 @@ func (m Member) plannedOperationInterrupts(member string) bool {
 	return inProgress && (op.OfLeader || m.Name == member)
 }
 
-// excusePlannedOperations replaces the symptoms of planned operations with a note. A member stops reporting an operation
-// that is overdue, and its symptoms then count.
-func (e *evaluation) excusePlannedOperations() {
-	hasOtherObstacle := e.hasUnplannedObstacle()
+// suppressPlannedOperationFindings replaces the symptoms of planned operations with a note. A member stops reporting an
+// operation that is overdue, and its symptoms then count.
+func (e *evaluation) suppressPlannedOperationFindings() {
+	hasOtherObstacle := e.hasUnplannedFailoverObstacle()
 	for _, m := range e.Members {
 		op := m.agentStatus().Planned
 		if op.Kind == "" {
@@ -77,10 +77,10 @@ func (e *evaluation) excusePlannedOperations() {
 	}
 }
 
-// hasUnplannedObstacle reports whether something that a failover needs is missing for a reason other than a planned
+// hasUnplannedFailoverObstacle reports whether something that a failover needs is missing for a reason other than a planned
 // operation. An operation stops only PostgreSQL, so it does not explain a missing agent or DCS vote, a broken link, or
 // a tag that prevents promotion.
-func (e *evaluation) hasUnplannedObstacle() bool {
+func (e *evaluation) hasUnplannedFailoverObstacle() bool {
 	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
 		problem.NotStreaming, codeReplicaLagging, problem.DiskFull, problem.DiskFailed}
 	for _, f := range e.findings {

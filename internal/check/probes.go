@@ -12,15 +12,15 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// probeGroup holds the probes that ended with the same error, which is reported once.
-type probeGroup struct {
+// failedProbeGroup holds the probes that ended with the same error, which is reported once.
+type failedProbeGroup struct {
 	postgres.ProbeResult // without a target
 	members, targets     []string
 }
 
 // checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.
 func (e *evaluation) checkProbes() {
-	var groups []probeGroup
+	var groups []failedProbeGroup
 	for _, m := range e.Members {
 		e.checkProbesRan(m)
 		e.checkComparisonFailure(m)
@@ -30,17 +30,17 @@ func (e *evaluation) checkProbes() {
 			}
 			target := r.Target
 			r.Target = ""
-			i := slices.IndexFunc(groups, func(g probeGroup) bool { return g.ProbeResult == r })
+			i := slices.IndexFunc(groups, func(g failedProbeGroup) bool { return g.ProbeResult == r })
 			if i < 0 {
 				i = len(groups)
-				groups = append(groups, probeGroup{ProbeResult: r})
+				groups = append(groups, failedProbeGroup{ProbeResult: r})
 			}
 			groups[i].members = appendUnique(groups[i].members, m.Name)
 			groups[i].targets = appendUnique(groups[i].targets, target)
 		}
 	}
 	for _, g := range groups {
-		e.reportProbes(g)
+		e.reportFailedProbes(g)
 	}
 }
 
@@ -76,10 +76,10 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 	case api.ProbeAPI:
 		return !responds
 	case api.ProbeDCSPeer:
-		isDown := target.Err != nil || slices.Contains(forecast.Voters(e.Snapshot).Unreachable, r.Target)
+		isDown := target.Err != nil || slices.Contains(forecast.EmbeddedDCSVoters(e.Snapshot).Unreachable, r.Target)
 		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
 	case postgres.ProbeReplication, postgres.ProbeRewind:
-		isDown := !responds || !target.Status.HasPosition || target.refusesSessions()
+		isDown := !responds || !target.Status.HasPosition || target.refusesAllLogins()
 		return isDown || e.isInPlannedOutage(r.Target)
 	case postgres.ProbeStart:
 		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInPlannedOutage(m.Name) ||
@@ -101,7 +101,7 @@ func (m Member) hasFailedProbe(kinds ...postgres.ProbeKind) bool {
 	})
 }
 
-func (e *evaluation) reportProbes(g probeGroup) {
+func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 	slices.Sort(g.targets)
 	targets := abbreviateList(g.targets)
 	severity := Critical
@@ -237,7 +237,7 @@ func reportsBlockedCommits(f Finding) bool {
 
 // dropDuplicatePasswordFindings removes the members' own reports of a rejected replication password, which a probe has
 // just reproduced.
-func (e *evaluation) dropDuplicatePasswordFindings(g probeGroup) {
+func (e *evaluation) dropDuplicatePasswordFindings(g failedProbeGroup) {
 	const invalidPassword = "28P01"
 	if g.SQLState != invalidPassword {
 		return
@@ -267,8 +267,8 @@ func (e *evaluation) checkAnyWALArchived() {
 	}
 }
 
-// refusesSessions reports whether the member's own probe has found that no database accepts a login.
-func (m Member) refusesSessions() bool {
+// refusesAllLogins reports whether the member's own probe has found that no database accepts a login.
+func (m Member) refusesAllLogins() bool {
 	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
 		return r.Kind == postgres.ProbeLogin && r.Target == "" && r.Outcome == postgres.ProbeFailed
 	})

@@ -7,8 +7,8 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// checkProblems turns the problems that a member reports into findings.
-func (e *evaluation) checkProblems(m Member) {
+// checkReportedProblems turns the problems that a member reports into findings.
+func (e *evaluation) checkReportedProblems(m Member) {
 	for _, p := range e.problemsOf(m) {
 		if p.Code == problem.ArchiveStalled && m.Diagnostics.Inspection != nil {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
@@ -18,7 +18,7 @@ func (e *evaluation) checkProblems(m Member) {
 			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
 		}
 		if p.Code == problem.ReplayBlocked {
-			p.Cause, remedy = m.blameReplayBlockers(p.Cause, remedy)
+			p.Cause, remedy = m.withReplayBlockers(p.Cause, remedy)
 		}
 		e.addFinding(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
 	}
@@ -35,7 +35,7 @@ func (e *evaluation) problemsOf(m Member) []problem.Problem {
 		key, _ := e.clusterState.Member(m.Name)
 		return problem.Merge(nil, key.Problems)
 	}
-	return m.withComparison(problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems))
+	return m.withComparisonProblems(problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems))
 }
 
 // hasProblem returns whether a member reports a problem with one of the codes. A check does not add a finding for a

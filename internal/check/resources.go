@@ -38,7 +38,7 @@ func (e *evaluation) checkDiagnostics(m Member) {
 	e.checkArchiver(m)
 	e.checkDisks(m)
 	e.checkCertificates(m)
-	e.checkAPI(m)
+	e.checkAPISecurity(m)
 }
 
 func (e *evaluation) checkSlots(m Member) {
@@ -137,7 +137,7 @@ func (e *evaluation) checkCertificates(m Member) {
 	}
 }
 
-func (e *evaluation) checkAPI(m Member) {
+func (e *evaluation) checkAPISecurity(m Member) {
 	u, err := url.Parse(m.APIURL)
 	if hasAddress := err == nil && u.Host != ""; !hasAddress || isLoopback(u.Hostname()) {
 		return

@@ -1,7 +1,8 @@
 // Package check implements `pgregent check`, which reduces the state of a cluster to one verdict and a list of findings.
 //
 // [Collect] gathers [Facts] from the DCS and the members within a deadline. [Evaluate] is a pure function of those
-// facts. [Judge] applies the same rules on behalf of the agent. docs/tasks/check.md describes the finding codes.
+// facts. [EvaluateObservation] applies the same rules on behalf of the agent. docs/tasks/check.md describes the finding
+// codes.
 package check
 
 import (

@@ -12,7 +12,7 @@ import (
 func TestFailedComparisonKeepsOnlyDegradation(t *testing.T) {
 	differences := []problem.Problem{{Code: problem.WorseThanLeader}, {Code: problem.SettingDiffers}}
 	m := Member{Comparison: &api.Comparison{Member: "pg2", Differences: differences}}
-	require.Equal(t, differences, m.withComparison(nil))
+	require.Equal(t, differences, m.withComparisonProblems(nil))
 	m.Comparison.Error = "timeout"
-	require.Equal(t, differences[:1], m.withComparison(nil))
+	require.Equal(t, differences[:1], m.withComparisonProblems(nil))
 }

@@ -193,7 +193,7 @@ type Member struct {
 	ScheduledRestart      map[string]any
 	Pause                 bool
 	// PendingLimits is derived from PendingRestartReason when the key is decoded.
-	PendingLimits LimitChanges
+	PendingLimits HotStandbyLimitChanges
 	// NewBinaries is set while the installed binaries are newer than the running server. Patroni does not set it.
 	NewBinaries VersionChange
 	// PostmasterStart is the start time of the running server, in microseconds since the Unix epoch. It is set only
@@ -237,9 +237,9 @@ type Failover struct {
 // Requested reports whether f is a request, that is, whether it names a leader or a candidate.
 func (f Failover) Requested() bool { return f.Leader != "" || f.Candidate != "" }
 
-// Forces reports whether f accepts the loss of commits in order to make member the leader. Only an immediate request that
-// names a candidate and no leader does. A switchover is never forced, whatever happens while it is pending.
-func (f Failover) Forces(member string) bool {
+// ForcesPromotionOf reports whether f accepts the loss of commits in order to make member the leader. Only an immediate
+// request that names a candidate and no leader does. A switchover is never forced, whatever happens while it is pending.
+func (f Failover) ForcesPromotionOf(member string) bool {
 	isFailover := f.Leader == "" && f.ScheduledAt.IsZero()
 	return f.Err == nil && isFailover && member != "" && f.Candidate == member
 }

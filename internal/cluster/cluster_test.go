@@ -31,12 +31,12 @@ func TestMemberFields(t *testing.T) {
 func TestAddress(t *testing.T) {
 	c := Cluster{Members: []Member{{Name: "a", ConnURL: "postgres://10.2.0.1:5433/postgres"}, {Name: "new"},
 		{Name: "b", ConnURL: "postgres://10.2.0.2:5433/postgres"}}}
-	host, port, ok := c.UpstreamHostPort()
+	host, port, ok := c.StandbyClusterHostPort()
 	require.True(t, ok)
 	require.Equal(t, "10.2.0.1,10.2.0.2", host)
 	require.Equal(t, 5433, port)
 	c.Members[2].ConnURL = "postgres://10.2.0.2:5434/postgres"
-	_, _, ok = c.UpstreamHostPort()
+	_, _, ok = c.StandbyClusterHostPort()
 	require.False(t, ok)
 }
 

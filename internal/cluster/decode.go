@@ -197,7 +197,7 @@ func decodeHistory(k Key, value []byte) History {
 		}
 		tl, ok := asInt(l[0])
 		if !ok || tl <= 0 || tl > math.MaxUint32 {
-			return History{Key: k.withParseError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
+			return History{Key: k.withParseError(KeyHistory, fmt.Errorf("an entry begins with %v, which is not a timeline ID", l[0]))}
 		}
 		entry := HistoryEntry{Timeline: wal.Timeline(tl), LSN: asLSN(l[1]), Reason: asString(l[2])}
 		if len(l) > 3 {
@@ -288,7 +288,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	}
 	m.ScheduledRestart, _ = o["scheduled_restart"].(map[string]any)
 	m.Pause, _ = o["pause"].(bool)
-	m.PendingLimits = limitChanges(m.PendingRestartReason)
+	m.PendingLimits = hotStandbyLimitChanges(m.PendingRestartReason)
 	if versions, ok := o["new_binaries"].(map[string]any); ok {
 		running, _ := asInt(versions["running"])
 		installed, _ := asInt(versions["installed"])

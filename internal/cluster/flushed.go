@@ -42,8 +42,8 @@ func (f FlushedWAL) Equal(other FlushedWAL) bool {
 		f.CommitsWait == other.CommitsWait && f.Overwritten == other.Overwritten && maps.Equal(f.Members, other.Members)
 }
 
-// AdvanceMember returns the positions with that of member raised to at. It never lowers an LSN or a timeline.
-func (f FlushedWAL) AdvanceMember(member string, at wal.Position) FlushedWAL {
+// WithMemberAdvanced returns the positions with that of member raised to at. It never lowers an LSN or a timeline.
+func (f FlushedWAL) WithMemberAdvanced(member string, at wal.Position) FlushedWAL {
 	old := f.Members[member]
 	raised := wal.Position{Timeline: max(old.Timeline, at.Timeline), LSN: max(old.LSN, at.LSN)}
 	if raised == old || raised.LSN == 0 {

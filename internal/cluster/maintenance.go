@@ -21,9 +21,9 @@ type DCSMove struct {
 	To string `json:"to"` // the kind of the new DCS, such as "etcd3"
 }
 
-// Moved reports whether the cluster has left this DCS, so that no other member may become the leader here. A record that
-// cannot be read counts too, because a leader here would be a second one.
-func (c Cluster) Moved() bool { return c.DCSMove.Present }
+// HasLeftThisDCS reports whether the cluster has left this DCS, so that no other member may become the leader here. A
+// record that cannot be read counts too, because a leader here would be a second one.
+func (c Cluster) HasLeftThisDCS() bool { return c.DCSMove.Present }
 
 // DCSRecovery records that the recovery of an embedded DCS without a majority has turned failsafe_mode off temporarily.
 // If that recovery is killed, a repeated one finds the record and turns the setting on again.

@@ -45,20 +45,20 @@ func (h History) Timeline() wal.Timeline {
 // acknowledge a commit as soon as a standby receives it. Its member key shows it as primary until it reaches the DCS
 // again.
 func (c *Cluster) Upstream(name string, tags Tags) string {
-	from := c.taggedUpstream(name, tags)
+	from := c.replicateFromTarget(name, tags)
 	// Members whose tags form a cycle would receive no WAL at all, so they follow the leader.
 	for next, hops := from, 0; next != "" && hops < len(c.Members); hops++ {
 		m, _ := c.Member(next)
 		if m.Tags.ReplicateFrom() == name {
 			return ""
 		}
-		next = c.taggedUpstream(m.Name, m.Tags)
+		next = c.replicateFromTarget(m.Name, m.Tags)
 	}
 	return from
 }
 
-// taggedUpstream is Upstream without regard to cycles.
-func (c *Cluster) taggedUpstream(name string, tags Tags) string {
+// replicateFromTarget is Upstream without regard to cycles.
+func (c *Cluster) replicateFromTarget(name string, tags Tags) string {
 	from := tags.ReplicateFrom()
 	if m, ok := c.Member(from); from == name || !ok || m.State != StateRunning || m.Role != RoleReplica {
 		return ""
@@ -85,9 +85,9 @@ func WaitsForStandbys(synchronousCommit any) bool {
 	return true
 }
 
-// ListedRole returns the role that member lists show for the named member: leader, standby_leader, sync_standby,
+// DisplayRole returns the role that member lists show for the named member: leader, standby_leader, sync_standby,
 // quorum_standby or replica.
-func (c *Cluster) ListedRole(name string) string {
+func (c *Cluster) DisplayRole(name string) string {
 	switch {
 	case name == c.Leader.Name && c.Config.StandbyCluster:
 		return RoleStandbyLeader

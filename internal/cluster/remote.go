@@ -20,10 +20,10 @@ type RemoteStatus struct {
 	UnreachableSince time.Time `json:"unreachable_since,omitzero"`
 }
 
-// UpstreamHostPort returns the standby_cluster host and port with which another cluster can follow this one across
+// StandbyClusterHostPort returns the standby_cluster host and port with which another cluster can follow this one across
 // leader changes. The host is a comma-separated list of all members. The result ok is false if the members use
 // different ports, because standby_cluster has only one.
-func (c Cluster) UpstreamHostPort() (host string, port int, ok bool) {
+func (c Cluster) StandbyClusterHostPort() (host string, port int, ok bool) {
 	var hosts []string
 	ok = true
 	for _, m := range c.Members {

@@ -68,11 +68,11 @@ func (r RollingRestart) Failed(why string) RollingRestart {
 	return r
 }
 
-// LimitChanges summarizes the pending changes of the parameters that must not be lower on a standby than on its
+// HotStandbyLimitChanges summarizes the pending changes of the parameters that must not be lower on a standby than on its
 // primary, such as max_connections.
-type LimitChanges struct{ Lowered, Raised bool }
+type HotStandbyLimitChanges struct{ Lowered, Raised bool }
 
-func limitChanges(pending map[string]PendingChange) (changes LimitChanges) {
+func hotStandbyLimitChanges(pending map[string]PendingChange) (changes HotStandbyLimitChanges) {
 	for _, name := range [...]string{"max_connections", "max_worker_processes", "max_wal_senders",
 		"max_prepared_transactions", "max_locks_per_transaction"} {
 		from, fromErr := strconv.Atoi(pending[name].Old)

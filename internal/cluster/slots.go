@@ -6,9 +6,9 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// DeclaresSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new leader has
-// only such slots.
-func (c *Cluster) DeclaresSlot(name string) bool {
+// IsPermanentOrMemberSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new
+// leader has only such slots.
+func (c *Cluster) IsPermanentOrMemberSlot(name string) bool {
 	_, permanent := c.Config.Slots[name]
 	ofMember := slices.ContainsFunc(c.Members, func(m Member) bool { return slotname.ForMember(m.Name) == name })
 	return permanent || ofMember || slices.Contains(c.Status.RetainSlots, name)

@@ -10,7 +10,9 @@ import (
 
 // NoFailover reports whether the member must never become the leader: nofailover is true, or it is unset and
 // failover_priority is 0 or less.
-func (t Tags) NoFailover() bool { return t.isExcluded("nofailover", "failover_priority") }
+func (t Tags) NoFailover() bool {
+	return t.isExcludedByFlagOrPriority("nofailover", "failover_priority")
+}
 
 // FailoverPriority returns the priority that breaks ties between members with the same WAL position; the higher wins.
 // It is 0 with nofailover and 1 by default. A member with priority 0 and an explicit nofailover: false is still
@@ -19,13 +21,13 @@ func (t Tags) FailoverPriority() int { return t.priority("nofailover", "failover
 
 // NoSync reports whether the member must never be a synchronous standby: nosync is true, or it is unset and
 // sync_priority is 0 or less.
-func (t Tags) NoSync() bool { return t.isExcluded("nosync", "sync_priority") }
+func (t Tags) NoSync() bool { return t.isExcludedByFlagOrPriority("nosync", "sync_priority") }
 
 // SyncPriority is like FailoverPriority, for the choice of synchronous standbys.
 func (t Tags) SyncPriority() int { return t.priority("nosync", "sync_priority") }
 
-// isExcluded returns the flag, or whether the priority is 0 or less if the flag is missing or null.
-func (t Tags) isExcluded(flag, priority string) bool {
+// isExcludedByFlagOrPriority returns the flag, or whether the priority is 0 or less if the flag is missing or null.
+func (t Tags) isExcludedByFlagOrPriority(flag, priority string) bool {
 	if v := t[flag]; v != nil {
 		return pyvalue.Truthy(v)
 	}

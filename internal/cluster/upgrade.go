@@ -73,8 +73,8 @@ func (u Upgrade) FormerSystemID(systemID string) string {
 	return ""
 }
 
-// Keeps reports whether a member is to stay on the old version.
-func (u Upgrade) Keeps(member string) bool { return u.Keep == member && !u.Cleanup }
+// KeepsOnOldVersion reports whether a member is to stay on the old version.
+func (u Upgrade) KeepsOnOldVersion(member string) bool { return u.Keep == member && !u.Cleanup }
 
 // Fail returns u in the state OperationFailed.
 func (u Upgrade) Fail(why ...string) Upgrade {
@@ -82,8 +82,8 @@ func (u Upgrade) Fail(why ...string) Upgrade {
 	return u
 }
 
-// InCutover reports whether the leader is in the cutover of a major upgrade, for which it stops PostgreSQL.
-func (c Cluster) InCutover() bool {
+// InUpgradeCutover reports whether the leader is in the cutover of a major upgrade, for which it stops PostgreSQL.
+func (c Cluster) InUpgradeCutover() bool {
 	return c.Upgrade.State == UpgradeCutover && c.Leader.Name == c.Upgrade.Leader
 }
 

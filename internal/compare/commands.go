@@ -7,14 +7,14 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// IsPromotionCommand reports whether the command in a setting must succeed for a promotion to complete.
-func IsPromotionCommand(setting string) bool {
+// IsCommandRequiredForPromotion reports whether the command in a setting must succeed for a promotion to complete.
+func IsCommandRequiredForPromotion(setting string) bool {
 	return setting == "pre_promote" || setting == "recovery_end_command"
 }
 
-// BrokenCommands reports the commands of a member that name a missing program or directory. For a member that will not
+// FindBrokenCommands reports the commands of a member that name a missing program or directory. For a member that will not
 // replace the leader, pass the member itself as leader.
-func BrokenCommands(m, leader Member) (found []problem.Problem) {
+func FindBrokenCommands(m, leader Member) (found []problem.Problem) {
 	for _, c := range m.BrokenCommands {
 		p := problem.Problem{Code: problem.ProgramMissing, Subject: c.Setting,
 			Cause:  c.Setting + " would fail on " + m.Name + ": " + c.Cause,
@@ -23,7 +23,7 @@ func BrokenCommands(m, leader Member) (found []problem.Problem) {
 		worksOnLeader := leader.Settings != nil && !slices.ContainsFunc(leader.BrokenCommands,
 			func(theirs postgres.BrokenCommand) bool { return theirs.Setting == c.Setting })
 		switch {
-		case m.Name != leader.Name && IsPromotionCommand(c.Setting):
+		case m.Name != leader.Name && IsCommandRequiredForPromotion(c.Setting):
 			p.Code = problem.PromotionBlocked
 		case worksOnLeader:
 			p.Code = problem.WorseThanLeader

@@ -20,9 +20,10 @@ type Member struct {
 	postgres.Profile
 }
 
-// WithLeader returns the differences between a standby and its leader. roles holds the standby's overrides by role. What
-// they set is not compared, because a promotion changes it. If the leader's profile is zero, only missing locales are found.
-func WithLeader(standby, leader Member, roles map[string]postgres.RoleSettings) []problem.Problem {
+// StandbyWithLeader returns the differences between a standby and its leader. roles holds the standby's overrides by
+// role. What they set is not compared, because a promotion changes it. If the leader's profile is zero, only missing
+// locales are found.
+func StandbyWithLeader(standby, leader Member, roles map[string]postgres.RoleSettings) []problem.Problem {
 	c := comparison{standby: standby, leader: leader, skipped: map[string]bool{}}
 	for _, r := range roles {
 		for name := range r.Parameters {
@@ -38,7 +39,7 @@ func WithLeader(standby, leader Member, roles map[string]postgres.RoleSettings) 
 		}
 	}
 	for _, d := range slices.Concat(standby.Uses, leader.Uses) {
-		c.checkDependency(d)
+		c.checkDataDependency(d)
 	}
 	if leader.Settings != nil {
 		c.checkArchiving()
@@ -74,11 +75,11 @@ func (c *comparison) checkHBA() {
 	equivalent := slices.ContainsFunc(c.standby.HBA, func(digest string) bool { return slices.Contains(c.leader.HBA, digest) })
 	if known && !equivalent {
 		c.add(problem.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
-			", so a failover can change who may log in", c.alignFilesRemedy("postgresql.pg_hba and pg_ident"))
+			", so a failover can change who may log in", c.matchConfigFilesRemedy("postgresql.pg_hba and pg_ident"))
 	}
 }
 
-func (c *comparison) alignFilesRemedy(key string) string {
+func (c *comparison) matchConfigFilesRemedy(key string) string {
 	return fmt.Sprintf("make %s the same in the configuration files of %s and %s, then run `pgregent reload --force`",
 		key, c.standby.Name, c.leader.Name)
 }

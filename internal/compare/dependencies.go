@@ -13,9 +13,9 @@ import (
 
 const preloadParameter = "shared_preload_libraries"
 
-// checkDependency degrades the standby if it lacks something that the data uses and the leader has. A newer version does
+// checkDataDependency degrades the standby if it lacks something that the data uses and the leader has. A newer version does
 // not count, because an upgrade begins with the standbys.
-func (c *comparison) checkDependency(d postgres.Dependency) {
+func (c *comparison) checkDataDependency(d postgres.Dependency) {
 	what := fmt.Sprintf("%s %q", d.Kind, d.Name)
 	var missing bool
 	var here, there string
@@ -50,7 +50,7 @@ func (c *comparison) checkDependency(d postgres.Dependency) {
 	switch {
 	case missing:
 		c.add(problem.WorseThanLeader, what, "a database uses the "+what+", which is not installed on "+c.standby.Name, remedy)
-	case isOlder(here, there):
+	case isOlderVersion(here, there):
 		c.add(problem.WorseThanLeader, what, fmt.Sprintf("a database uses the %s, and %s has version %s instead of the leader's %s",
 			what, c.standby.Name, here, there), remedy)
 	}
@@ -64,8 +64,8 @@ func (m Member) preloads(library string) bool {
 	})
 }
 
-// isOlder reports whether version a is known to precede b. Only numbers that are separated by dots have an order.
-func isOlder(a, b string) bool {
+// isOlderVersion reports whether version a is known to precede b. Only numbers that are separated by dots have an order.
+func isOlderVersion(a, b string) bool {
 	numbers := parseVersion(a)
 	return numbers != nil && slices.Compare(numbers, parseVersion(b)) < 0
 }

@@ -63,7 +63,7 @@ func (c *comparison) checkSettings() {
 		here := c.standby.Settings[name]
 		there := c.leader.Settings[name]
 		switch {
-		case normalize(here.Value) == normalize(there.Value), mayDiffer(here, there):
+		case normalizeSettingValue(here.Value) == normalizeSettingValue(there.Value), isDifferenceAcceptable(here, there):
 		case isHarmfulOnPrimary(name, here.Value):
 			c.reportDifferingSetting(problem.WorseThanLeader, name, "")
 		default:
@@ -72,8 +72,8 @@ func (c *comparison) checkSettings() {
 	}
 }
 
-// mayDiffer reports whether different values need no finding of their own.
-func mayDiffer(here, there postgres.EffectiveSetting) bool {
+// isDifferenceAcceptable reports whether different values need no finding of their own.
+func isDifferenceAcceptable(here, there postgres.EffectiveSetting) bool {
 	isDefault := func(s postgres.EffectiveSetting) bool {
 		return s.Source == "" || s.Source == postgres.SettingFromDefault
 	}
@@ -90,11 +90,11 @@ func mayDiffer(here, there postgres.EffectiveSetting) bool {
 
 // isHarmfulOnPrimary reports whether a primary with this setting refuses writes or can lose them.
 func isHarmfulOnPrimary(name, value string) bool {
-	return slices.Contains([]string{"fsync=false", "default_transaction_read_only=true"}, name+"="+normalize(value))
+	return slices.Contains([]string{"fsync=false", "default_transaction_read_only=true"}, name+"="+normalizeSettingValue(value))
 }
 
-// normalize removes differences of spelling.
-func normalize(value string) string {
+// normalizeSettingValue removes differences of spelling.
+func normalizeSettingValue(value string) string {
 	if b, ok := postgres.ParseBool(value); ok {
 		return fmt.Sprint(b)
 	}
@@ -107,7 +107,7 @@ func (c *comparison) reportDifferingSetting(code problem.Code, name, introductio
 		return
 	}
 	c.skipped[name] = true
-	remedy := c.alignFilesRemedy("postgresql.parameters." + name)
+	remedy := c.matchConfigFilesRemedy("postgresql.parameters." + name)
 	switch {
 	case c.standby.Settings[name].PendingRestart:
 		remedy = "run `pgregent restart --rolling --pending`"
@@ -116,10 +116,10 @@ func (c *comparison) reportDifferingSetting(code problem.Code, name, introductio
 	case c.leader.Settings[name].Source == postgres.SettingFromAlterSystem:
 		remedy = "to keep the leader's value, first add it to postgresql.parameters for all members; " + resetRemedy(c.leader.Name, name)
 	}
-	c.add(code, name, fmt.Sprintf("%s%s is %s and %s", introduction, name, c.standby.describe(name), c.leader.describe(name)), remedy)
+	c.add(code, name, fmt.Sprintf("%s%s is %s and %s", introduction, name, c.standby.describeSetting(name), c.leader.describeSetting(name)), remedy)
 }
 
-func (m Member) describe(parameter string) string {
+func (m Member) describeSetting(parameter string) string {
 	s := m.Settings[parameter]
 	return fmt.Sprintf("%s on %s (%s)", cmp.Or(s.Value, "empty"), m.Name, cmp.Or(s.Source, postgres.SettingFromDefault))
 }

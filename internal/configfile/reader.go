@@ -135,7 +135,7 @@ func (s Section) StringMap(path string) map[string]string {
 	out := map[string]string{}
 	for k, v := range m {
 		out[k] = ScalarText(v)
-		if command, ok := dynconfig.BooleanCommand(k, v); ok {
+		if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
 			out[k] = command
 		}
 	}

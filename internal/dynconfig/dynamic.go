@@ -39,7 +39,7 @@ type Dynamic struct {
 	PostgreSQL                  map[string]any
 	// Warnings describes clamped values and ignored settings, one sentence each.
 	Warnings []string
-	// Unusable lists invalid values. Each is replaced by its default, or by the previous value; see [Effective].
+	// Unusable lists invalid values. Each is replaced by its default, or by the previous value; see [ReplaceInvalidValues].
 	Unusable []InvalidValue
 	// Unsupported describes settings that affect safety but are not implemented, one sentence each, naming the key. A
 	// member does not acquire the lease while there are any.

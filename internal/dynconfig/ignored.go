@@ -42,7 +42,7 @@ func (p *dynamicParser) warnUnimplemented(d Dynamic) {
 	for _, name := range slices.Sorted(maps.Keys(pg)) {
 		switch {
 		case pg[name] == nil:
-		case isPatroniOnly(name):
+		case isPatroniOnlySetting(name):
 			p.warn("postgresql.%s is ignored in the dynamic configuration; set it in each member's configuration file", name)
 		case name == "pg_ctl_timeout":
 			p.warn("postgresql.pg_ctl_timeout is ignored: pg_ctl is not used; see primary_start_timeout and primary_stop_timeout")
@@ -130,15 +130,15 @@ func (p *dynamicParser) warnSlotOptions() {
 	}
 }
 
-// ParameterSections returns the names of the mappings below postgresql that hold PostgreSQL parameters.
-func ParameterSections() []string {
+// ParameterSectionNames returns the names of the mappings below postgresql that hold PostgreSQL parameters.
+func ParameterSectionNames() []string {
 	return []string{"parameters", "parameters_primary", "parameters_replica", "parameters_standby_leader", "recovery_conf"}
 }
 
 // IgnoredParameterWarnings returns a warning for each parameter in a postgresql section, dynamic or local, that the
 // agent sets itself.
 func IgnoredParameterWarnings(pg map[string]any) (warnings []string) {
-	for _, section := range ParameterSections() {
+	for _, section := range ParameterSectionNames() {
 		parameters, _ := pg[section].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			if why := whyParameterIgnored(strings.ToLower(name), parameters[name]); why != "" {
@@ -156,7 +156,7 @@ func whyParameterIgnored(name string, value any) string {
 		return ""
 	case name == "listen_addresses", name == "port":
 		return "it is taken from postgresql.listen"
-	case isInvalidSegmentCount(name, value):
+	case isInvalidWALKeepSegments(name, value):
 		return expectedSegmentCount
 	case name == "cluster_name":
 		return "it is taken from scope"

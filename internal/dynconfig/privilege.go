@@ -51,7 +51,7 @@ func RequiresAdmin(path []string) bool {
 	if settingTypes["postgresql."+path[1]] == TypeParameters {
 		return len(path) > 2 && parameterAffectsSecurity(path[2])
 	}
-	return isLocalOnly("postgresql", path[1]) || path[1] == "krbsrvname"
+	return isLocalOnlySetting("postgresql", path[1]) || path[1] == "krbsrvname"
 }
 
 func isReplicaMethodList(name string) bool {

@@ -30,7 +30,7 @@ func ReplicaMethodSections(pg map[string]any) map[string]map[string]any {
 	var out map[string]map[string]any
 	for name, v := range pg {
 		m, ok := v.(map[string]any)
-		if _, isSetting := settingTypes["postgresql."+name]; !ok || isSetting || isPatroniOnly(name) || isLocalOnly("postgresql", name) {
+		if _, isSetting := settingTypes["postgresql."+name]; !ok || isSetting || isPatroniOnlySetting(name) || isLocalOnlySetting("postgresql", name) {
 			continue
 		}
 		if out == nil {

@@ -165,17 +165,17 @@ var settingTypes = func() map[string]SettingType {
 	return m
 }()
 
-// isPatroniOnly reports whether name is a key under postgresql that Patroni reads from the dynamic configuration and
+// isPatroniOnlySetting reports whether name is a key under postgresql that Patroni reads from the dynamic configuration and
 // that has no entry in settingTypes.
-func isPatroniOnly(name string) bool {
+func isPatroniOnlySetting(name string) bool {
 	return slices.Contains([]string{"basebackup", "rewind", "bin_name", "bin_dir", "config_base_name", "custom_conf",
 		"database", "krbsrvname",
 		"use_unix_socket", "use_unix_socket_repl"}, name)
 }
 
-// isLocalOnly reports whether a key, at the top level or under postgresql, is valid only in a member's local
+// isLocalOnlySetting reports whether a key, at the top level or under postgresql, is valid only in a member's local
 // configuration file.
-func isLocalOnly(parent, name string) bool {
+func isLocalOnlySetting(parent, name string) bool {
 	if parent == "postgresql" {
 		return slices.Contains([]string{"listen", "connect_address", "proxy_address", "config_dir", "data_dir",
 			"pgpass", "authentication"}, name)

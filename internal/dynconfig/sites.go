@@ -21,9 +21,9 @@ const (
 	CrossSiteBalanced     CrossSiteMode = "balanced"
 )
 
-// Relaxed returns the mode that has the same preference as m but falls back to the other sites. It returns m if that
-// excludes no site.
-func (m CrossSiteMode) Relaxed() CrossSiteMode {
+// WithFallbackToOtherSites returns the mode that has the same preference as m but falls back to the other sites. It
+// returns m if that excludes no site.
+func (m CrossSiteMode) WithFallbackToOtherSites() CrossSiteMode {
 	switch m {
 	case CrossSiteLocalOnly:
 		return CrossSitePreferLocal

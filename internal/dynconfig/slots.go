@@ -25,8 +25,8 @@ func (s PermanentSlot) Logical() bool { return s.Plugin != "" }
 // matches every slot.
 type SlotMatch struct{ Name, Type, Database, Plugin string }
 
-// DeclareCommand returns the shell command that lists s in `slots` under the given name.
-func (s PermanentSlot) DeclareCommand(name string) string {
+// EditConfigCommandLine returns the shell command that lists s in `slots` under the given name.
+func (s PermanentSlot) EditConfigCommandLine(name string) string {
 	definition := map[string]string{"type": "physical"}
 	if s.Logical() {
 		definition = map[string]string{"type": "logical", "database": s.Database, "plugin": s.Plugin}

@@ -24,10 +24,10 @@ type InvalidValue struct {
 // String returns Text.
 func (f InvalidValue) String() string { return f.Text }
 
-// Effective returns the effective configuration for raw, the value in the DCS. Each invalid value is replaced by its value
-// in last, or removed so that its default applies. The argument last is the previous result, or nil. A mistake in one
-// setting therefore affects neither other settings nor the value that was in effect.
-func Effective(raw, last map[string]any) map[string]any {
+// ReplaceInvalidValues returns the effective configuration for raw, the value in the DCS. Each invalid value is
+// replaced by its value in last, or removed so that its default applies. The argument last is the previous result, or
+// nil. A mistake in one setting therefore affects neither other settings nor the value that was in effect.
+func ReplaceInvalidValues(raw, last map[string]any) map[string]any {
 	faults, _ := validateConfig(raw)
 	for _, f := range faults {
 		value, ok := valueAt(last, f.Path)
@@ -100,11 +100,11 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 	msg := path + " is not a known setting and is ignored"
 	names := slices.Sorted(maps.Keys(settingTypes))
 	switch _, inside := settingTypes["postgresql."+name]; {
-	case parent != "" && (isPatroniOnly(name) || isCustomReplicaMethod(in, name)):
+	case parent != "" && (isPatroniOnlySetting(name) || isCustomReplicaMethod(in, name)):
 		return nil
-	case isLocalOnly(parent, name):
+	case isLocalOnlySetting(parent, name):
 		return []string{path + " is ignored in the dynamic configuration; set it in each member's configuration file"}
-	case parent == "" && (inside || isPatroniOnly(name)):
+	case parent == "" && (inside || isPatroniOnlySetting(name)):
 		return []string{msg + "; move it to the postgresql section"}
 	case parent == "" && settingTypes[name] != "": // a dotted name such as postgresql.parameters used as one key
 		return []string{msg + "; move it to the postgresql section, as " + strings.TrimPrefix(name, "postgresql.")}
@@ -130,7 +130,7 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 		return nil
 	}
 	name := strings.Join(path, ".")
-	if want := t.expectationIfInvalid(name, v); want != "" {
+	if want := t.describeExpectedIfInvalid(name, v); want != "" {
 		return []InvalidValue{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describeValue(v), want)}}
 	}
 	m, _ := v.(map[string]any)
@@ -154,7 +154,7 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 		case isMap || pyvalue.IsList(m[p]):
 			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a string, a number or a boolean", full,
 				t.describeValue(m[p]))})
-		case isInvalidSegmentCount(p, m[p]):
+		case isInvalidWALKeepSegments(p, m[p]):
 			out = append(out, InvalidValue{at, full + " is invalid: " + expectedSegmentCount})
 		case WhyParameterForbidden(p) != "" && m[p] != nil:
 			out = append(out, InvalidValue{at, full + " is not allowed because " + WhyParameterForbidden(p)})
@@ -165,9 +165,9 @@ func (t SettingType) validate(path []string, v any) []InvalidValue {
 
 const expectedSegmentCount = "expected a number of segments without a unit; use wal_keep_size for a size"
 
-// isInvalidSegmentCount reports whether a parameter is wal_keep_segments with an invalid value. PostgreSQL cannot check it,
-// because it is translated to wal_keep_size.
-func isInvalidSegmentCount(name string, value any) bool {
+// isInvalidWALKeepSegments reports whether a parameter is wal_keep_segments with an invalid value. PostgreSQL cannot
+// check it, because it is translated to wal_keep_size.
+func isInvalidWALKeepSegments(name string, value any) bool {
 	if value == nil || !strings.EqualFold(name, "wal_keep_segments") {
 		return false
 	}
@@ -183,14 +183,14 @@ func WhyParameterForbidden(name string) string {
 	return ""
 }
 
-// expectationIfInvalid describes the expected value if v is invalid, and returns "" otherwise.
-func (t SettingType) expectationIfInvalid(name string, v any) string {
+// describeExpectedIfInvalid describes the expected value if v is invalid, and returns "" otherwise.
+func (t SettingType) describeExpectedIfInvalid(name string, v any) string {
 	_, isMap := v.(map[string]any)
 	list, isList := v.([]any)
 	_, isText := v.(string)
 	switch t {
 	case TypeSeconds, TypeBytes, TypeNumber:
-		return t.numberExpectationIfInvalid(name, v)
+		return t.describeExpectedNumberIfInvalid(name, v)
 	case TypeDuration:
 		if s, ok := pyvalue.ParseSeconds(v); !ok || s > math.MaxInt32 {
 			return "seconds, or a duration such as 30min"
@@ -239,16 +239,16 @@ func (t SettingType) expectationIfInvalid(name string, v any) string {
 			return "a list of mappings"
 		}
 	case TypeReplicaMethods:
-		if !isText && TypeList.expectationIfInvalid(name, v) != "" {
+		if !isText && TypeList.describeExpectedIfInvalid(name, v) != "" {
 			return "a list of names"
 		}
 	}
 	return ""
 }
 
-// numberExpectationIfInvalid implements expectationIfInvalid for integers. Units are rejected because Patroni ignores a
-// value with a unit and uses the default.
-func (t SettingType) numberExpectationIfInvalid(name string, v any) string {
+// describeExpectedNumberIfInvalid implements describeExpectedIfInvalid for integers. Units are rejected because Patroni
+// ignores a value with a unit and uses the default.
+func (t SettingType) describeExpectedNumberIfInvalid(name string, v any) string {
 	minimum, maximum := intRange(name)
 	n, ok := pyvalue.ParseInt(v)
 	if ok && n >= minimum && n <= maximum {

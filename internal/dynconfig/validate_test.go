@@ -57,7 +57,7 @@ func TestInvalidValues(t *testing.T) {
 		require.Equal(t, want, d.Unusable[0].Text)
 		require.Equal(t, d.Unusable, ValidateChange(nil, raw), text)
 		require.Empty(t, ValidateChange(raw, raw), "what is wrong already hinders nothing")
-		require.Empty(t, Parse(Effective(raw, nil)).Unusable, text)
+		require.Empty(t, Parse(ReplaceInvalidValues(raw, nil)).Unusable, text)
 		require.Equal(t, config(t, text), raw, "the one given stays as it is")
 	}
 }
@@ -108,15 +108,15 @@ func TestUnknownNames(t *testing.T) {
 func TestEffectiveConfig(t *testing.T) {
 	good := config(t, `{"ttl":20,"pause":false,"postgresql":{"parameters":{"max_connections":300,"archive_mode":"on"},"pg_hba":["a"],"use_slots":true}}`)
 	bad := config(t, `{"ttl":"20s","pause":true,"loop_wait":"x","postgresql":{"parameters":["archive_mode: on"],"pg_hba":["b"]}}`)
-	now := Effective(bad, good)
+	now := ReplaceInvalidValues(bad, good)
 	require.Equal(t, config(t, `{"ttl":20,"pause":true,"postgresql":{"parameters":{"max_connections":300,"archive_mode":"on"},"pg_hba":["b"]}}`), now)
-	require.Equal(t, now, Effective(bad, now), "again and again")
-	require.Equal(t, config(t, `{"pause":true,"postgresql":{"pg_hba":["b"]}}`), Effective(bad, nil),
+	require.Equal(t, now, ReplaceInvalidValues(bad, now), "again and again")
+	require.Equal(t, config(t, `{"pause":true,"postgresql":{"pg_hba":["b"]}}`), ReplaceInvalidValues(bad, nil),
 		"without a last one the defaults count")
-	require.Equal(t, good, Effective(good, now))
-	require.Equal(t, good["postgresql"], Effective(map[string]any{"postgresql": "x"}, good)["postgresql"])
+	require.Equal(t, good, ReplaceInvalidValues(good, now))
+	require.Equal(t, good["postgresql"], ReplaceInvalidValues(map[string]any{"postgresql": "x"}, good)["postgresql"])
 	require.Equal(t, config(t, `{"postgresql":{"parameters":{"a":1}}}`),
-		Effective(config(t, `{"postgresql":{"parameters":{"a":[1],"b":[2]}}}`),
+		ReplaceInvalidValues(config(t, `{"postgresql":{"parameters":{"a":[1],"b":[2]}}}`),
 			config(t, `{"postgresql":{"parameters":{"a":1,"c":2}}}`)))
 	require.Len(t, ValidateChange(bad, config(t, `{"ttl":"21s","pause":true,"loop_wait":"x"}`)), 1,
 		"another wrong value is a new one")
@@ -130,8 +130,8 @@ func FuzzUsable(f *testing.F) {
 		if json.Unmarshal([]byte(a), &raw) != nil || json.Unmarshal([]byte(b), &last) != nil {
 			return
 		}
-		last = Effective(last, nil)
-		now := Effective(raw, last)
+		last = ReplaceInvalidValues(last, nil)
+		now := ReplaceInvalidValues(raw, last)
 		if d := Parse(now); len(d.Unusable) > 0 {
 			t.Fatalf("%s after %s: %v is still wrong: %v", a, b, now, d.Unusable)
 		}

@@ -42,10 +42,10 @@ func (m *Machine) awaitingAgent() bool {
 	return m.agentLoss.graceEndsAt != 0 && !m.agentLoss.graceExpired
 }
 
-// retireWithoutAgent stops the primary of a killed agent and closes its epoch, like RetireEpoch (rule R8). It uses a
-// fast shutdown, which loses no commit that a standby can still receive. If there are too many sessions to exit before
-// fencing starts, it leaves them to the fencing sequence, which applies in any case.
-func (m *Machine) retireWithoutAgent(now time.Duration, children int) {
+// closeEpochAfterAgentLoss stops the primary of a killed agent and closes its epoch, like CloseEpochGracefully (rule
+// R8). It uses a fast shutdown, which loses no commit that a standby can still receive. If there are too many sessions
+// to exit before fencing starts, it leaves them to the fencing sequence, which applies in any case.
+func (m *Machine) closeEpochAfterAgentLoss(now time.Duration, children int) {
 	if m.hasPrimary() && m.tooManyToStopGracefully(children, m.fencingStartsAt()-now) {
 		m.agentLoss.graceEndsAt = m.fencingStartsAt()
 		return

@@ -39,15 +39,15 @@ type (
 	// caller must then call StandbySignalDone.
 	WriteStandbySignal struct{}
 	// WatchControlFile polls pg_control until its state is "shut down" or the server has exited. In the first case the
-	// caller must call ShutdownProved.
+	// caller must call CleanShutdownObserved.
 	WatchControlFile struct{}
 	// ServerGone reports that all server processes have exited, so their resources can be released.
 	ServerGone struct{}
 	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the
 	// watchdog can be disarmed.
 	EpochClosed struct{ Proof Proof }
-	// Respond responds to the requester of StopServer, RetireEpoch or CloseEpoch, with the evidence that the server can
-	// acknowledge no more writes.
+	// Respond responds to the requester of StopServer, CloseEpochGracefully or CloseEpoch, with the evidence that the
+	// server can acknowledge no more writes.
 	Respond struct {
 		To    any
 		Proof Proof

@@ -6,11 +6,11 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/guardapi"
 )
 
-// escalation is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started it runs
-// to completion, because PostgreSQL cannot cancel a shutdown and may ignore the request (hazard A5). If the deadline is
-// extended meanwhile, a fast shutdown gets fastShutdownGrace in total, because an immediate shutdown would lose the WAL
-// that walsenders have not shipped yet.
-type escalation struct {
+// shutdownProgress is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started
+// it runs to completion, because PostgreSQL cannot cancel a shutdown and may ignore the request (hazard A5). If the
+// deadline is extended meanwhile, a fast shutdown gets fastShutdownGrace in total, because an immediate shutdown would
+// lose the WAL that walsenders have not shipped yet.
+type shutdownProgress struct {
 	stage            shutdownStage
 	fastShutdownAt   time.Duration // start of stageFast
 	nextStepAt       time.Duration // when the next step is due
@@ -28,9 +28,9 @@ const (
 	stageKill
 )
 
-// setEscalation replaces the progress of the shutdown sequence. Leaving stageFrozen other than for SIGKILL stops the
+// setShutdownProgress replaces the progress of the shutdown sequence. Leaving stageFrozen other than for SIGKILL stops the
 // freezing of sessions.
-func (m *Machine) setEscalation(l escalation) {
+func (m *Machine) setShutdownProgress(l shutdownProgress) {
 	if m.escalation.stage == stageFrozen && l.stage != stageKill {
 		m.emit(StopFreezing{})
 	}
@@ -105,7 +105,7 @@ func (m *Machine) isStepDue(now time.Duration) bool {
 }
 
 // NeedsChildCount reports whether the step that is due depends on the number of the postmaster's children. Only then do Step,
-// StopServer, CloseEpoch and RetireEpoch use their children argument.
+// StopServer, CloseEpoch and CloseEpochGracefully use their children argument.
 func (m *Machine) NeedsChildCount(now time.Duration) bool {
 	inTime := m.escalation.stage == stageNone && m.hasPrimary() && now < m.state.Deadline
 	return m.isStepDue(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
@@ -141,7 +141,7 @@ func (m *Machine) step(now time.Duration, children int) {
 		m.emit(SignalPostmaster{guardapi.ModeImmediate})
 	case stageNone:
 		if now < m.fencingStartsAt() {
-			m.retireWithoutAgent(now, children)
+			m.closeEpochAfterAgentLoss(now, children)
 			return
 		}
 		if !m.hasPrimary() {
@@ -150,11 +150,11 @@ func (m *Machine) step(now time.Duration, children int) {
 			return
 		}
 		if left := m.state.Deadline - now; left > 0 && m.tooManyToStopGracefully(children, left) {
-			m.setEscalation(escalation{stage: stageFrozen, nextStepAt: m.state.Deadline - left/2, deadlineAtFreeze: m.state.Deadline})
+			m.setShutdownProgress(shutdownProgress{stage: stageFrozen, nextStepAt: m.state.Deadline - left/2, deadlineAtFreeze: m.state.Deadline})
 			m.emit(FreezeSessions{})
 			return
 		}
-		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: m.state.Deadline})
+		m.setShutdownProgress(shutdownProgress{stage: stageFast, fastShutdownAt: now, nextStepAt: m.state.Deadline})
 		m.emit(SignalPostmaster{guardapi.ModeFast})
 	}
 }
@@ -172,7 +172,7 @@ func (m *Machine) SessionsFrozen() { m.escalation.sessionsFrozen = m.escalation.
 func (m *Machine) kill(now time.Duration) {
 	first := m.escalation.stage != stageKill
 	if first {
-		m.setEscalation(escalation{stage: stageKill})
+		m.setShutdownProgress(shutdownProgress{stage: stageKill})
 	}
 	m.escalation.nextStepAt = now + killInterval
 	m.emit(KillProcesses{First: first})

@@ -16,8 +16,8 @@ type Machine struct {
 	kernelDeadline       time.Duration // when the kernel kills a frozen guard
 	kernelTimerAt        time.Duration // current setting of the kernel timer; 0 if cleared
 	clockJumps           []clockJump   // recent forward jumps of the wall clock
-	escalation           escalation
-	serverPresent        bool         // see ServerPresent
+	escalation           shutdownProgress
+	serverPresent        bool         // see ServerExitUnconfirmed
 	writingStandbySignal bool         // standby.signal is not written yet
 	watchingControlFile  bool         // pg_control is being watched
 	stopWaiters          []stopWaiter // requests waiting for the server to stop
@@ -48,9 +48,9 @@ func (m *Machine) State() State { return m.state }
 // HasLiveProcesses reports whether a postmaster or any of its orphans is running.
 func (m *Machine) HasLiveProcesses() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
 
-// ServerPresent reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed that all
-// its processes have exited.
-func (m *Machine) ServerPresent() bool { return m.serverPresent }
+// ServerExitUnconfirmed reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed
+// that all its processes have exited.
+func (m *Machine) ServerExitUnconfirmed() bool { return m.serverPresent }
 
 // hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
 func (m *Machine) hasPrimary() bool {
@@ -92,7 +92,7 @@ func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	m.state.Memo = t.Memo
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates
-	m.setDeadline(now, m.adjustForClockJumps(now, t))
+	m.setDeadline(now, m.deadlineMinusClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
 		m.armKernelTimer(now)
@@ -116,7 +116,7 @@ func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 	}
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates
-	m.setDeadline(now, m.adjustForClockJumps(now, t))
+	m.setDeadline(now, m.deadlineMinusClockJumps(now, t))
 	switch m.escalation.stage {
 	case stageFast:
 		m.escalation.nextStepAt = min(m.state.Deadline, max(m.escalation.nextStepAt, m.escalation.fastShutdownAt+fastShutdownGrace))
@@ -197,14 +197,14 @@ func (m *Machine) PostmasterAdopted(pid int, primary bool) []Effect {
 }
 
 func (m *Machine) setPostmaster(p Postmaster) {
-	m.setEscalation(escalation{})
+	m.setShutdownProgress(shutdownProgress{})
 	m.serverPresent = true
 	m.state.Postmaster = p
 }
 
-// FoundPrimary records that the server accepts writes, regardless of who promoted it. If an epoch is open, its deadline
+// PrimaryDetected records that the server accepts writes, regardless of who promoted it. If an epoch is open, its deadline
 // now applies. Otherwise the server still counts as a primary, and closing or retiring the next epoch stops it.
-func (m *Machine) FoundPrimary(now time.Duration) []Effect {
+func (m *Machine) PrimaryDetected(now time.Duration) []Effect {
 	p := &m.state.Postmaster
 	if !p.Running || p.Primary {
 		return nil
@@ -246,8 +246,8 @@ func (m *Machine) StandbySignalDone(pid int, written bool) {
 	}
 }
 
-// adjustForClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
-func (m *Machine) adjustForClockJumps(now time.Duration, t Term) time.Duration {
+// deadlineMinusClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
+func (m *Machine) deadlineMinusClockJumps(now time.Duration, t Term) time.Duration {
 	for _, l := range m.clockJumps {
 		if t.Sent != 0 && t.Sent < l.at && !t.Paused(now) {
 			t.Deadline -= l.amount

@@ -83,15 +83,15 @@ func (g *guard) command(words []string) error {
 	case "promote":
 		return g.applyOrFail(g.m.AllowPromote(g.now, epoch))
 	case "found": // promoted without the guard's permission
-		g.apply(g.m.FoundPrimary(g.now))
+		g.apply(g.m.PrimaryDetected(g.now))
 	case "marked": // standby.signal is written
 		g.m.StandbySignalDone(g.pid, true)
 	case "proved": // pg_control says "shut down"
-		g.apply(g.m.ShutdownProved(g.now))
+		g.apply(g.m.CleanShutdownObserved(g.now))
 	case "stop":
 		g.apply(g.m.StopServer(g.now, g.count(), fencerules.Mode(last), "stop"))
 	case "retire":
-		g.apply(g.m.RetireEpoch(g.now, g.count(), epoch, "retire"))
+		g.apply(g.m.CloseEpochGracefully(g.now, g.count(), epoch, "retire"))
 	case "close":
 		g.apply(g.m.CloseEpoch(g.now, g.count(), epoch, "close"))
 	case "served": // served 1s: an agent connects, with this grace period

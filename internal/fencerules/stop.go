@@ -38,9 +38,9 @@ func (m *Machine) CloseEpoch(now time.Duration, children int, epoch uint64, requ
 	return m.takeEffects()
 }
 
-// RetireEpoch performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the server
-// has exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
-func (m *Machine) RetireEpoch(now time.Duration, children int, epoch uint64, requester any) []Effect {
+// CloseEpochGracefully performs a fast shutdown of the epoch's primary and closes the epoch permanently, as soon as the
+// server has exited or pg_control proves that it can no longer acknowledge writes. The arguments are as for StopServer.
+func (m *Machine) CloseEpochGracefully(now time.Duration, children int, epoch uint64, requester any) []Effect {
 	m.stopAndCloseEpoch(now, children, guardapi.ModeFast, stopWaiter{requester: requester, epochToClose: epoch, acceptShutdownProof: true})
 	return m.takeEffects()
 }
@@ -85,9 +85,9 @@ func (m *Machine) watchForCleanShutdown() {
 	m.emit(WatchControlFile{})
 }
 
-// ShutdownProved records that the state in pg_control is "shut down". It closes the epoch of a retiring server that has not
-// exited yet; the server no longer counts as a primary.
-func (m *Machine) ShutdownProved(now time.Duration) []Effect {
+// CleanShutdownObserved records that the state in pg_control is "shut down". It closes the epoch of a retiring server
+// that has not exited yet; the server no longer counts as a primary.
+func (m *Machine) CleanShutdownObserved(now time.Duration) []Effect {
 	m.watchingControlFile = false
 	if !m.state.Postmaster.Running {
 		return nil
@@ -108,7 +108,7 @@ func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 		m.state.Postmaster.Primary = false
 		m.state.Postmaster.Epoch = 0
 		// The remaining processes are stopped after a timeout, even if the agent is gone.
-		m.setEscalation(escalation{stage: stageFast, fastShutdownAt: now, nextStepAt: now + postShutdownExitTimeout})
+		m.setShutdownProgress(shutdownProgress{stage: stageFast, fastShutdownAt: now, nextStepAt: now + postShutdownExitTimeout})
 		m.emit(AdmitAllClients{})
 	}
 	return m.takeEffects()
@@ -138,7 +138,7 @@ func (m *Machine) SetOrphanCount(now time.Duration, orphans int) []Effect {
 
 // onAllProcessesExited completes all requests that waited for the last process to exit (ProofEmpty).
 func (m *Machine) onAllProcessesExited(now time.Duration) {
-	m.setEscalation(escalation{})
+	m.setShutdownProgress(shutdownProgress{})
 	m.setKernelTimer(0)
 	m.emit(ServerGone{})
 	m.watchingControlFile = false

@@ -147,8 +147,8 @@ func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	return nil
 }
 
-// Retire performs a fast shutdown, closes the epoch and returns fence.ProofEmpty.
-func (g *Guard) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+// CloseEpochGracefully performs a fast shutdown, closes the epoch and returns fence.ProofEmpty.
+func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	if err := g.Stop(ctx, fence.ModeFast); err != nil {
 		return "", err
 	}

@@ -27,7 +27,7 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + "."
 		}
 		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
-			o.Advice += " If the current leader fails: " + s.describeLeaderReplacement() + "."
+			o.Advice += " If the current leader fails: " + s.describeFailoverTime() + "."
 		}
 	}
 	return outages
@@ -80,15 +80,15 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 			if s.Config.SynchronousMode == "" {
 				text += " With `synchronous_mode: quorum`, failover is faster and loses no acknowledged commits."
 			}
-			return text + describeDelays(o)
+			return text + describeAvoidableDelays(o)
 		}
 		return ""
 	}
 	return "See " + o.Reason + " in docs/reference/reasons.md."
 }
 
-// describeDelays describes the avoidable delays that prolonged an outage.
-func describeDelays(o events.Outage) (text string) {
+// describeAvoidableDelays describes the avoidable delays that prolonged an outage.
+func describeAvoidableDelays(o events.Outage) (text string) {
 	took := map[string]time.Duration{} // A phase can occur more than once.
 	for _, p := range o.Phases {
 		took[p.Name] += time.Duration(p.Took)

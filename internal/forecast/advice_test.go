@@ -36,9 +36,9 @@ func TestDelayed(t *testing.T) {
 			{Name: string(policy.ReasonRepointing), Took: events.Seconds(time.Second)}}}
 	require.Contains(t, (&clusterView{}).outageAdvice(o), "Check the health of the DCS")
 	require.Equal(t, "7.0 s while the DCS was unreachable, 1.0 s waiting for the lease of a to expire", describePhases(o))
-	once := describeDelays(o)
+	once := describeAvoidableDelays(o)
 	o.Phases = append(o.Phases, o.Phases[0])
-	require.Equal(t, once, describeDelays(o), "a second DCS outage must not repeat the advice")
+	require.Equal(t, once, describeAvoidableDelays(o), "a second DCS outage must not repeat the advice")
 	o.Phases[0].Name = events.PhasePaused
 	require.Contains(t, (&clusterView{}).outageAdvice(o), "pgregent resume")
 }

@@ -22,10 +22,10 @@ type candidate struct {
 func (w *simulation) evaluateCandidates() map[string]candidate {
 	all := map[string]candidate{}
 	for _, s := range w.survivors {
-		v := w.observerView(s)
+		v := w.viewAsNonCandidate(s)
 		p := candidate{Candidate: evaluateCandidate(v, w.policyConfig, s.Member)}
 		if !p.Eligible && !s.isRejoining() {
-			p.requiredFixes = w.minimalFixes(v, s)
+			p.requiredFixes = w.minimalEligibilityFixes(v, s)
 		}
 		if s.dcsFailureReason != "" {
 			p = candidate{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailureReason}}
@@ -49,7 +49,7 @@ func (w *simulation) alternativeSuccessors(next *simMember) (others []*simMember
 		mayReceiveMore := underLoad && s.Status.ReplicationState == cluster.ReplicationStreaming
 		mayReplayFirst := s.peer.End == next.peer.End && replayBacklog(next.PollResult) > 0
 		competes := mayReceiveMore || mayReplayFirst || w.isReplayDelayedOrPaused(next.Member)
-		if competes && evaluateCandidate(w.observerView(s), w.policyConfig, s.Member).Eligible {
+		if competes && evaluateCandidate(w.viewAsNonCandidate(s), w.policyConfig, s.Member).Eligible {
 			others = append(others, s)
 		}
 	}
@@ -63,9 +63,9 @@ func (s *simMember) isRejoining() bool {
 		policy.TaskKind(own.Task))
 }
 
-// observerView returns the policy's view from member s, changed so that s appears among the peers and the viewer is no
+// viewAsNonCandidate returns the policy's view from member s, changed so that s appears among the peers and the viewer is no
 // candidate.
-func (w *simulation) observerView(s *simMember) policy.View {
+func (w *simulation) viewAsNonCandidate(s *simMember) policy.View {
 	v := w.memberView(s, w.endedAt)
 	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{SystemID: v.Server.SystemID}, append(slices.Clone(v.Peers), s.peer)
 	return v
@@ -82,9 +82,9 @@ type eligibilityFix struct {
 	apply       func(*policy.View, *policy.Peer)
 }
 
-// possibleFixes returns the fixes that an operator can make, least invasive first. Reinitialization is not among
+// possibleEligibilityFixes returns the fixes that an operator can make, least invasive first. Reinitialization is not among
 // them: a member whose WAL has diverged rewinds or clones by itself, and reports a problem if it cannot.
-func (w *simulation) possibleFixes(s *simMember) []eligibilityFix {
+func (w *simulation) possibleEligibilityFixes(s *simMember) []eligibilityFix {
 	name, end, voter := s.Member, w.mostAdvancedWALEnd(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
 		voter = "make it a synchronous standby (remove its nosync tag)"
@@ -134,9 +134,9 @@ func (w *simulation) mostAdvancedWALEnd(name string) (best wal.Position) {
 	return best
 }
 
-// minimalFixes returns a minimal set of changes that make a member eligible, or nil if there is none.
-func (w *simulation) minimalFixes(v policy.View, s *simMember) (texts []string) {
-	left := w.possibleFixes(s)
+// minimalEligibilityFixes returns a minimal set of changes that make a member eligible, or nil if there is none.
+func (w *simulation) minimalEligibilityFixes(v policy.View, s *simMember) (texts []string) {
+	left := w.possibleEligibilityFixes(s)
 	sufficient := func(subset []eligibilityFix) bool {
 		with, peer := v, s.peer
 		for _, c := range subset {

@@ -65,9 +65,9 @@ func (w *simulation) recordDCSFailures() {
 	}
 }
 
-// newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
-// failsafe mode does not keep it running: it stops when its lease expires.
-func newSimulationWithDCS(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
+// newSimulationWithDCSFailures is like newSimulation, but also treats a leader as lost if only it is cut off from the
+// DCS and failsafe mode does not keep it running: it stops when its lease expires.
+func newSimulationWithDCSFailures(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
 	w := newSimulation(snap, statuses, lost)
 	i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == w.beforeFailure.Leader.Name })
 	if i < 0 || w.dcsDown || w.survivors[i].dcsFailureReason == "" || w.policyConfig.Dynamic.Pause {

@@ -2,8 +2,8 @@ package forecast
 
 import "time"
 
-// nextDeadline returns the first time after at when a lease, a key or a grant expires, or end if that is earlier.
-func (w *simulation) nextDeadline(at, end time.Duration) time.Duration {
+// nextExpiry returns the first time after at when a lease, a key or a grant expires, or end if that is earlier.
+func (w *simulation) nextExpiry(at, end time.Duration) time.Duration {
 	deadlines := []time.Duration{revocationTime, w.policyConfig.Dynamic.TTL} // Keys expire after a ttl.
 	for _, s := range w.survivors {
 		deadlines = append(deadlines, at+s.lastLease.AcquirableIn, s.grantRemaining(0))
@@ -16,9 +16,9 @@ func (w *simulation) nextDeadline(at, end time.Duration) time.Duration {
 	return end
 }
 
-// mayActBeforeDeadline reports whether the member might acquire the lease before the next lease, key or grant expires.
+// mayAcquireBeforeNextExpiry reports whether the member might acquire the lease before the next lease, key or grant expires.
 // If no member might, the simulation skips ahead to that time.
-func (s *simMember) mayActBeforeDeadline() bool {
+func (s *simMember) mayAcquireBeforeNextExpiry() bool {
 	l := s.lastLease
 	heldByOther := l.Present && !l.Open
 	mayAcquire := l.Acquirable || l.NeedVotes

@@ -59,8 +59,8 @@ func describeDurability(c cluster.Cluster) string {
 
 const msgNoFailoverWithoutDCS = "no failover while the DCS is unreachable"
 
-// describeLeaderReplacement describes how soon the leader is replaced if its machine fails, and why not sooner.
-func (s *clusterView) describeLeaderReplacement() string {
+// describeFailoverTime describes how soon the leader is replaced if its machine fails, and why not sooner.
+func (s *clusterView) describeFailoverTime() string {
 	f := s.leaderLossForecast
 	switch {
 	case s.dcsDown:
@@ -83,13 +83,13 @@ func (s *clusterView) describeLeaderReplacement() string {
 			f.DescribeLeader(), f.DescribeOutage())
 	}
 	return fmt.Sprintf("failover to %s takes up to %s (it waits for the lease to expire, because %s)", f.DescribeLeader(),
-		f.DescribeOutage(), s.simulation.whyWaitsForLease())
+		f.DescribeOutage(), s.simulation.whyFailoverAwaitsLeaseExpiry())
 }
 
 // describeDCSOutage describes what happens to the leader during a DCS outage.
 func (s *clusterView) describeDCSOutage() string {
 	const unreachable = "the DCS is unreachable"
-	switch f, _, _ := s.forecastWithout(); {
+	switch f, _, _ := s.forecastLossOf(); {
 	case s.Leader.Name == "":
 		return unreachable
 	case f.Leader == s.Leader.Name:

@@ -66,8 +66,8 @@ func (w *simulation) recordDCSPartition(voters cluster.DCSVoters) {
 	}
 }
 
-// blameBrokenLinks adds the broken links to a forecast without writes, if repairing them would improve it.
-func (w *simulation) blameBrokenLinks(f *health.Forecast, snap dcs.Snapshot) {
+// addBrokenLinkCause adds the broken links to a forecast without writes, if repairing them would improve it.
+func (w *simulation) addBrokenLinkCause(f *health.Forecast, snap dcs.Snapshot) {
 	if f.Writes || len(w.brokenLinks) == 0 {
 		return
 	}
@@ -98,9 +98,9 @@ func (w *simulation) describeBrokenLinks() string {
 
 const repairLinksPrefix = "repair the network "
 
-// LinkRemedy returns the remedy that concerns broken links, or "". Unlike the other remedies, it should be applied
+// BrokenLinkRemedy returns the remedy that concerns broken links, or "". Unlike the other remedies, it should be applied
 // before any member fails.
-func LinkRemedy(f health.Forecast) string {
+func BrokenLinkRemedy(f health.Forecast) string {
 	if len(f.Remedies) > 0 && strings.HasPrefix(f.Remedies[0], repairLinksPrefix) {
 		return f.Remedies[0]
 	}

@@ -23,7 +23,7 @@ const revocationTime = time.Second
 // lease can be acquired before it expires (rule R15).
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.SetRevoked(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
+	if s.lease.SetHolderRevoked(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
 		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}
@@ -34,8 +34,8 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
-	if s.canSkipLeaseExpiry = policy.LeaseRevoked(*v, w.policyConfig); s.canSkipLeaseExpiry {
-		s.lease.SetRevoked(true)
+	if s.canSkipLeaseExpiry = policy.LeaseRevokedBySyncStandbys(*v, w.policyConfig); s.canSkipLeaseExpiry {
+		s.lease.SetHolderRevoked(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
 	}
@@ -44,7 +44,7 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 // disconnectFromExpiredHolder simulates that the synchronous standbys disconnect from a holder whose lease has expired.
 // They must do so before its lease is acquired, so that it can acknowledge no more commits (rule R15).
 func (w *simulation) disconnectFromExpiredHolder(v *policy.View) {
-	if v.Now < v.Lease.TTL || !policy.QuorumMustDisconnect(*v, w.policyConfig) {
+	if v.Now < v.Lease.TTL || !policy.SyncStandbysMustDisconnect(*v, w.policyConfig) {
 		return
 	}
 	v.Server.Disconnected = true
@@ -67,8 +67,8 @@ func (w *simulation) isIsolated(v policy.View) bool {
 	return policy.IsIsolated(v, w.policyConfig)
 }
 
-// whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.
-func (w *simulation) whyWaitsForLease() string {
+// whyFailoverAwaitsLeaseExpiry explains why a failed leader is replaced only after its lease has expired.
+func (w *simulation) whyFailoverAwaitsLeaseExpiry() string {
 	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
 	eligibleCount, key := 0, w.beforeFailure.Sync
 	for _, s := range w.survivors {
@@ -87,9 +87,9 @@ func (w *simulation) whyWaitsForLease() string {
 	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, eligibleCount)
 }
 
-// leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
-// or nil.
-func (w *simulation) leaderWithoutDCS() *simMember {
+// leaderSurvivingDCSOutage returns the member that is still the leader during a DCS outage after its lease would have
+// expired, or nil.
+func (w *simulation) leaderSurvivingDCSOutage() *simMember {
 	for _, s := range w.survivors {
 		if w.becomesLeader(s, lease.Validity(w.policyConfig.Dynamic.TTL)) {
 			return s
@@ -109,7 +109,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	item, _ := w.snap.Item(lease.KeyLease)
 	s.lease.RecordOutcome(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
 		lease.KeyLeader: item.Version + 1}}, nil)
-	s.lease.SetMayRunPatroni(s.failsafeStatus().Required)
+	s.lease.SetPossiblePatroniMembers(s.failsafeStatus().Required)
 	round, err := s.lease.StartGrantRound(0, w.policyConfig.Dynamic.TTL)
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
@@ -118,7 +118,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 		switch {
 		case o.peer.Patroni:
 			round.AddPatroniConsent(o.Member)
-		case o.grantsToHolder():
+		case o.wouldGrantToLeaseHolder():
 			round.AddGrant(o.Member)
 		}
 	}
@@ -132,7 +132,7 @@ func (w *simulation) describeMissingGrants() string {
 	l := r.FailsafeList()
 	isPresent := func(name string) bool {
 		return slices.ContainsFunc(w.reachableFrom(w.beforeFailure.Leader.Name), func(s *simMember) bool {
-			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
+			return s.Member == name && (s.peer.Patroni || s.wouldGrantToLeaseHolder())
 		})
 	}
 	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)

@@ -57,8 +57,8 @@ func LocalOverview(scope, self string, snap dcs.Snapshot, statuses []api.PollRes
 	return o
 }
 
-// forecastWithout forecasts what happens if the given members fail now.
-func (s *clusterView) forecastWithout(members ...string) (f health.Forecast, w *simulation, next *simMember) {
+// forecastLossOf forecasts what happens if the given members fail now.
+func (s *clusterView) forecastLossOf(members ...string) (f health.Forecast, w *simulation, next *simMember) {
 	if s.dcsDown {
 		members = append(members, health.LostDCS)
 	}
@@ -66,10 +66,10 @@ func (s *clusterView) forecastWithout(members ...string) (f health.Forecast, w *
 }
 
 func (s *clusterView) buildOverview(scope string, history History, now time.Time) health.Overview {
-	s.leaderLossForecast, s.simulation, s.successor = s.forecastWithout(s.Leader.Name)
+	s.leaderLossForecast, s.simulation, s.successor = s.forecastLossOf(s.Leader.Name)
 	s.candidates = s.simulation.evaluateCandidates()
 	o := health.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
-		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeLeaderReplacement(), Archive: describeArchive(s.Cluster),
+		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailoverTime(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []health.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
@@ -81,7 +81,7 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 		o.Since = s.leaderPromotedAt()
 	}
 	if !s.dcsDown {
-		o.Survival = DescribeSurvival(s.snap, s.statuses)
+		o.Survival = DescribeFaultTolerance(s.snap, s.statuses)
 		for _, f := range ForecastEachSite(s.snap, s.statuses) {
 			o.Sites = append(o.Sites, SiteOverview(f, o.Leader))
 		}
@@ -186,7 +186,7 @@ func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
 	o.ReplayBacklog = replayBacklog(a)
 	o.Next, o.Eligible = s.describeCandidate(m.Name)
 	if a.Err == nil {
-		f, _, _ := s.forecastWithout(m.Name)
+		f, _, _ := s.forecastLossOf(m.Name)
 		o.IfLost = describeForecast(f, s.Leader.Name)
 	}
 	return o
@@ -228,7 +228,7 @@ func (s *clusterView) lastContactWith(member string) (at time.Time) {
 // displayRole returns the role that `pgregent list` shows.
 func (s *clusterView) displayRole(m cluster.Member) string {
 	if _, present := s.Member(m.Name); present {
-		return strings.ReplaceAll(s.ListedRole(m.Name), "_", " ")
+		return strings.ReplaceAll(s.DisplayRole(m.Name), "_", " ")
 	}
 	return cluster.RoleReplica
 }
@@ -270,7 +270,7 @@ func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCoun
 	if len(unreachable) > 0 {
 		issues = append(issues, "no response from "+strings.Join(unreachable, ", "))
 	}
-	if down := Voters(s.snap).Unreachable; len(down) > 0 && !s.dcsDown {
+	if down := EmbeddedDCSVoters(s.snap).Unreachable; len(down) > 0 && !s.dcsDown {
 		issues = append(issues, "the embedded DCS is unreachable on "+strings.Join(down, ", "))
 	}
 	if o.Departed != "" {
@@ -342,8 +342,8 @@ func (s *clusterView) summary(o health.Overview) (text string, healthy bool) {
 // errNotPolled is the error of a member that was not polled.
 var errNotPolled = errors.New("the member has no REST API address in the DCS")
 
-// CarryLastContact fills in the last contact with unreachable members from the previous overview.
-func CarryLastContact(members []health.MemberOverview, last health.Overview) {
+// CopyLastContactTimes fills in the last contact with unreachable members from the previous overview.
+func CopyLastContactTimes(members []health.MemberOverview, last health.Overview) {
 	for i := range members {
 		m := &members[i]
 		at := slices.IndexFunc(last.Members, func(o health.MemberOverview) bool { return o.Name == m.Name })

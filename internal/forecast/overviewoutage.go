@@ -71,7 +71,7 @@ func (s *clusterView) correctForDCSOutage(o *health.Overview) {
 	if !ok {
 		return
 	}
-	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, o.At)
+	o.Leaderships, o.Outages = u.AddPresumedOutage(o.Leaderships, o.Outages, o.At)
 	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
 	o.Leader, o.Since, o.Why = "", time.Time{}, ""
 	o.Commits = "none, because " + o.By + " cannot reach a leader"

@@ -79,7 +79,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
 	w.recordBrokenLinks()
-	w.recordLostDCSVoters(Voters(snap))
+	w.recordLostDCSVoters(EmbeddedDCSVoters(snap))
 	w.recordDCSFailures()
 	return w
 }
@@ -101,7 +101,7 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	s.lease = lease.NewLease(id)
 	s.lease.SetConfiguredTTL(w.policyConfig.Dynamic.TTL)
 	s.lease.SetFailsafe(w.policyConfig.Dynamic.FailsafeMode, 0)
-	s.lease.SetListCopy(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
+	s.lease.SetFailsafeListCopy(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
 	if id.Nonce != "" && r.State == lease.StateHeld {
 		s.lease.ResumeEpoch(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
@@ -136,7 +136,7 @@ func (w *simulation) expectedWALEnd(s *simMember, flushed cluster.FlushedWAL) wa
 func (w *simulation) run() (next *simMember, at time.Duration) {
 	d := w.policyConfig.Dynamic
 	if w.dcsDown {
-		return w.leaderWithoutDCS(), 0
+		return w.leaderSurvivingDCSOutage(), 0
 	}
 	// The simulation runs for longer than any member waits for a better candidate.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
@@ -157,9 +157,9 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 		if at >= deadline {
 			lastDeadline = at
 		}
-		deadline = w.nextDeadline(at, end)
+		deadline = w.nextExpiry(at, end)
 		skipTo := deadline
-		if slices.ContainsFunc(w.survivors, (*simMember).mayActBeforeDeadline) {
+		if slices.ContainsFunc(w.survivors, (*simMember).mayAcquireBeforeNextExpiry) {
 			// Only the policy knows how long a member defers to another. Growing steps find an upper bound for that
 			// time, and keep a forecast without a winner cheap.
 			skipTo = min(deadline, at+(at-lastDeadline)/2)
@@ -201,7 +201,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 		c = w.beforeFailure
 	}
 	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
-	s.lease.AllowAcquirePaused(w.failoverRequest.Candidate == s.Member)
+	s.lease.SetPausedRecordExpires(w.failoverRequest.Candidate == s.Member)
 	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
 		Lease: api.LeaseView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
@@ -350,7 +350,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 		return s.isRunning() || electionBlocked && s.Status.State == cluster.StateStopped
 	}
 	try := func(text string, lost []string, change func(*simulation)) {
-		other := newSimulationWithDCS(snap, statuses, lost)
+		other := newSimulationWithDCSFailures(snap, statuses, lost)
 		change(other)
 		if next, _ := other.run(); next != nil && canServe(next) {
 			all = append(all, text)
@@ -386,7 +386,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 			try(restoreMemberRemedy(name)+andResume, w.failedMembers, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
 		}
 	}
-	if missing := w.unreachableCommitHolders(last.Holder); len(all) == 0 && len(missing) > 0 {
+	if missing := w.unreachableMembersWithLatestCommits(last.Holder); len(all) == 0 && len(missing) > 0 {
 		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
 	}
 	if w.policyConfig.Dynamic.FailsafeMode {
@@ -424,8 +424,8 @@ func (s *simMember) failsafeStatus() api.FailsafeStatus {
 	return api.FailsafeStatus{}
 }
 
-// grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
-func (s *simMember) grantsToHolder() bool {
+// wouldGrantToLeaseHolder reports whether a pgregent member would give the current lease holder a grant.
+func (s *simMember) wouldGrantToLeaseHolder() bool {
 	return !s.failsafeStatus().NoVote && !s.failsafeStatus().RefusesHolder
 }
 

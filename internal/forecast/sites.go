@@ -34,7 +34,7 @@ func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...stri
 	f.Forecast, w, _ = simulateFailure(snap, statuses, lost)
 	f.CommitsSurvive, f.DCSMajorityLost = w.commitsSurvive(), w.lostMajorityReason != ""
 	isWitness := func(name string) bool { _, isMember := c.Member(name); return !isMember }
-	switch voters := Voters(snap); {
+	switch voters := EmbeddedDCSVoters(snap); {
 	case w.dcsDown:
 	case !voters.Embedded():
 		f.DCSAssumption = "the external DCS keeps its majority"
@@ -107,7 +107,7 @@ func (w *simulation) remedyForLostCommits() string {
 func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
 	d := w.policyConfig.Dynamic
 	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
-	relaxed := d.SynchronousCrossSite.Relaxed()
+	relaxed := d.SynchronousCrossSite.WithFallbackToOtherSites()
 	switch {
 	case w.linksAtFault || w.votesSplit:
 		return w.repairLinksRemedy()

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// Machines returns the names of the members and of the voters of an embedded DCS, in ascending order.
-func Machines(snap dcs.Snapshot) []string {
-	names := Voters(snap).Names
+// MemberAndVoterNames returns the names of the members and of the voters of an embedded DCS, in ascending order.
+func MemberAndVoterNames(snap dcs.Snapshot) []string {
+	names := EmbeddedDCSVoters(snap).Names
 	for _, m := range cluster.FromSnapshot(snap).Members {
 		names = append(names, m.Name)
 	}
@@ -19,16 +19,16 @@ func Machines(snap dcs.Snapshot) []string {
 	return slices.Compact(names)
 }
 
-// DescribeSurvival returns a sentence that says whose loss the cluster survives without an operator. It runs WhatIf for
-// each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is then unknown
-// which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf does not model,
-// and while the leader's PostgreSQL is starting.
-func DescribeSurvival(snap dcs.Snapshot, statuses []api.PollResult) string {
-	voters, c := Voters(snap), cluster.FromSnapshot(snap)
-	if !voters.Embedded() || c.Leader.Name == "" || c.InCutover() {
+// DescribeFaultTolerance returns a sentence that says whose loss the cluster survives without an operator. It runs
+// WhatIf for each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is
+// then unknown which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf
+// does not model, and while the leader's PostgreSQL is starting.
+func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string {
+	voters, c := EmbeddedDCSVoters(snap), cluster.FromSnapshot(snap)
+	if !voters.Embedded() || c.Leader.Name == "" || c.InUpgradeCutover() {
 		return ""
 	}
-	machines := Machines(snap)
+	machines := MemberAndVoterNames(snap)
 	var fatal []string
 	var why string
 	losesCommits := false

@@ -34,9 +34,9 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes
 }
 
-// unreachableCommitHolders returns the sorted names of the members that may have the latest commits and are already
-// unreachable. These are the last lease holder and the members of the sync key.
-func (w *simulation) unreachableCommitHolders(lastHolder string) []string {
+// unreachableMembersWithLatestCommits returns the sorted names of the members that may have the latest commits and are
+// already unreachable. These are the last lease holder and the members of the sync key.
+func (w *simulation) unreachableMembersWithLatestCommits(lastHolder string) []string {
 	key := w.beforeFailure.Sync
 	names := append([]string{lastHolder, key.Leader}, key.Standbys...)
 	names = slices.DeleteFunc(names, func(name string) bool {
@@ -106,14 +106,14 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		}
 		for _, name := range held {
 			m, _ := w.beforeFailure.Member(name)
-			h.remedies = append(h.remedies, ReleaseReplayRemedy(m))
+			h.remedies = append(h.remedies, ResumeReplayRemedy(m))
 		}
 		for _, name := range w.failedMembers {
 			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() && !wanted.Excluded.Has(name) {
 				h.remedies = append(h.remedies, restoreMemberRemedy(name))
 			}
 		}
-		if mode := d.SynchronousCrossSite.Relaxed(); !w.dcsDown && len(w.syncTarget(leader, mode).Active) > len(wanted.Active) {
+		if mode := d.SynchronousCrossSite.WithFallbackToOtherSites(); !w.dcsDown && len(w.syncTarget(leader, mode).Active) > len(wanted.Active) {
 			h.remedies = append(h.remedies, "set synchronous_cross_site to "+string(mode))
 		}
 		h.remedies = append(h.remedies, "set synchronous_mode_strict to false, which allows commits that exist only "+
@@ -162,7 +162,7 @@ func (w *simulation) refusesStandbyConnection(leader string) bool {
 // isReplayDelayedOrPaused reports whether a member's replay is delayed or paused.
 func (w *simulation) isReplayDelayedOrPaused(name string) bool {
 	m, _ := w.beforeFailure.Member(name)
-	return policy.HoldsBackReplay(m)
+	return policy.IsReplayDelayedOrPaused(m)
 }
 
 // cannotFollow reports whether a standby would have to connect to the leader, and would not, because of its replay or
@@ -197,8 +197,8 @@ func (w *simulation) possibleSyncStandbys(leader string) (standbys []*simMember)
 	return standbys
 }
 
-// ReleaseReplayRemedy is the remedy for a member whose replay is delayed or paused.
-func ReleaseReplayRemedy(m cluster.Member) string {
+// ResumeReplayRemedy is the remedy for a member whose replay is delayed or paused.
+func ResumeReplayRemedy(m cluster.Member) string {
 	if m.ReplayPaused {
 		return "run `SELECT pg_wal_replay_resume()` on " + m.Name
 	}

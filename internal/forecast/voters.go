@@ -14,8 +14,8 @@ import (
 // remedyRecoverMajority is the remedy for an embedded DCS whose majority does not come back.
 const remedyRecoverMajority = "if the lost machines are off for good, run `pgregent dcs recover` on a remaining member"
 
-// Voters returns the voters of the embedded DCS, or the zero value if the DCS is external.
-func Voters(snap dcs.Snapshot) cluster.DCSVoters {
+// EmbeddedDCSVoters returns the voters of the embedded DCS, or the zero value if the DCS is external.
+func EmbeddedDCSVoters(snap dcs.Snapshot) cluster.DCSVoters {
 	item, _ := snap.Item(cluster.KeyDCSVoters)
 	return cluster.ParseDCSVoters(item.Value)
 }
@@ -58,7 +58,7 @@ func (w *simulation) reportsFailedEtcd(name string) bool {
 // lostMajorityRemedies returns the ways to give the embedded DCS a majority again.
 func (w *simulation) lostMajorityRemedies() []string {
 	if w.votesSplit {
-		return nil // See blameBrokenLinks. Recovering the DCS on one side would leave the other side running.
+		return nil // See addBrokenLinkCause. Recovering the DCS on one side would leave the other side running.
 	}
 	var offline, failedEtcd []string
 	for _, name := range w.lostVoters {

@@ -24,7 +24,7 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (healt
 	now := cluster.FromSnapshot(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
-		if name != health.LostDCS && !Voters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
+		if name != health.LostDCS && !EmbeddedDCSVoters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
 			return health.Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}
@@ -35,13 +35,13 @@ func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (healt
 // simulateFailure returns a forecast, the simulation behind it, and the resulting leader.
 func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
 	f, w, next = simulateOutcome(snap, statuses, lost)
-	w.blameBrokenLinks(&f, snap)
+	w.addBrokenLinkCause(&f, snap)
 	return f, w, next
 }
 
 func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
-	w = newSimulationWithDCS(snap, statuses, f.Lost)
+	w = newSimulationWithDCSFailures(snap, statuses, f.Lost)
 	now := w.beforeFailure
 	next, after := w.run()
 	if next != nil && next.Member == now.Leader.Name && next.isStarting() {
@@ -55,7 +55,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses, next)
 		return f, w, nil
 	}
-	if w.dependsOnFailingPromotion(next, snap, statuses) {
+	if w.failoverHingesOnFailingPromotion(next, snap, statuses) {
 		obstacle := w.promotionObstacle(next)
 		f.Why = "the promotion of " + next.Member + " is expected to fail, and no other member can replace it: " + obstacle.Cause
 		f.Remedies = []string{obstacle.Remedy}
@@ -70,14 +70,14 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 			f.Outage += hungRestoreDelay
 		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
-		f.UnreadySlots = UnreadySlots(now, next.PollResult)
+		f.UnreadySlots = UnreadyLogicalSlots(now, next.PollResult)
 		f.ReplayBacklog = replayBacklog(next.PollResult)
 		for _, s := range w.alternativeSuccessors(next) {
 			f.OtherCandidates = append(f.OtherCandidates, s.Member)
 			f.ReplayBacklog = max(f.ReplayBacklog, replayBacklog(s.PollResult))
 			_, lacks := w.mayLoseCommits(s)
 			f.Lacks = max(f.Lacks, lacks)
-			f.UnreadySlots = append(f.UnreadySlots, UnreadySlots(now, s.PollResult)...)
+			f.UnreadySlots = append(f.UnreadySlots, UnreadyLogicalSlots(now, s.PollResult)...)
 			if other := w.predictCommitStall(s.Member); other.isWorseThan(wait) {
 				wait = other
 			}
@@ -96,9 +96,9 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	return f, w, next
 }
 
-// UnreadySlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns
+// UnreadyLogicalSlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns
 // nil if that is unknown, as for a Patroni member, which does not report its slots.
-func UnreadySlots(c cluster.Cluster, standby api.PollResult) (names []string) {
+func UnreadyLogicalSlots(c cluster.Cluster, standby api.PollResult) (names []string) {
 	peer, own := standby.PolicyPeer(cluster.Member{}), standby.Status.Pgregent
 	if own == nil || !peer.InRecovery || own.WasPrimary {
 		return nil
@@ -140,15 +140,16 @@ func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), s.Probes.PromotionObstacle())
 }
 
-// dependsOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would then take over.
-func (w *simulation) dependsOnFailingPromotion(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
+// failoverHingesOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would
+// then take over.
+func (w *simulation) failoverHingesOnFailingPromotion(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
 	if w.promotionObstacle(next).Code == "" || next.Member == w.beforeFailure.Leader.Name {
 		return false
 	}
-	retry := newSimulationWithDCS(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
+	retry := newSimulationWithDCSFailures(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
 	retry.voteOnlyMembers = []string{next.Member} // The agent of the failed candidate keeps running, and still votes.
 	other, _ := retry.run()
-	return other == nil || !other.isRunning() || retry.dependsOnFailingPromotion(other, snap, statuses)
+	return other == nil || !other.isRunning() || retry.failoverHingesOnFailingPromotion(other, snap, statuses)
 }
 
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.

@@ -58,8 +58,8 @@ const (
 	EvidenceNone
 )
 
-// SetEvidence sets the Evidence for the last observed record.
-func (l *Lease) SetEvidence(e Evidence) { l.evidence = e }
+// SetRecordEvidence sets the Evidence for the last observed record.
+func (l *Lease) SetRecordEvidence(e Evidence) { l.evidence = e }
 
 // AcquireCheck says whether the lease is available to this node.
 type AcquireCheck struct {
@@ -97,7 +97,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		if l.configuredTTL == 0 {
 			return AcquireCheck{Why: why + ", and the ttl is unknown"}
 		}
-		return l.applyVoteRule(l.checkTTLElapsed(now, l.configuredTTL, why), fresh)
+		return l.addVoteRequirement(l.checkTTLElapsed(now, l.configuredTTL, why), fresh)
 	case l.record.State == StateReleased:
 		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
@@ -111,16 +111,16 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}
 	default:
-		t := l.applyVoteRule(l.checkTTLElapsed(now, time.Duration(l.record.TTL), l.record.Holder+" has not renewed its lease"), fresh)
+		t := l.addVoteRequirement(l.checkTTLElapsed(now, time.Duration(l.record.TTL), l.record.Holder+" has not renewed its lease"), fresh)
 		t.SoleCandidate = l.record.Paused && !l.mayAcquirePaused
 		return t
 	}
 }
 
-// SetRevoked records whether the holder of the last read record can no longer acknowledge commits, because enough
+// SetHolderRevoked records whether the holder of the last read record can no longer acknowledge commits, because enough
 // synchronous standbys have stopped streaming from it until the record changes (rule R15). If so, the lease may be
 // acquired before it expires. The caller must also make the acquisition conditional on the version of the sync key.
-func (l *Lease) SetRevoked(on bool) {
+func (l *Lease) SetHolderRevoked(on bool) {
 	l.revokedVersion = dcs.Absent
 	if on {
 		l.revokedVersion = l.recordItem.Version

@@ -45,24 +45,24 @@ type pendingRenewal struct {
 	TTL             time.Duration `json:"ttl"`
 }
 
-// SetDesiredList sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
-// changes the list. After a larger change, the holder and a candidate could each find a quorum in a different list (rule
-// R12). Until the first call, the list stays unchanged.
-func (l *Lease) SetDesiredList(want FailsafeList) {
+// SetDesiredFailsafeList sets the desired failsafe list. Each renewal moves the list toward it by one member, and
+// nothing else changes the list. After a larger change, the holder and a candidate could each find a quorum in a
+// different list (rule R12). Until the first call, the list stays unchanged.
+func (l *Lease) SetDesiredFailsafeList(want FailsafeList) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
 	want.Unanimous = want.Unanimous && len(want.Members) > 0
 	l.desiredList = &want
 }
 
-// SetMayRunPatroni sets the members that may run Patroni and may acquire the leader key. A Patroni member asks for no
-// votes, so the grants of other members do not stop it. The holder therefore needs the consent of each of these members
-// in addition to a quorum of grants, whatever the record says (R12).
-func (l *Lease) SetMayRunPatroni(members []string) { l.mayRunPatroni = members }
+// SetPossiblePatroniMembers sets the members that may run Patroni and may acquire the leader key. A Patroni member asks
+// for no votes, so the grants of other members do not stop it. The holder therefore needs the consent of each of these
+// members in addition to a quorum of grants, whatever the record says (R12).
+func (l *Lease) SetPossiblePatroniMembers(members []string) { l.mayRunPatroni = members }
 
-// MayRunPatroni returns the members whose consent the holder needs in addition to a quorum; see SetMayRunPatroni. It
-// returns nil if the epoch is closed.
-func (l *Lease) MayRunPatroni() []string {
+// PossiblePatroniMembers returns the members whose consent the holder needs in addition to a quorum; see
+// SetPossiblePatroniMembers. It returns nil if the epoch is closed.
+func (l *Lease) PossiblePatroniMembers() []string {
 	if !l.epochOpen {
 		return nil
 	}
@@ -77,11 +77,11 @@ func (l *Lease) GrantsNeeded() int {
 		return list.GrantQuorum()
 	}
 	r := GrantRound{lists: []FailsafeList{list}, mayRunPatroni: l.mayRunPatroni, grants: map[string]bool{l.id.Name: true}}
-	return 1 + r.Shortfall()
+	return 1 + r.MissingConsents()
 }
 
-// ListSettled reports whether the record has the desired list and no change has an unknown outcome.
-func (l *Lease) ListSettled() bool {
+// FailsafeListConverged reports whether the record has the desired list and no change has an unknown outcome.
+func (l *Lease) FailsafeListConverged() bool {
 	return len(l.pendingRenewals) == 0 && (l.desiredList == nil || l.record.FailsafeList().Equal(*l.desiredList))
 }
 
@@ -158,7 +158,8 @@ const patroniMinTTL = 20 * time.Second
 // is the maximum duration of a grant.
 //
 // The epoch must be open, and the last known record must be this node's. This process must also have written the record
-// or resumed from a Memo, because an earlier process may have sent a renewal with another list that is still in flight.
+// or resumed from a FailsafeMemo, because an earlier process may have sent a renewal with another list that is still in
+// flight.
 func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	if !l.hasObserved {
 		return nil, ErrNotObserved
@@ -205,15 +206,15 @@ func (r *GrantRound) AddPatroniConsent(member string) { r.patroniConsents[member
 
 // HasQuorum reports whether the round has a quorum of grants in every list that may be in effect, and the consent of
 // every member that may run Patroni.
-func (r *GrantRound) HasQuorum() bool { return r.Shortfall() == 0 }
+func (r *GrantRound) HasQuorum() bool { return r.MissingConsents() == 0 }
 
-// Shortfall returns the least number of further members that must consent.
-func (r *GrantRound) Shortfall() int {
-	n := r.countMissing(r.mayRunPatroni)
+// MissingConsents returns the least number of further members that must consent.
+func (r *GrantRound) MissingConsents() int {
+	n := r.countWithoutConsent(r.mayRunPatroni)
 	for _, list := range r.lists {
 		// A member that is not in the list does not count toward its quorum.
 		unlisted := slices.DeleteFunc(slices.Clone(r.mayRunPatroni), list.Has)
-		n = max(n, list.GrantQuorum()-r.countGrants(list)+r.countMissing(unlisted))
+		n = max(n, list.GrantQuorum()-r.countGrants(list)+r.countWithoutConsent(unlisted))
 	}
 	return n
 }
@@ -222,8 +223,8 @@ func (r *GrantRound) hasConsent(member string) bool {
 	return r.grants[member] || r.patroniConsents[member]
 }
 
-// countMissing returns how many of the members have not consented.
-func (r *GrantRound) countMissing(members []string) int {
+// countWithoutConsent returns how many of the members have not consented.
+func (r *GrantRound) countWithoutConsent(members []string) int {
 	n := 0
 	for _, m := range members {
 		if !r.hasConsent(m) {
@@ -275,7 +276,7 @@ func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
 		return 0
 	}
 	lists, ttl := l.possibleFailsafeLists()
-	if !r.HasQuorum() || !r.hasQuorumIn(lists) || r.countMissing(l.mayRunPatroni) > 0 {
+	if !r.HasQuorum() || !r.hasQuorumIn(lists) || r.countWithoutConsent(l.mayRunPatroni) > 0 {
 		return 0
 	}
 	until := r.Sent + Validity(min(ttl, time.Duration(r.Request.TTL)))
@@ -296,9 +297,9 @@ func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	l.failsafeEnabled = on
 }
 
-// SetListCopy records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
+// SetFailsafeListCopy records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
 // unreadable record (R4d, R13).
-func (l *Lease) SetListCopy(members []string) {
+func (l *Lease) SetFailsafeListCopy(members []string) {
 	l.listCopy = slices.Sorted(slices.Values(members))
 }
 
@@ -371,9 +372,9 @@ func (l *Lease) AddVotes(version dcs.Version, members ...string) {
 	}
 }
 
-// applyVoteRule adds the need for votes to an acquisition that relies on the expiry of the lease. In failsafe mode, the
+// addVoteRequirement adds the need for votes to an acquisition that relies on the expiry of the lease. In failsafe mode, the
 // expiry does not prove that the holder has stopped (rule R13).
-func (l *Lease) applyVoteRule(t AcquireCheck, fresh bool) AcquireCheck {
+func (l *Lease) addVoteRequirement(t AcquireCheck, fresh bool) AcquireCheck {
 	b, needed := l.Ballot(fresh)
 	if !t.Allowed || !needed {
 		return t

@@ -47,8 +47,8 @@ func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *membe
 	require.NoError(t, h.take(true))
 	h.lease.SetFailsafe(true, 0)
 	k.lease.SetFailsafe(true, 0)
-	h.lease.SetDesiredList(lease.FailsafeList{Members: list})
-	for !h.lease.ListSettled() {
+	h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: list})
+	for !h.lease.FailsafeListConverged() {
 		h.observe()
 		_, err := h.renew(ttl)
 		require.NoError(t, err)
@@ -69,9 +69,9 @@ func TestListChangesOneAtATime(t *testing.T) {
 	require.NoError(t, h.take(true))
 	var seen []string
 	step := func(want lease.FailsafeList) {
-		h.lease.SetDesiredList(want)
+		h.lease.SetDesiredFailsafeList(want)
 		for range 10 {
-			if h.lease.ListSettled() {
+			if h.lease.FailsafeListConverged() {
 				return
 			}
 			_, err := h.renew(ttl)
@@ -166,7 +166,7 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 		for _, performed := range []bool{false, true} {
 			t.Run(fmt.Sprint(c, performed), func(t *testing.T) {
 				clock, h, _ := holding(t, c.old.Members...)
-				h.lease.SetDesiredList(c.want)
+				h.lease.SetDesiredFailsafeList(c.want)
 				step, err := h.lease.Renew(clock.Now(), h.session.ID(), ttl, nil)
 				require.NoError(t, err)
 				if performed {
@@ -174,7 +174,7 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 					require.NoError(t, err)
 				}
 				h.lease.RecordOutcome(step, dcs.Result{}, dcs.ErrUnknown)
-				require.False(t, h.lease.ListSettled())
+				require.False(t, h.lease.FailsafeListConverged())
 				clock.Advance(time.Second)
 				r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 				if err == nil {
@@ -191,7 +191,7 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 				require.NoError(t, err)
 				h.observe()
 				require.Equal(t, c.want, h.list())
-				require.True(t, h.lease.ListSettled())
+				require.True(t, h.lease.FailsafeListConverged())
 			})
 		}
 	}
@@ -204,7 +204,7 @@ func TestListSentDuringARound(t *testing.T) {
 	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
 	r.AddGrant("c")
-	h.lease.SetDesiredList(lease.FailsafeList{Members: []string{"h", "k"}})
+	h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: []string{"h", "k"}})
 	_, err = h.lease.Renew(clock.Now(), h.session.ID(), ttl, nil)
 	require.NoError(t, err)
 	require.Zero(t, h.lease.FinishGrantRound(r))
@@ -257,7 +257,7 @@ func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 // R4d with R13: for an absent record, the copy of the list votes, and the votes close every epoch.
 func TestVotesForAnAbsentRecord(t *testing.T) {
 	clock, h, k := holding(t, "c", "h", "k")
-	k.lease.SetPredecessor(k.record().Revision())
+	k.lease.SetLastSavedRevision(k.record().Revision())
 	_, err := h.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),
 		dcs.Delete(lease.KeyLeader)}})
 	require.NoError(t, err)
@@ -269,7 +269,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	v := joined()
 	require.True(t, v.Vote(0, true, b.Request).Yes)
 	require.False(t, v.Grant(0, true, ask("nonce-h", 1, 1<<60)).Yes)
-	k.lease.SetListCopy([]string{"k", "d", "e"})
+	k.lease.SetFailsafeListCopy([]string{"k", "d", "e"})
 	k.lease.AddVotes(b.Version, "c", "k")
 	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "c is not in the copy")
 	k.lease.AddVotes(b.Version, "e")
@@ -280,7 +280,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	fresh.observe()
 	clock.Advance(ttl)
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "the failsafe member list is unknown")
-	fresh.lease.SetListCopy([]string{"c", "h", "k"})
+	fresh.lease.SetFailsafeListCopy([]string{"c", "h", "k"})
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe member list (c, h, k)")
 }
 
@@ -299,7 +299,7 @@ func TestFailsafeOff(t *testing.T) {
 func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 	for unanimous, want := range map[bool]time.Duration{false: time.Minute, true: 20 * time.Second} {
 		clock, h, _ := holding(t, "c", "h", "k")
-		h.lease.SetDesiredList(lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
+		h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
 		for range 3 { // the list, and the ttl of the one before it
 			_, err := h.renew(time.Minute)
 			require.NoError(t, err)
@@ -314,7 +314,7 @@ func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 // A Patroni member asks for no votes, so a quorum without it does not suffice. p is in the failsafe key only.
 func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
-	h.lease.SetMayRunPatroni([]string{"p", "x"})
+	h.lease.SetPossiblePatroniMembers([]string{"p", "x"})
 	clock.Advance(time.Second)
 	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
 	require.NoError(t, err)
@@ -322,15 +322,15 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	require.Equal(t, 3, h.lease.GrantsNeeded())
 
 	r.AddGrant("k")
-	require.Equal(t, 2, r.Shortfall())
+	require.Equal(t, 2, r.MissingConsents())
 	r.AddPatroniConsent("x")
 	require.Equal(t, []string{"p"}, r.NotGrantedMembers())
 	require.Zero(t, h.lease.FinishGrantRound(r))
 
 	r.AddPatroniConsent("p")
-	h.lease.SetMayRunPatroni([]string{"p", "q", "x"})
+	h.lease.SetPossiblePatroniMembers([]string{"p", "q", "x"})
 	require.Zero(t, h.lease.FinishGrantRound(r), "q appeared during the round")
-	h.lease.SetMayRunPatroni([]string{"p", "x"})
+	h.lease.SetPossiblePatroniMembers([]string{"p", "x"})
 	require.Equal(t, r.Sent+lease.Validity(ttl), h.lease.FinishGrantRound(r))
 }
 
@@ -338,6 +338,6 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 func TestUnlistedPatroniMemberAddsToQuorum(t *testing.T) {
 	_, h, _ := holding(t, "h", "k", "x")
 	require.Equal(t, 2, h.lease.GrantsNeeded())
-	h.lease.SetMayRunPatroni([]string{"p"})
+	h.lease.SetPossiblePatroniMembers([]string{"p"})
 	require.Equal(t, 3, h.lease.GrantsNeeded())
 }

@@ -52,7 +52,7 @@ type Lease struct {
 	mayAcquirePaused bool
 
 	configuredTTL time.Duration
-	predecessor   Revision // see SetPredecessor
+	predecessor   Revision // see SetLastSavedRevision
 	evidence      Evidence
 
 	// Failsafe mode (R12, R13); see failsafe.go.
@@ -61,7 +61,7 @@ type Lease struct {
 	failsafeEnabled bool             // failsafe mode is on, as last read
 	listCopy        []string         // the copy of the list in the failsafe key
 	votes           map[string]bool  // for the version last read
-	mayRunPatroni   []string         // see SetMayRunPatroni
+	mayRunPatroni   []string         // see SetPossiblePatroniMembers
 	resumedFromMemo bool
 }
 
@@ -93,17 +93,17 @@ func (l *Lease) SetConfiguredTTL(ttl time.Duration) { l.configuredTTL = min(ttl,
 //
 // The record is marked before the guard drops its deadline, and the guard has a deadline again before the mark is
 // removed (see Step.Shorten). So whenever a guard may have no deadline, the newest record is
-// marked. Such a record does not expire (but see AllowAcquirePaused), because the holder's agent may be dead and never
+// marked. Such a record does not expire (but see SetPausedRecordExpires), because the holder's agent may be dead and never
 // see the pause end.
 func (l *Lease) SetPaused(on bool) { l.paused = on }
 
-// AllowAcquirePaused sets whether a paused record expires like any other. The caller enables it when an operator, who
+// SetPausedRecordExpires sets whether a paused record expires like any other. The caller enables it when an operator, who
 // knows that the holder is gone, has named this node.
-func (l *Lease) AllowAcquirePaused(on bool) { l.mayAcquirePaused = on }
+func (l *Lease) SetPausedRecordExpires(on bool) { l.mayAcquirePaused = on }
 
-// SetPredecessor records the newest revision that this member knows from its own disk. The next acquisition has a higher
-// epoch, and supersedes it even if the DCS has no record.
-func (l *Lease) SetPredecessor(r Revision) { l.predecessor = r }
+// SetLastSavedRevision records the newest revision that this member knows from its own disk. The next acquisition has a
+// higher epoch, and supersedes it even if the DCS has no record.
+func (l *Lease) SetLastSavedRevision(r Revision) { l.predecessor = r }
 
 // Observe records the result of a DCS read and the time of its arrival. Reads must not overlap, and snapshots must be
 // passed in the order in which their reads began.
@@ -167,8 +167,8 @@ type Step struct {
 	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent. If the response
 	// to a write with a lower ttl were lost, the holder would otherwise serve longer than candidates wait (rule R10).
 	Shorten time.Duration
-	// ChangesList indicates that the guard must have the new Memo before the transaction is sent. The next agent would
-	// otherwise request grants from a failsafe list that is no longer in effect (rule R11).
+	// ChangesList indicates that the guard must have the new FailsafeMemo before the transaction is sent. The next
+	// agent would otherwise request grants from a failsafe list that is no longer in effect (rule R11).
 	ChangesList bool
 
 	kind            stepKind
@@ -188,7 +188,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	if !l.hasObserved {
 		return Step{}, ErrNotObserved
 	}
-	if err := l.checkMayAdvance(); err != nil {
+	if err := l.checkMayWriteNextRecord(); err != nil {
 		return Step{}, err
 	}
 	r := l.record
@@ -210,7 +210,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
 	}
-	if !l.leaderKeyCurrent(session) {
+	if !l.leaderKeyIsOwnLastWrite(session) {
 		if l.leaderItem.Version != dcs.Absent && !l.leaderKeyRewritable(session) {
 			return Step{}, ErrForeignLeaderKey
 		}
@@ -221,10 +221,10 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	return step, step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 }
 
-// checkMayAdvance returns an error unless this node may write the next record of its epoch. If the record was written back
-// after the DCS had lost it, the synchronous standbys may have replaced this node in the meantime. A new write would make
-// them reconnect to it, and two primaries could acknowledge commits (rules R15, R17).
-func (l *Lease) checkMayAdvance() error {
+// checkMayWriteNextRecord returns an error unless this node may write the next record of its epoch. If the record was
+// written back after the DCS had lost it, the synchronous standbys may have replaced this node in the meantime. A new
+// write would make them reconnect to it, and two primaries could acknowledge commits (rules R15, R17).
+func (l *Lease) checkMayWriteNextRecord() error {
 	switch {
 	case !l.epochOpen || !l.holdsRecord():
 		return ErrNotHeld
@@ -234,10 +234,10 @@ func (l *Lease) checkMayAdvance() error {
 	return nil
 }
 
-// AdvanceTxn returns a transaction that gives the holder's record the next stamp, and so dates the writes that the caller
+// NextStampTxn returns a transaction that gives the holder's record the next stamp, and so dates the writes that the caller
 // adds to it. It does not extend the deadline.
-func (l *Lease) AdvanceTxn() (dcs.Txn, error) {
-	if err := l.checkMayAdvance(); err != nil {
+func (l *Lease) NextStampTxn() (dcs.Txn, error) {
+	if err := l.checkMayWriteNextRecord(); err != nil {
 		return dcs.Txn{}, err
 	}
 	step := Step{record: l.record}

@@ -164,7 +164,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
-	b.lease.SetPredecessor(b.record().Revision())
+	b.lease.SetLastSavedRevision(b.record().Revision())
 	b.delete(lease.KeyLease)
 	b.delete(lease.KeyLeader)
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)

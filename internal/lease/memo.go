@@ -6,31 +6,32 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Memo is what a holder must know to request failsafe grants. The guard keeps it for the next agent. Without it, an agent
-// that restarts while the DCS is unreachable could not request any, and its primary would be fenced (rules R11, R12).
+// FailsafeMemo is what a holder must know to request failsafe grants. The guard keeps it for the next agent. Without
+// it, an agent that restarts while the DCS is unreachable could not request any, and its primary would be fenced (rules
+// R11, R12).
 //
 // Safety: the guard has the memo before a renewal is sent that changes the list or lowers the ttl. So the memo covers
 // every list and ttl that can be in effect, even through a request that outlives its sender. Its record may be outdated
 // in other respects, which only makes voters refuse sooner.
-type Memo struct {
+type FailsafeMemo struct {
 	Record        []byte           `json:"record"`
 	Version       dcs.Version      `json:"version"`
 	Pending       []pendingRenewal `json:"pending,omitempty"`
 	MayRunPatroni []string         `json:"may_run_patroni,omitempty"`
 }
 
-// Memo returns the memo of the open epoch. ok is false if this process could not request grants itself.
-func (l *Lease) Memo() (m Memo, ok bool) {
+// FailsafeMemo returns the memo of the open epoch. ok is false if this process could not request grants itself.
+func (l *Lease) FailsafeMemo() (m FailsafeMemo, ok bool) {
 	hasList := l.holdsRecord() && len(l.record.Members) > 0
 	if !hasList || !l.knowsPendingRenewals() {
-		return Memo{}, false
+		return FailsafeMemo{}, false
 	}
-	return Memo{l.recordItem.Value, l.recordItem.Version, l.pendingRenewals, l.mayRunPatroni}, true
+	return FailsafeMemo{l.recordItem.Value, l.recordItem.Version, l.pendingRenewals, l.mayRunPatroni}, true
 }
 
-// ResumeFromMemo continues from the previous agent's memo. It must follow ResumeEpoch and precede Observe. A memo of an
-// epoch that is not open is ignored.
-func (l *Lease) ResumeFromMemo(m Memo, now time.Duration) {
+// ResumeFromFailsafeMemo continues from the previous agent's memo. It must follow ResumeEpoch and precede Observe. A
+// memo of an epoch that is not open is ignored.
+func (l *Lease) ResumeFromFailsafeMemo(m FailsafeMemo, now time.Duration) {
 	r, err := ParseRecord(m.Record)
 	isOpenEpoch := l.epochOpen && r.Epoch == l.epoch
 	if err != nil || !isOpenEpoch {

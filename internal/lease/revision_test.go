@@ -50,7 +50,7 @@ func TestIncarnations(t *testing.T) {
 	require.Len(t, forgotten.Incarnations, 1)
 
 	b.put(lease.KeyLease, backup)
-	b.lease.SetEvidence(lease.EvidenceNone)
+	b.lease.SetRecordEvidence(lease.EvidenceNone)
 	require.NoError(t, b.take(false))
 	require.Less(t, b.record().Epoch, forgotten.Epoch)
 	require.True(t, b.record().Revision().Supersedes(forgotten.Revision()))
@@ -89,7 +89,7 @@ func TestEvidenceDecidesOnVotes(t *testing.T) {
 	clock, _, k := holding(t, "c", "h", "k")
 	needsVotes := func(e lease.Evidence) bool {
 		k.observe()
-		k.lease.SetEvidence(e)
+		k.lease.SetRecordEvidence(e)
 		return k.lease.CheckAcquire(clock.Now(), false).NeedVotes
 	}
 	clock.Advance(ttl)

@@ -24,7 +24,7 @@ func (l *Lease) Status(session string) Status {
 		return StatusNone
 	case !l.holdsRecord():
 		return StatusLost
-	case l.leaderItem.Version != dcs.Absent && !l.leaderKeyCurrent(session) && !l.leaderKeyRewritable(session):
+	case l.leaderItem.Version != dcs.Absent && !l.leaderKeyIsOwnLastWrite(session) && !l.leaderKeyRewritable(session):
 		return StatusForeignLeaderKey
 	default:
 		return StatusHeld
@@ -33,18 +33,18 @@ func (l *Lease) Status(session string) Status {
 
 // holdsRecord reports whether the record is held by this node's guard in its current or most recent epoch.
 func (l *Lease) holdsRecord() bool {
-	return l.recordNamesGuard() && l.record.Epoch == l.epoch
+	return l.recordHasOwnGuardNonce() && l.record.Epoch == l.epoch
 }
 
-// recordNamesGuard reports whether the record is held under the nonce of this node's guard, in any epoch.
-func (l *Lease) recordNamesGuard() bool {
+// recordHasOwnGuardNonce reports whether the record is held under the nonce of this node's guard, in any epoch.
+func (l *Lease) recordHasOwnGuardNonce() bool {
 	isReadable := l.recordErr == nil && l.recordItem.Version != dcs.Absent
 	return isReadable && l.record.State == StateHeld && l.record.Nonce == l.id.Nonce
 }
 
-// leaderKeyCurrent reports whether the leader key has the version that this process wrote in this epoch, and is bound
+// leaderKeyIsOwnLastWrite reports whether the leader key has the version that this process wrote in this epoch, and is bound
 // to session (R6).
-func (l *Lease) leaderKeyCurrent(session string) bool {
+func (l *Lease) leaderKeyIsOwnLastWrite(session string) bool {
 	return l.ownLeaderKeyVersion != dcs.Absent && l.leaderItem.Version == l.ownLeaderKeyVersion && l.ownLeaderKeySession == session
 }
 
@@ -59,14 +59,16 @@ func (l *Lease) leaderKeyRewritable(session string) bool {
 }
 
 // NeedsRelease reports whether the record is held under our guard's nonce while the epoch is closed.
-func (l *Lease) NeedsRelease() bool { return !l.epochOpen && l.hasObserved && l.recordNamesGuard() }
+func (l *Lease) NeedsRelease() bool {
+	return !l.epochOpen && l.hasObserved && l.recordHasOwnGuardNonce()
+}
 
 // HasOrphanLeaderKey reports whether the leader key is bound to session although this node does not hold the record
 // (R9).
 func (l *Lease) HasOrphanLeaderKey(session string) bool {
 	hasKey := l.hasObserved && l.leaderItem.Version != dcs.Absent
 	hasOwnSession := session != "" && l.leaderItem.Session == session
-	return hasKey && hasOwnSession && !l.recordNamesGuard()
+	return hasKey && hasOwnSession && !l.recordHasOwnGuardNonce()
 }
 
 // LatestEpoch returns this node's most recent epoch and whether it is still open.

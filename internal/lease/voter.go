@@ -59,15 +59,15 @@ func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 	v := &Voter{state: s, startedAt: now}
 	switch {
 	case s.Boot != boot:
-		v.restartGrant(bootAt)
+		v.restartGrantTimer(bootAt)
 	case now < s.Grant.Given:
-		v.restartGrant(now)
+		v.restartGrantTimer(now)
 	}
 	v.state.Boot = boot
 	return v
 }
 
-func (v *Voter) restartGrant(from time.Duration) {
+func (v *Voter) restartGrantTimer(from time.Duration) {
 	if p := &v.state.Grant; p.Nonce != "" {
 		p.Given, p.Until = from, from+time.Duration(p.TTL)
 	}
@@ -218,12 +218,12 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterRespons
 // NewestStamp returns the newest stamp for which this voter has given a vote or a grant.
 func (v *Voter) NewestStamp() Stamp { return maxStamp(v.state.Closed, v.state.Known) }
 
-// ForgetAfter forgets the stamps above that of the current record. They were forged or date from before the DCS was
+// ForgetStampsAfter forgets the stamps above that of the current record. They were forged or date from before the DCS was
 // restored, and this voter would refuse the current holder because of them. An active grant stays in effect.
 //
 // Safety: the caller has seen a holder write the current record after those votes were given, so the DCS rejects every
 // acquisition that they were given for.
-func (v *Voter) ForgetAfter(current Stamp) {
+func (v *Voter) ForgetStampsAfter(current Stamp) {
 	if v.state.Closed.Compare(current) > 0 {
 		v.state.Closed = current
 	}

@@ -75,7 +75,7 @@ func (m DCSMove) Plan(ctx context.Context) (MovePlan, error) {
 func (m DCSMove) planDestination(ctx context.Context) (MovePlan, error) {
 	to, toErr := Read(ctx, m.To)
 	// A replica depends only on the new DCS, because an embedded one loses its quorum as its members leave.
-	if leaderHasMoved := toErr == nil && !to.Moved() && to.Leader.Name != ""; leaderHasMoved {
+	if leaderHasMoved := toErr == nil && !to.HasLeftThisDCS() && to.Leader.Name != ""; leaderHasMoved {
 		return m.planReplica(ctx, to)
 	}
 	if toErr != nil && !m.ToEmbedded {
@@ -116,7 +116,7 @@ func (m DCSMove) checkLeaderMayMove(from, to State) error {
 	case to.Initialize.Present && to.Initialize.SystemID != from.Initialize.SystemID:
 		return errors.New("the new DCS holds another cluster with this name; delete it with pgregent remove")
 	}
-	if why := policy.WhyExcluded(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
+	if why := policy.WhyOperationBlocked(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil
@@ -234,7 +234,7 @@ func (m DCSMove) checkLeaseCannotExpire(from State) error {
 	case !isLeasePaused || hasUnpausedMember:
 		return errors.New("not all members have applied the pause")
 	}
-	if why := policy.WhyExcluded(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
+	if why := policy.WhyOperationBlocked(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil

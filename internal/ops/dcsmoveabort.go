@@ -21,7 +21,7 @@ func (a DCSMoveAbort) Plan(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !s.Moved() {
+	if !s.HasLeftThisDCS() {
 		return nil, errorBeforeAnyChange(api.ErrRejected, "the cluster has not left this DCS; run the command on a member that has not moved")
 	}
 	for _, m := range s.KnownMembers(true) {

@@ -181,7 +181,7 @@ func (r MemberRemoval) checkNoConflictingOperation(s State) error {
 	if r.isSlotDropPending(s) {
 		c.MemberRemoval = cluster.MemberRemoval{}
 	}
-	if why := policy.WhyExcluded(c, policy.OpMemberRemoval, r.Host.Now()); why != "" {
+	if why := policy.WhyOperationBlocked(c, policy.OpMemberRemoval, r.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil

@@ -56,7 +56,7 @@ func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 	if !r.ScheduledAt.IsZero() {
 		op = policy.OpScheduledRollingRestart
 	}
-	if why := policy.WhyExcluded(c, op, r.RequestedAt); why != "" {
+	if why := policy.WhyOperationBlocked(c, op, r.RequestedAt); why != "" {
 		return &api.Refusal{Conflict: true, Text: why}
 	}
 	if why := policy.WhyNoRollingRestart(c, r); why != "" {
@@ -68,7 +68,7 @@ func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 	if _, ok := c.Member(c.Leader.Name); !ok {
 		return &api.Refusal{Text: "the cluster has no leader; `pgregent explain` shows why"}
 	}
-	if why := policy.WhyMemberNotUp(c); why != "" {
+	if why := policy.WhyAnyMemberDown(c); why != "" {
 		return &api.Refusal{Text: why + "; all members must be up, so repair that member first"}
 	}
 	return nil

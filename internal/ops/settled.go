@@ -25,13 +25,13 @@ func WhyNotSettled(c cluster.Cluster, now time.Time) string {
 	case !LeaderIsPromoted(c):
 		return "the leader " + c.Leader.Name + " is not running in its role yet"
 	}
-	if why := policy.WhyMemberNotUp(c); why != "" {
+	if why := policy.WhyAnyMemberDown(c); why != "" {
 		return why
 	}
 	leader, _ := c.Member(c.Leader.Name)
 	for _, m := range c.Members {
 		// Just after a promotion, the key of a standby may still show that it streams from the previous leader.
-		isStreaming := m.ReplicationState == cluster.ReplicationStreaming && !policy.MayStayDisconnected(c, m.Name)
+		isStreaming := m.ReplicationState == cluster.ReplicationStreaming && !policy.RollingRestartToleratesDisconnected(c, m.Name)
 		isOnOldTimeline := m.Timeline != 0 && m.Timeline < leader.Timeline
 		switch {
 		case m.IsPreparingOrStopping():

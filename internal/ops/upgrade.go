@@ -108,7 +108,7 @@ func newUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Tim
 func checkUpgradable(c cluster.Cluster, keep string, now time.Time) error {
 	_, keptExists := c.Member(keep)
 	keepsStandby := keptExists && keep != c.Leader.Name
-	switch why := cmp.Or(policy.WhyExcluded(c, policy.OpUpgrade, now), policy.WhyNotUpgradable(c, c.Config.Dynamic)); {
+	switch why := cmp.Or(policy.WhyOperationBlocked(c, policy.OpUpgrade, now), policy.WhyNotUpgradable(c, c.Config.Dynamic)); {
 	case why != "":
 		return errors.New(why)
 	case !hasRunningPrimary(c) || !c.Initialize.Valid():
@@ -128,7 +128,7 @@ func checkUpgradable(c cluster.Cluster, keep string, now time.Time) error {
 				"remove the setting for the upgrade and reload, or stop its agent, and it is cloned when it returns", m.Name, m.ApplyDelay)
 		case m.ReplicationState != cluster.ReplicationStreaming:
 			return fmt.Errorf("%s is not streaming; wait until it is, or stop its agent, and it is cloned when it returns", m.Name)
-		case policy.MaySynchronize(c, m) && m.Name != keep:
+		case policy.MayBeSyncStandby(c, m) && m.Name != keep:
 			syncCandidates++
 		}
 	}

@@ -28,7 +28,7 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 	if rc := configSection(dynamic, "recovery_conf"); len(rc) > 0 {
 		merged := map[string]string{}
 		for k, v := range rc {
-			if command, ok := dynconfig.BooleanCommand(k, v); ok {
+			if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
 				merged[k] = command
 			} else if v != nil {
 				merged[k] = formatParameterValue(v)
@@ -88,7 +88,7 @@ func ForStandbyCluster(s postgres.Settings, r dynconfig.Remote) postgres.Setting
 func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
 	merged := map[string]string{}
 	for k, v := range dynamic {
-		if command, ok := dynconfig.BooleanCommand(k, v); ok {
+		if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
 			merged[strings.ToLower(k)] = command
 		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
 			merged[strings.ToLower(k)] = formatParameterValue(v)

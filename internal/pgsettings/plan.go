@@ -74,8 +74,8 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	for _, f := range dynconfig.ValidateChange(old, new) {
 		p.InvalidValues = append(p.InvalidValues, f.Text)
 	}
-	old = dynconfig.Effective(old, nil)
-	new = dynconfig.Effective(new, old)
+	old = dynconfig.ReplaceInvalidValues(old, nil)
+	new = dynconfig.ReplaceInvalidValues(new, old)
 	before, after := dynconfig.Parse(old), dynconfig.Parse(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
 	was := Merge(local, before.PostgreSQL).ForRole(role)

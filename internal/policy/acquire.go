@@ -17,13 +17,13 @@ import (
 //     rollback.go).
 //   - The end of its WAL is not known yet, or a server that was started outside pgregent is running (noleader.go).
 //   - The cluster is paused, and neither a request nor a manual start of the primary names this node (pause.go).
-//   - It has granted a leader more time in failsafe mode, and follows that leader (followGrantee). The agent checks a grant to
+//   - It has granted a leader more time in failsafe mode, and follows that leader (followFailsafeLeader). The agent checks a grant to
 //     a Patroni leader once more as it writes the lease, because the request can arrive after the decision.
 
 // Obstacle is what keeps a node from acquiring the lease.
 type Obstacle int
 
-// Obstacles, in the order in which whyNotAcquire checks them.
+// Obstacles, in the order in which firstAcquireObstacle checks them.
 const (
 	ObstacleNone           Obstacle = iota
 	ObstacleStillConnected          // this node has not disconnected from the holder, whose lease has expired
@@ -69,10 +69,10 @@ type candidacy struct {
 	ineligibleIntro string
 }
 
-// tryAcquire returns the decision to acquire the lease, or the next step toward removing an obstacle. No other function
-// puts an Acquire into a decision, and none takes it out.
-func tryAcquire(v View, c Config, k candidacy) Decision {
-	if obstacle, meanwhile := whyNotAcquire(v, c, k); obstacle != ObstacleNone {
+// decideAcquisition returns the decision to acquire the lease, or the next step toward removing an obstacle. No other
+// function puts an Acquire into a decision, and none takes it out.
+func decideAcquisition(v View, c Config, k candidacy) Decision {
+	if obstacle, meanwhile := firstAcquireObstacle(v, c, k); obstacle != ObstacleNone {
 		meanwhile.Obstacle = obstacle
 		return meanwhile
 	}
@@ -83,13 +83,13 @@ func tryAcquire(v View, c Config, k candidacy) Decision {
 	return Decision{Reason: reason, Detail: k.detail, Actions: []Action{k.acquire}, Wake: leaderlessCycleInterval}
 }
 
-// whyNotAcquire returns the first obstacle to a candidacy, and a decision that explains it and says what the node does
-// in the meantime. It returns ObstacleNone if the node may acquire the lease now.
-func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
+// firstAcquireObstacle returns the first obstacle to a candidacy, and a decision that explains it and says what the
+// node does in the meantime. It returns ObstacleNone if the node may acquire the lease now.
+func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// A synchronous standby that stays connected lets the old primary acknowledge commits during the election, and the
 	// winner would lack them (rule R15).
 	if k.leavesHolder {
-		if d, ok := leaveExpiredEpoch(v, c); ok {
+		if d, ok := disconnectFromExpiredLeader(v, c); ok {
 			return ObstacleStillConnected, d
 		}
 	}
@@ -104,18 +104,18 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// No node is eligible in a DCS that the cluster has left.
 	if k.checksEligibility {
 		if why := whySelfIneligible(v, c, k.isNamed); why.Applies() {
-			return ObstacleIneligible, k.stayOut(v, why)
+			return ObstacleIneligible, k.decideIneligible(v, why)
 		}
 	}
 	// Until the lease is released, expires or is revoked, its holder may accept writes, and there would be two primaries
 	// (rule R4). Lease.CheckAcquire in package lease decides when a lease has ended; one that was renewed in a pause never
 	// expires.
 	if !v.Lease.mayAcquire() {
-		return ObstacleLeaseHeld, waitForLease(v)
+		return ObstacleLeaseHeld, awaitLeaseExpiry(v)
 	}
 	// Without a head start for the target of a switchover, whichever member is fastest would become the leader.
 	if k.awaitsTarget {
-		if d, ok := waitForReleaseConditions(v, c); ok {
+		if d, ok := deferToReleaseTargetOrWAL(v, c); ok {
 			return ObstacleReserved, d
 		}
 	}
@@ -124,12 +124,12 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 		if k.winsTies {
 			v = withoutTiedReplicas(v)
 		}
-		if d, ok := awaitElection(v, c, k.isForced); ok {
+		if d, ok := waitUnlessElectionWon(v, c, k.isForced); ok {
 			return ObstacleElection, d
 		}
 		// A degraded winner first offers its lead in WAL to a sound member, which serves clients better.
 		if mayYield := !k.isForced && !k.acquire.Bootstrap; mayYield {
-			if d, ok := shareWALWithSoundMember(v, c); ok {
+			if d, ok := shareWALWithHealthyMember(v, c); ok {
 				return ObstacleElection, d
 			}
 		}
@@ -137,12 +137,12 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// A DCS that was restored from a backup can show a free lease although a later leader is running or has more commits
 	// (rule R17).
 	if why := whyRecordMayBeOutdated(v); why.Applies() {
-		return ObstacleUnconfirmed, awaitConfirmation(v, why)
+		return ObstacleUnconfirmed, awaitLeaseRecordConfirmation(v, why)
 	}
 	// With synchronous replication, an acknowledged commit may exist only on standbys that this node has not heard from
 	// (rule R15).
-	if why := whyNoQuorum(v, c); why.Applies() && needsEveryCommit(v, c, k.acquire) {
-		d := ineligible(textIneligible + why.String())
+	if why := whyNoQuorum(v, c); why.Applies() && mustProveAllCommits(v, c, k.acquire) {
+		d := ineligibleDecision(textIneligible + why.String())
 		d.PollPeers, d.Wake = true, leaderlessCycleInterval/2
 		return ObstacleNoQuorum, d
 	}
@@ -154,8 +154,8 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// As the leader, this node would bring back the old major version, and the commits since the upgrade would be lost
 	// (invariant I24).
 	acceptsOldVersion := k.acquire.RevertUpgrade || operatorForcedThisNode(v)
-	if why := whyVersionMayBeOld(v); why.Applies() && !acceptsOldVersion {
-		return ObstacleOldVersion, ineligible(textIneligible + why.String())
+	if why := whyDataMayPredateUpgrade(v); why.Applies() && !acceptsOldVersion {
+		return ObstacleOldVersion, ineligibleDecision(textIneligible + why.String())
 	}
 	// Each attempt costs DCS requests and an epoch, so a failure that persists must not be retried in every cycle.
 	if wait := v.Lease.AcquireBackoff; wait > 0 {
@@ -165,8 +165,8 @@ func whyNotAcquire(v View, c Config, k candidacy) (Obstacle, Decision) {
 	return ObstacleNone, Decision{}
 }
 
-// needsEveryCommit reports whether this node must prove that it has every acknowledged commit before acquisition a.
-func needsEveryCommit(v View, c Config, a Acquire) bool {
+// mustProveAllCommits reports whether this node must prove that it has every acknowledged commit before acquisition a.
+func mustProveAllCommits(v View, c Config, a Acquire) bool {
 	changesSystem := a.NewSystem || a.RevertUpgrade || hasClaimedBootstrap(v) // The sync key describes other data.
 	wantsBackup := v.Server.Restore.Present && operatorForcedThisNode(v)
 	wantsSnapshot := IsRolledBack(v) && acceptsRolledBackData(v)
@@ -177,8 +177,8 @@ func needsEveryCommit(v View, c Config, a Acquire) bool {
 
 const textIneligible = "no leader, and this node cannot be promoted: "
 
-// ineligible returns the decision of a node that may not become the leader.
-func ineligible(detail string) Decision {
+// ineligibleDecision returns the decision of a node that may not become the leader.
+func ineligibleDecision(detail string) Decision {
 	return Decision{Reason: ReasonNotEligible, Obstacle: ObstacleIneligible, Detail: detail, Wake: time.Second}
 }
 
@@ -186,19 +186,19 @@ func ineligible(detail string) Decision {
 // member.
 func (d Decision) IneligibilityDetail() string { return strings.TrimPrefix(d.Detail, textIneligible) }
 
-// stayOut returns the decision of a candidate that has turned out to be ineligible.
-func (k candidacy) stayOut(v View, why Cause) Decision {
-	d := ineligible(cmp.Or(k.ineligibleIntro, textIneligible) + why.String())
+// decideIneligible returns the decision of a candidate that has turned out to be ineligible.
+func (k candidacy) decideIneligible(v View, why Cause) Decision {
+	d := ineligibleDecision(cmp.Or(k.ineligibleIntro, textIneligible) + why.String())
 	if k.acquire.Bootstrap {
 		return d // An empty DCS records no promotion that the other members could disprove.
 	}
-	return skipLeaderRace(v, d)
+	return decideAsNonCandidate(v, d)
 }
 
-// skipLeaderRace completes the decision d of a node that leaves the lease to others. The node still polls them. It may be
-// disqualified only by a promotion that was recorded in the DCS but never happened, and only their responses can show
-// that. Without them, the cluster could stay without a leader.
-func skipLeaderRace(v View, d Decision) Decision {
-	d.PollPeers, d.Wake = !peersFresh(v), time.Second
+// decideAsNonCandidate completes the decision d of a node that leaves the lease to others. The node still polls them.
+// It may be disqualified only by a promotion that was recorded in the DCS but never happened, and only their responses
+// can show that. Without them, the cluster could stay without a leader.
+func decideAsNonCandidate(v View, d Decision) Decision {
+	d.PollPeers, d.Wake = !peersPolledRecently(v), time.Second
 	return d
 }

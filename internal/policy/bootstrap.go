@@ -21,7 +21,7 @@ func decideBootstrap(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap, Detail: "waiting for another member to finish bootstrapping the cluster",
 			Wake: time.Second}
 	}
-	return unusableData(fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
+	return unusableDataDecision(fmt.Sprintf("the initialize key in the DCS holds %q, which is not a system identifier; write the "+
 		"cluster's system identifier to it or delete it", key.SystemID), c.Dynamic.LoopWait)
 }
 
@@ -48,27 +48,27 @@ func decideUninitialized(v View, c Config) Decision {
 	case v.Server.Data == DataReady:
 		return adoptExistingData(v, c)
 	case !v.Server.hasNoData():
-		return unusableData(describeUnusableData(v), c.Dynamic.LoopWait)
-	case memberWithData(v) != "": // An empty cluster would take the place of the one whose keys were deleted.
+		return unusableDataDecision(describeUnusableData(v), c.Dynamic.LoopWait)
+	case peerWithData(v) != "": // An empty cluster would take the place of the one whose keys were deleted.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
 			"not bootstrapping although the initialize key is missing, because %s has data; waiting for it to become the leader",
-			memberWithData(v))}
+			peerWithData(v))}
 	case !mayBootstrap:
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "waiting for another member to bootstrap the cluster, because this node is not allowed to", Wake: time.Second}
 	}
 	if v.Doubt.FromRoster {
-		return awaitConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+		return awaitLeaseRecordConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
 			"start a member that has data, or restore a backup; to create a new cluster, start all members without data "+
 			"and without dcs-state.json", v.Doubt.Why))
 	}
 	if v.Doubt.StateLost {
-		return awaitConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
+		return awaitLeaseRecordConfirmation(v, causef("this node has no data, the DCS has lost the keys of its cluster, and %s; "+
 			"start that member, or, to create a new cluster, stop this agent and delete dcs-state.json in its state directory",
 			v.Doubt.Why))
 	}
 	if lacksRemoteSource(v, c) { // The node would otherwise claim and release the initialize key in a loop.
-		return unusableData(textNoRemoteSource, 5*time.Second)
+		return unusableDataDecision(textNoRemoteSource, 5*time.Second)
 	}
 	if wait := timeUntilRetry(v, bootstrapTask(c)); wait > 0 { // The key stays free for other members meanwhile.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
@@ -99,8 +99,8 @@ func bootstrapTask(c Config) TaskKind {
 	return TaskInitdb
 }
 
-// memberWithData returns another member that reports having data, or "" if there is none.
-func memberWithData(v View) string {
+// peerWithData returns another member that reports having data, or "" if there is none.
+func peerWithData(v View) string {
 	for _, m := range v.Cluster.Members {
 		if m.Name != v.Self.Name && m.Role != "" && m.Role != cluster.RoleUninitialized {
 			return m.Name
@@ -114,7 +114,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
-		return tryAcquire(v, c, candidacy{acquire: Acquire{Bootstrap: true}, detail: "acquiring the lease of the new cluster"})
+		return decideAcquisition(v, c, candidacy{acquire: Acquire{Bootstrap: true}, detail: "acquiring the lease of the new cluster"})
 	case DataEmpty, DataInterrupted:
 		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
@@ -124,7 +124,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 		}
 		switch {
 		case lacksRemoteSource(v, c): // The configuration has changed since the claim.
-			d = unusableData(textNoRemoteSource, 5*time.Second)
+			d = unusableDataDecision(textNoRemoteSource, 5*time.Second)
 			d.Actions = []Action{DropInitialize{}}
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
@@ -136,7 +136,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 		d.Actions = []Action{Initdb{}}
 		return d
 	}
-	d = unusableData(describeUnusableData(v), leaderlessCycleInterval)
+	d = unusableDataDecision(describeUnusableData(v), leaderlessCycleInterval)
 	d.Actions = []Action{DropInitialize{}}
 	return d
 }
@@ -149,20 +149,20 @@ func adoptExistingData(v View, c Config) Decision {
 		return d
 	}
 	isRestored, isForced := v.Server.Restore.Present, operatorForcedThisNode(v)
-	if why := whyRestoredDataWaits(v); isRestored && why.Applies() {
-		return skipLeaderRace(v, restoredDataWaits(why))
+	if why := whyRestoredDataMayNotLead(v); isRestored && why.Applies() {
+		return decideAsNonCandidate(v, restoredDataWaitDecision(why))
 	}
 	// A primary that was fenced during the DCS outage has been restarted read-only, so pg_control alone does not show it.
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
 	isChosen := isRestored || isForced
 	if !wasLeader && !isChosen && !c.Dynamic.StandbyCluster {
-		return ineligible("the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
+		return ineligibleDecision("the initialize key is missing from the DCS, and this node has a replica's data directory; start " +
 			"the former primary first, or accept the loss of its last commits with pgregent failover --candidate " +
 			v.Self.Name + " --force")
 	}
 	hadSuccessor := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name
 	if hadSuccessor && c.isSynchronous() && !isChosen {
-		return ineligible(fmt.Sprintf(
+		return ineligibleDecision(fmt.Sprintf(
 			"the DCS has lost its keys, and this node may lack commits that the previous leader, %s, acknowledged; "+
 				"start that member, or accept the loss with pgregent failover --candidate %s --force",
 			v.Store.LastHolder, v.Self.Name))
@@ -171,7 +171,7 @@ func adoptExistingData(v View, c Config) Decision {
 	if isRestored {
 		data = "a restored backup"
 	}
-	return tryAcquire(v, c, candidacy{
+	return decideAcquisition(v, c, candidacy{
 		acquire:           Acquire{Bootstrap: true, ClearFailover: hasDueFailoverRequest(v)},
 		detail:            "the DCS is empty, and this node has " + data + "; initializing the DCS from it",
 		checksEligibility: true,

@@ -10,7 +10,7 @@ import (
 
 // rewindOrClone runs pg_rewind if that can work, and reinitializes the member otherwise.
 func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision {
-	if wait, ok := awaitCompleteSource(v, name, d.Detail); ok {
+	if wait, ok := waitIfSourceDataIncomplete(v, name, d.Detail); ok {
 		return wait
 	}
 	m, _ := v.Cluster.Member(name)
@@ -21,8 +21,8 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 			// then not let this node follow it. If that lasts, the node is cloned, unless its own WAL is on the
 			// recorded lineage and may therefore be more current than the leader's.
 			b := v.Server.Branch
-			isOffLineage := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions).Applies()
-			if isOffLineage && idleUnderLeaderFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
+			isOffLineage := whyContradictsLineage(metadataWithoutAbortedPromotions(v), b.History, b.End, b.Promotions).Applies()
+			if isOffLineage && timeSinceLeaderChangeOrTask(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return decideClone(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}
 			d.Detail += "; waiting for the standby leader to stream from the remote cluster"
@@ -48,13 +48,13 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 		d.Detail += "; waiting for the leader's checkpoint before running pg_rewind"
 		return d
 	}
-	a, plan := planRewind(v, a)
+	a, plan := withRewindEstimates(v, a)
 	d.Detail += plan
 	return startTaskUnlessBackingOff(v, TaskRewind, d, a)
 }
 
-// idleUnderLeaderFor returns how long this node has known the current leader without finishing a task.
-func idleUnderLeaderFor(v View) time.Duration {
+// timeSinceLeaderChangeOrTask returns how long this node has known the current leader without finishing a task.
+func timeSinceLeaderChangeOrTask(v View) time.Duration {
 	if v.LastTask.Kind == TaskNone {
 		return v.Lease.EpochAge
 	}
@@ -84,12 +84,12 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	if v.LastTask.failed(TaskClone) && v.LastTask.Member != name {
 		source, expected = name, name // Cloning from the clonefrom member has failed.
 	}
-	if source == name && expected != name && idleUnderLeaderFor(v) < cloneSourceTimeout {
+	if source == name && expected != name && timeSinceLeaderChangeOrTask(v) < cloneSourceTimeout {
 		d.Detail = fmt.Sprintf("%s; waiting for %s, which is tagged clonefrom, to stream", why, expected)
 		d.Wake = cloneSourcePollInterval
 		return d
 	}
-	if wait, ok := awaitCompleteSource(v, source, why); ok {
+	if wait, ok := waitIfSourceDataIncomplete(v, source, why); ok {
 		return wait
 	}
 	d.Detail = fmt.Sprintf("%s; cloning from %s", why, source)

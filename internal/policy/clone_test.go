@@ -23,7 +23,7 @@ func TestDataWithoutALeader(t *testing.T) {
 	v.Self.CanCloneWithoutLeader = true
 	d := policy.Decide(v, c)
 	require.Equal(t, []policy.Action{policy.Clone{}}, d.Actions, d.Detail)
-	v.Retries = v.Retries.TaskFinished(policy.Outcome{Kind: policy.TaskClone, Failed: "no backup"}, v.Now)
+	v.Retries = v.Retries.WithTaskOutcome(policy.Outcome{Kind: policy.TaskClone, Failed: "no backup"}, v.Now)
 	require.Empty(t, policy.Decide(v, c).Actions, "the retry must back off")
 }
 
@@ -36,7 +36,7 @@ func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b"}}, policy.Decide(v, c).Actions)
 	damaged := policy.Outcome{Kind: policy.TaskStartReplica, Failed: "no checkpoint", Damaged: true}
-	v.Retries = v.Retries.TaskFinished(damaged, v.Now)
+	v.Retries = v.Retries.WithTaskOutcome(damaged, v.Now)
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 

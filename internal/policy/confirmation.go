@@ -40,10 +40,10 @@ const (
 	RecordLaterLeader                    // a write of a later holder
 )
 
-// Objections describes each member that has not confirmed the lease record, and returns the number of all members. A
-// member confirms it by responding that it has read the same record and is not the leader. remembered lists members
-// that may have no key. Responses that are older than maxAge do not count.
-func Objections(v *View, remembered []string, maxAge time.Duration) (objections []string, members int) {
+// DescribeUnconfirmedMembers describes each member that has not confirmed the lease record, and returns the number of
+// all members. A member confirms it by responding that it has read the same record and is not the leader. remembered
+// lists members that may have no key. Responses that are older than maxAge do not count.
+func DescribeUnconfirmedMembers(v *View, remembered []string, maxAge time.Duration) (objections []string, members int) {
 	names := append([]string{v.Self.Name, cmp.Or(v.Lease.Holder, v.Self.Name)}, remembered...)
 	for i := range v.Cluster.Members {
 		if m := &v.Cluster.Members[i]; m.APIURL != "" {
@@ -77,7 +77,7 @@ func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
 	if !hasOthers || hasClaimedBootstrap(*v) { // The question was settled before the claim.
 		return ""
 	}
-	if objections, _ := Objections(v, roster, maxAge); len(objections) > 0 {
+	if objections, _ := DescribeUnconfirmedMembers(v, roster, maxAge); len(objections) > 0 {
 		return objections[0]
 	}
 	// A member that has saved a copy of the lost keys has yet to write it back. Without the list of synchronous
@@ -90,13 +90,14 @@ func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
 	return ""
 }
 
-// MayHaveBeenReplaced reports whether this leader's synchronous standbys may have disconnected from it and promoted one
-// of themselves (rule R15). If the DCS has lost the record of that, renewing the lease would bring back a deposed leader.
+// LeaderMayHaveBeenReplaced reports whether this leader's synchronous standbys may have disconnected from it and
+// promoted one of themselves (rule R15). If the DCS has lost the record of that, renewing the lease would bring back a
+// deposed leader.
 //
 // It is ruled out once so many standbys still stream from this node that the others are too few for a failover. Both ends
 // must report the connection, because a primary can take a minute to notice a closed one. That early failover is turned
 // off proves nothing, because the configuration may have changed since.
-func MayHaveBeenReplaced(v *View) bool {
+func LeaderMayHaveBeenReplaced(v *View) bool {
 	sync := v.Cluster.Sync
 	if v.Lease.NoDeadline || !isSyncLeader(sync, v.Self.Name) {
 		return false
@@ -129,8 +130,8 @@ func whyRecordMayBeOutdated(v View) Cause {
 	const remedy = "or, if it is off and you accept the loss of commits that only it has, run " +
 		"pgregent failover --candidate %s --force"
 	doubt, forced := v.Doubt, operatorForcedThisNode(v)
-	newer := memberWithRecord(v, RecordRenewed)
-	successor := forgottenSuccessor(v)
+	newer := memberWithRecordAtLeast(v, RecordRenewed)
+	successor := memberPromotedAfterRestoredRecord(v)
 	switch {
 	case newer != "" && !forced:
 		return causef("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
@@ -149,10 +150,10 @@ func whyRecordMayBeOutdated(v View) Cause {
 	return noCause
 }
 
-// forgottenSuccessor returns a member whose data shows a promotion after the restored lease record, or "". That member
-// has lost its copy of the record, but may have acknowledged commits.
-func forgottenSuccessor(v View) string {
-	hasOwnTimelines := !v.Lease.Metadata.StandbyLeader && !hasReplacedData(v)
+// memberPromotedAfterRestoredRecord returns a member whose data shows a promotion after the restored lease record, or
+// "". That member has lost its copy of the record, but may have acknowledged commits.
+func memberPromotedAfterRestoredRecord(v View) string {
+	hasOwnTimelines := !v.Lease.Metadata.StandbyLeader && !dcsDescribesOtherSystem(v)
 	if !v.Lease.Restored || !hasOwnTimelines {
 		return ""
 	}
@@ -168,8 +169,8 @@ func forgottenSuccessor(v View) string {
 	return ""
 }
 
-// memberWithRecord returns a member whose newest lease record is at least as new as given, or "" if there is none.
-func memberWithRecord(v View, least KnownRecord) string {
+// memberWithRecordAtLeast returns a member whose newest lease record is at least as new as given, or "" if there is none.
+func memberWithRecordAtLeast(v View, least KnownRecord) string {
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.Record >= least {
 			return p.Name
@@ -178,13 +179,13 @@ func memberWithRecord(v View, least KnownRecord) string {
 	return ""
 }
 
-// awaitConfirmation polls the members until they have confirmed the lease record.
-func awaitConfirmation(v View, why Cause) Decision {
+// awaitLeaseRecordConfirmation polls the members until they have confirmed the lease record.
+func awaitLeaseRecordConfirmation(v View, why Cause) Decision {
 	return Decision{Reason: ReasonWaitMembers, Obstacle: ObstacleUnconfirmed, Detail: "no leader: " + why.String(),
 		PollPeers: true, Wake: minWakeInterval(v.Doubt.Remaining, leaderlessCycleInterval)}
 }
 
-// mayRelease reports whether this node may release the lease although the DCS may have forgotten a later leader. The other
-// members take any write as proof that the record is current, so they would acquire it while that leader still runs. A
-// record that is marked as restored stays in doubt after a write, and can therefore be released.
-func mayRelease(v View) bool { return v.Doubt.Remaining == 0 || v.Lease.Restored }
+// mayReleaseUnconfirmedLease reports whether this node may release the lease although the DCS may have forgotten a
+// later leader. The other members take any write as proof that the record is current, so they would acquire it while
+// that leader still runs. A record that is marked as restored stays in doubt after a write, and can therefore be released.
+func mayReleaseUnconfirmedLease(v View) bool { return v.Doubt.Remaining == 0 || v.Lease.Restored }

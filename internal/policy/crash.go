@@ -39,20 +39,20 @@ const (
 
 func hasCrashed(v View) bool { return v.Server.Crash.Redo != 0 }
 
-// hasLongRecovery reports whether the local server has crashed with enough WAL to replay that a failover may be
+// needsLongCrashRecovery reports whether the local server has crashed with enough WAL to replay that a failover may be
 // faster.
-func hasLongRecovery(v View, c Config) bool {
-	return hasCrashed(v) && mayContinueTimeline(v) && savesEnoughReplay(v, c, v.Server.Crash.Flushed)
+func needsLongCrashRecovery(v View, c Config) bool {
+	return hasCrashed(v) && mayContinueTimeline(v) && replayLeadJustifiesFailover(v, c, v.Server.Crash.Flushed)
 }
 
-// savesEnoughReplay reports whether a server that has replayed up to the given position is far enough ahead of crash
-// recovery to justify a failover.
-func savesEnoughReplay(v View, c Config, replayed wal.LSN) bool {
+// replayLeadJustifiesFailover reports whether a server that has replayed up to the given position is far enough ahead
+// of crash recovery to justify a failover.
+func replayLeadJustifiesFailover(v View, c Config, replayed wal.LSN) bool {
 	threshold, redo := c.Dynamic.CrashFailoverThreshold, v.Server.Crash.Redo
 	return threshold >= 0 && replayed >= redo && int64(replayed-redo) >= threshold
 }
 
-// decideAfterCrash chooses between recovery in place and a failover. It requires hasLongRecovery, and that every
+// decideAfterCrash chooses between recovery in place and a failover. It requires needsLongCrashRecovery, and that every
 // process of the server has exited (rule R8).
 func decideAfterCrash(v View, c Config) Decision {
 	if why := whyNoCrashFailover(v, c); why.Applies() {
@@ -74,14 +74,14 @@ func decideAfterCrash(v View, c Config) Decision {
 	if collecting && v.Lease.SinceRenewal >= min(positionsFinalFor, crashPollInterval) {
 		d.Actions = []Action{Renew{}} // A renewal makes the other members observe their servers.
 	}
-	if needsAllWAL(v, c) && v.Server.Branch.End.LSN == 0 {
+	if successorNeedsAllWAL(v, c) && v.Server.Branch.End.LSN == 0 {
 		d.Detail += "; finding the end of the local WAL"
 		d.Actions = append(d.Actions, FindWALEnd{TailOnly: true})
 		return d
 	}
-	if peersFresh(v) {
-		release, why := losslessRelease(v, c)
-		transfer, canTransfer := unsentWAL(v, c)
+	if peersPolledRecently(v) {
+		release, why := planCrashFailover(v, c)
+		transfer, canTransfer := planWALTransfer(v, c)
 		switch {
 		case !why.Applies():
 			d.Detail += "; releasing the lease to " + nameOrAnyMember(release.Target) + ", because a failover is faster"
@@ -125,7 +125,7 @@ func whyNoCrashFailover(v View, c Config) Cause {
 		return "the synchronous_commit setting does not wait for standbys"
 	case v.LastTask.failed(TaskFindWALEnd):
 		return causef("the end of the local WAL is unknown: %s", v.LastTask.Failed)
-	case peersFresh(v): // The lease is not released before the members have responded, so this check is never skipped.
+	case peersPolledRecently(v): // The lease is not released before the members have responded, so this check is never skipped.
 		return whyConsumerMayMissChanges(v)
 	}
 	return noCause
@@ -145,15 +145,15 @@ func whyConsumerMayMissChanges(v View) Cause {
 	return noCause
 }
 
-// needsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the
+// successorNeedsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the
 // acknowledged commits suffice for clients, but the consumer of a logical slot may have read further. It would then
 // have changes that the new primary lacks.
-func needsAllWAL(v View, c Config) bool {
+func successorNeedsAllWAL(v View, c Config) bool {
 	return !c.isSynchronous() || len(v.Server.Crash.LogicalSlots) > 0
 }
 
-// losslessRelease returns the release that starts a failover, or why a failover would lose commits or be no faster.
-func losslessRelease(v View, c Config) (r Release, whyNot Cause) {
+// planCrashFailover returns the release that starts a failover, or why a failover would lose commits or be no faster.
+func planCrashFailover(v View, c Config) (r Release, whyNot Cause) {
 	all := EvaluateCandidates(v, c)
 	eligible := slices.DeleteFunc(slices.Clone(all), func(p Candidate) bool { return !p.Eligible })
 	if len(eligible) == 0 {
@@ -162,17 +162,17 @@ func losslessRelease(v View, c Config) (r Release, whyNot Cause) {
 	if why := whyTooFewSyncStandbys(v, c, all); why.Applies() {
 		return r, why
 	}
-	if needsAllWAL(v, c) {
-		return releaseToCompleteStandby(v, c, eligible)
+	if successorNeedsAllWAL(v, c) {
+		return releaseToStandbyWithAllWAL(v, c, eligible)
 	}
-	return releaseToElection(v, c, eligible)
+	return releaseToSyncStandbyElection(v, c, eligible)
 }
 
-// releaseToElection leaves the choice to the synchronous standbys. The release names no target and no end of WAL, so
-// the winner needs a quorum as after the loss of this machine, and has every acknowledged commit.
-func releaseToElection(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
+// releaseToSyncStandbyElection leaves the choice to the synchronous standbys. The release names no target and no end of
+// WAL, so the winner needs a quorum as after the loss of this machine, and has every acknowledged commit.
+func releaseToSyncStandbyElection(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
 	for _, p := range eligible { // Any of them may turn out to have the most WAL.
-		if !savesEnoughReplay(v, c, p.Replayed) {
+		if !replayLeadJustifiesFailover(v, c, p.Replayed) {
 			return r, describeSlowReplay(p)
 		}
 	}
@@ -191,7 +191,7 @@ func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) Cause {
 		// A release that records the end of the WAL skips the election, so nothing would later notice a position that was
 		// read before the standby had received its last WAL.
 		reportedAfterCrash := !p.ReplayingLocalWAL && p.Age+p.EndAge <= v.Server.Crash.Ago
-		hasUsablePosition := reportedAfterCrash || !needsAllWAL(v, c)
+		hasUsablePosition := reportedAfterCrash || !successorNeedsAllWAL(v, c)
 		isAvailable := p.Reachable && p.Running && !p.RolledBack
 		if isAvailable && hasUsablePosition && v.Cluster.Sync.IsVoter(p.Name) {
 			voters++
@@ -202,15 +202,15 @@ func whyTooFewSyncStandbys(v View, c Config, candidates []Candidate) Cause {
 	}
 	for _, p := range candidates {
 		// Its commits would wait for this node to recover and rejoin: for one loop_wait, or without limit in strict mode.
-		if p.Eligible && !hasStandbyBesides(v, c, p.Peer) {
+		if p.Eligible && !hasSyncCandidateBesides(v, c, p.Peer) {
 			return causef("%s would have no synchronous standby", p.Name)
 		}
 	}
 	return noCause
 }
 
-// hasStandbyBesides reports whether another running peer could become a synchronous standby of the named one.
-func hasStandbyBesides(v View, c Config, next Peer) bool {
+// hasSyncCandidateBesides reports whether another running peer could become a synchronous standby of the named one.
+func hasSyncCandidateBesides(v View, c Config, next Peer) bool {
 	placement := syncrep.Placement{Mode: c.Dynamic.SynchronousCrossSite, LeaderSite: next.Site}
 	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
 		isUp := p.Reachable && p.Running
@@ -219,9 +219,9 @@ func hasStandbyBesides(v View, c Config, next Peer) bool {
 	})
 }
 
-// releaseToCompleteStandby hands over to a standby that has all of the local WAL. The release records the end of that
+// releaseToStandbyWithAllWAL hands over to a standby that has all of the local WAL. The release records the end of that
 // WAL, so no member with less takes over while this node can resume (invariants I15, I23).
-func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
+func releaseToStandbyWithAllWAL(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
 	end := v.Server.Branch.End
 	for _, p := range v.Peers {
 		if p.End.Compare(end) > 0 {
@@ -235,7 +235,7 @@ func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release
 	for _, p := range eligible {
 		switch {
 		case p.End != end:
-		case savesEnoughReplay(v, c, p.Replayed):
+		case replayLeadJustifiesFailover(v, c, p.Replayed):
 			return Release{Target: p.Name, End: end, Crashed: true}, noCause
 		default:
 			whyNot = describeSlowReplay(p)
@@ -244,11 +244,11 @@ func releaseToCompleteStandby(v View, c Config, eligible []Candidate) (r Release
 	return r, whyNot
 }
 
-// unsentWAL returns the transfer after which a standby has all of the local WAL, if that is needed. The WAL senders
+// planWALTransfer returns the transfer after which a standby has all of the local WAL, if that is needed. The WAL senders
 // exit with the postmaster, so a busy primary usually leaves its last commits unsent.
-func unsentWAL(v View, c Config) (SendWAL, bool) {
+func planWALTransfer(v View, c Config) (SendWAL, bool) {
 	end := v.Server.Branch.End
-	if !needsAllWAL(v, c) || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.End.Compare(end) > 0 }) {
+	if !successorNeedsAllWAL(v, c) || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.End.Compare(end) > 0 }) {
 		return SendWAL{}, false
 	}
 	all := EvaluateCandidates(v, c)
@@ -259,7 +259,7 @@ func unsentWAL(v View, c Config) (SendWAL, bool) {
 		peer, _ := peerByName(v, p.Name)
 		polledAfterCrash := peer.Age < v.Server.Crash.Ago
 		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer
-		isFastSuccessor := p.Eligible && savesEnoughReplay(v, c, p.Replayed)
+		isFastSuccessor := p.Eligible && replayLeadJustifiesFailover(v, c, p.Replayed)
 		if isFastSuccessor && polledAfterCrash && lacksLittle {
 			return SendWAL{Member: p.Name, From: p.End, To: end.LSN}, true
 		}
@@ -271,10 +271,10 @@ func describeSlowReplay(p Candidate) Cause {
 	return causef("promoting %s would not be faster (it has replayed WAL up to %v)", p.Name, p.Replayed)
 }
 
-// staysOutAfterCrash reports whether a member has just released the lease after a crash, so that its synchronous standbys
+// hasReleasedAfterCrash reports whether a member has just released the lease after a crash, so that its synchronous standbys
 // elect a successor. It has the most WAL, so it would win that election and run the long recovery after all. If no standby
 // has taken over within crashElectionTimeout, it does.
-func staysOutAfterCrash(v View, name string) bool {
+func hasReleasedAfterCrash(v View, name string) bool {
 	l := v.Lease
 	releasedAfterCrash := !l.Held && l.Holder == name && l.Metadata.Crashed
 	releasedToElection := releasedAfterCrash && l.Metadata.End.LSN == 0

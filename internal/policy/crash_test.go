@@ -28,7 +28,7 @@ func TestCrashHandoverNeedsFinalPositions(t *testing.T) {
 				Crash: Crash{Redo: 0x1000000, LogicalSlots: []string{"cdc"}, Ago: 100 * time.Millisecond}},
 			Peers: []Peer{b, c},
 		}
-		_, whyNot := losslessRelease(v, Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "quorum"}})
+		_, whyNot := planCrashFailover(v, Config{Dynamic: dynconfig.Dynamic{SynchronousMode: "quorum"}})
 		return whyNot == ""
 	}
 	require.True(t, handsOver(func(*Peer) {}))

@@ -25,10 +25,10 @@ const (
 // apply in every situation are then added to its decision. None of them adds or removes an acquisition, a release, a
 // promotion or a fence.
 func Decide(v View, c Config) Decision {
-	d := awaitInspection(v, decideByState(v, c))
-	d = addRollingRestart(v, c, d)
+	d := awaitDataDirInspection(v, decideByState(v, c))
+	d = addRollingRestartActions(v, c, d)
 	d = refuseFailover(v, c, d)
-	d = superviseUpgrade(v, c, d)
+	d = addOnlineUpgradeSteps(v, c, d)
 	d = refuseStalledSwitchover(v, d)
 	d = addLeaseRenewal(v, c, d)
 	if d.Wake <= 0 {
@@ -48,9 +48,9 @@ func Decide(v View, c Config) Decision {
 	return d
 }
 
-// awaitInspection withholds a verdict on a data directory that has not been inspected yet. An agent that has just started
-// would otherwise report its data as unusable, and refuse a failover request that names it.
-func awaitInspection(v View, d Decision) Decision {
+// awaitDataDirInspection withholds a verdict on a data directory that has not been inspected yet. An agent that has
+// just started would otherwise report its data as unusable, and refuse a failover request that names it.
+func awaitDataDirInspection(v View, d Decision) Decision {
 	rejectsNode := d.Finding == FindingUnusable || d.Obstacle.Disqualifies()
 	if v.Server.Uninspected && rejectsNode {
 		d.Reason, d.Detail = ReasonBusy, "inspecting the data directory"
@@ -86,7 +86,7 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := refuseForeignData(v, c); ok {
 		return d
 	}
-	if d, ok := cleanUpLease(v, c); ok {
+	if d, ok := releaseUnusedLeaseOrLeaderKey(v, c); ok {
 		return d
 	}
 	if d, ok := handleOperatorRequest(v, c); ok {
@@ -119,7 +119,7 @@ func decideByState(v View, c Config) Decision {
 		}
 		return d
 	case v.Failsafe.GrantedTo != "":
-		if d, ok := followGrantee(v, c); ok {
+		if d, ok := followFailsafeLeader(v, c); ok {
 			return d
 		}
 		return decideWithoutLeader(v, c)
@@ -166,9 +166,9 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 	case v.Lease.Verdict == VerdictLost && needsLease:
 		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
 			v.Lease.Holder, v.Lease.Epoch), true
-	case v.Lease.Open && memberWithRecord(v, RecordLaterLeader) != "":
+	case v.Lease.Open && memberWithRecordAtLeast(v, RecordLaterLeader) != "":
 		return fence(ReasonLeaseLost, "lost the lease: %s reports a later leader (local epoch %d)",
-			memberWithRecord(v, RecordLaterLeader), v.Lease.Epoch), true
+			memberWithRecordAtLeast(v, RecordLaterLeader), v.Lease.Epoch), true
 	case v.Lease.Verdict == VerdictLeaderForeign && isManaged:
 		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
 			v.Cluster.Leader.Name, v.Lease.Epoch), true
@@ -188,16 +188,16 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 		return fence(ReasonIneligibleLeader, "PostgreSQL must not run as primary on this node: %s", v.Self.Unfenced), true
 	case runsWithoutLease && needsLease:
 		return fence(ReasonNoLease, "PostgreSQL is running as primary, but this node does not hold the lease"), true
-	case isManaged && hasAbandonedBackends(v):
+	case isManaged && hasOrphanBackendsToKill(v):
 		return fence(ReasonOrphans, "the postmaster has exited, but some of its backends are still running and could "+
 			"acknowledge commits"), true
 	}
 	return Decision{}, false
 }
 
-// hasAbandonedBackends reports whether backends have outlived their postmaster on a node without the lease, and no
+// hasOrphanBackendsToKill reports whether backends have outlived their postmaster on a node without the lease, and no
 // running task is going to terminate them.
-func hasAbandonedBackends(v View) bool {
+func hasOrphanBackendsToKill(v View) bool {
 	restartsReplica := v.Task.Kind == TaskRestart && v.Task.Member != ""
 	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || restartsReplica
 	return v.Server.Process == ProcessOrphans && !v.Lease.Open && !taskTerminatesThem
@@ -291,13 +291,13 @@ func refuseForeignData(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// cleanUpLease gives up what this node holds in the DCS although it may no longer run a primary (rules R8, R9). Without
-// it, the other members would have to wait for the lease to expire, and a leftover leader key would block them for as
-// long as this node's DCS session lasts.
+// releaseUnusedLeaseOrLeaderKey gives up what this node holds in the DCS although it may no longer run a primary (rules
+// R8, R9). Without it, the other members would have to wait for the lease to expire, and a leftover leader key would
+// block them for as long as this node's DCS session lasts.
 //
 // Safety: another member may be promoted as soon as the record or the key is free. Both are therefore kept while a local
 // process that could acknowledge a commit is unaccounted for.
-func cleanUpLease(v View, c Config) (Decision, bool) {
+func releaseUnusedLeaseOrLeaderKey(v View, c Config) (Decision, bool) {
 	mayBePrimary := v.Server.Role == RolePrimary || v.Server.runsAs(RolePrimary)
 	switch {
 	case v.Server.mayHaveStrayProcesses():
@@ -306,13 +306,13 @@ func cleanUpLease(v View, c Config) (Decision, bool) {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return tryAcquire(v, c, candidacy{detail: "acquiring the lease as standby leader after the primary was shut down"}), true
+			return decideAcquisition(v, c, candidacy{detail: "acquiring the lease as standby leader after the primary was shut down"}), true
 		}
 		if demotionFailed(v) {
-			return reacquireInPlace(v, c), true
+			return reacquireAfterFailedDemotion(v, c), true
 		}
-		if !mayRelease(v) {
-			return awaitConfirmation(v, whyRecordMayBeOutdated(v)), true
+		if !mayReleaseUnconfirmedLease(v) {
+			return awaitLeaseRecordConfirmation(v, whyRecordMayBeOutdated(v)), true
 		}
 		r, detail := releaseAction(v), "releasing the lease because this node no longer runs a primary"
 		if r.Target != "" {
@@ -340,16 +340,16 @@ func demotionFailed(v View) bool {
 // taken for the reason why the primary has stopped.
 const demotionValidity = 30 * time.Second
 
-// reacquireInPlace acquires the lease again after a failed demotion. That is necessary because the guard never restarts
-// a primary in an epoch that it has closed (rule R8). No other member can intervene, because this node has not released
-// the record (rule R4c). A pending failover request is cleared, or the demotion would be repeated.
-func reacquireInPlace(v View, c Config) Decision {
+// reacquireAfterFailedDemotion acquires the lease again after a failed demotion. That is necessary because the guard
+// never restarts a primary in an epoch that it has closed (rule R8). No other member can intervene, because this node
+// has not released the record (rule R4c). A pending failover request is cleared, or the demotion would be repeated.
+func reacquireAfterFailedDemotion(v View, c Config) Decision {
 	why := "the demotion failed: " + v.LastTask.Failed
 	k := candidacy{detail: why + "; acquiring the lease again to restart PostgreSQL on this node"}
 	if v.Cluster.Failover.Err == nil && hasDueFailoverRequest(v) {
 		k.acquire = Acquire{ClearFailover: true, Why: why}
 	}
-	return tryAcquire(v, c, k)
+	return decideAcquisition(v, c, k)
 }
 
 func nameOrAnyMember(name string) string {

@@ -88,8 +88,8 @@ const (
 	FindingWALMissing             // the WAL that this standby needs next is no longer available
 )
 
-// unusableData returns the decision to leave a data directory alone that cannot be used or created.
-func unusableData(detail string, wake time.Duration) Decision {
+// unusableDataDecision returns the decision to leave a data directory alone that cannot be used or created.
+func unusableDataDecision(detail string, wake time.Duration) Decision {
 	return Decision{Reason: ReasonDataProblem, Finding: FindingUnusable, Detail: detail, Wake: wake}
 }
 

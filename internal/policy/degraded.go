@@ -11,24 +11,24 @@ import (
 // Safety: in an election, degradation only breaks a tie between members with the same WAL. It makes no member eligible
 // or ineligible, so it can neither lose a commit nor leave the cluster without a candidate.
 
-// degradation returns why a member is degraded. Even this node's own state is taken from the DCS. If each member
+// whyDegraded returns why a member is degraded. Even this node's own state is taken from the DCS. If each member
 // used what only it knows, two of them could rank each other first and wait forever.
-func degradation(v View, name string) Cause {
+func whyDegraded(v View, name string) Cause {
 	m, _ := v.Cluster.Member(name)
 	return Cause(m.Degraded)
 }
 
-// compareSoundFirst sorts degraded members last.
-func compareSoundFirst(a, b Peer) int {
+// compareDegradedLast sorts degraded members last.
+func compareDegradedLast(a, b Peer) int {
 	return compareTrueFirst(!a.Degraded.Applies(), !b.Degraded.Applies())
 }
 
-// switchoverNeedsSoundMember reports whether the running primary is asked for a switchover that must not promote a
+// switchoverExcludesDegraded reports whether the running primary is asked for a switchover that must not promote a
 // degraded member. The request restricts nothing once the primary is lost.
-func switchoverNeedsSoundMember(v View) bool {
+func switchoverExcludesDegraded(v View) bool {
 	r := v.Cluster.Failover
 	isSwitchover := r.Leader != "" && runsPrimary(v)
-	isDue := isSwitchover && failoverRequestDue(v)
+	isDue := isSwitchover && failoverScheduleReached(v)
 	return isDue && !r.AllowDegraded
 }
 
@@ -36,15 +36,15 @@ func switchoverNeedsSoundMember(v View) bool {
 // sent.
 const sharedWALTimeout = 2 * time.Second
 
-// shareWALWithSoundMember runs on a degraded member that has won an election only because it has more WAL. Under write
+// shareWALWithHealthyMember runs on a degraded member that has won an election only because it has more WAL. Under write
 // load, that is a matter of chance. It sends the difference to the best sound member, which then wins the tie. There is
 // one attempt for each disconnection from a leader; if it fails, this member is promoted.
 //
 // Safety: the recipient is still elected by the usual rules, on the position that it reports itself. Both members have
 // disconnected from the leader (rule R15), so the added WAL acknowledges no commit, and a position that the recipient
 // reported earlier still covers every commit that it has acknowledged.
-func shareWALWithSoundMember(v View, c Config) (Decision, bool) {
-	isUnwanted := degradation(v, v.Self.Name).Applies() && !failoverNamesThisNode(v)
+func shareWALWithHealthyMember(v View, c Config) (Decision, bool) {
+	isUnwanted := whyDegraded(v, v.Self.Name).Applies() && !failoverNamesThisNode(v)
 	if !isUnwanted || !v.Server.Disconnected {
 		return Decision{}, false
 	}

@@ -14,23 +14,25 @@ import (
 // stops the primary. The standby must replay all of that first, so the lag adds to the outage.
 const MaxReplayLag = time.Second
 
-// HoldsBackReplay reports whether an operator has delayed or paused a standby's replay. Such a standby keeps streaming and
-// acknowledging commits, but it cannot follow a new leader promptly. The agent never overrides that on a standby: the
-// operator may rely on it to recover data that was deleted on the primary.
-func HoldsBackReplay(m cluster.Member) bool { return m.ReplayPaused || m.ApplyDelay > MaxReplayLag }
+// IsReplayDelayedOrPaused reports whether an operator has delayed or paused a standby's replay. Such a standby keeps
+// streaming and acknowledging commits, but it cannot follow a new leader promptly. The agent never overrides that on a
+// standby: the operator may rely on it to recover data that was deleted on the primary.
+func IsReplayDelayedOrPaused(m cluster.Member) bool {
+	return m.ReplayPaused || m.ApplyDelay > MaxReplayLag
+}
 
-// MayStayDisconnected reports whether a rolling restart continues while the named member does not stream: it delays its
-// replay, and neither commits nor a failover rely on it.
-func MayStayDisconnected(c cluster.Cluster, name string) bool {
+// RollingRestartToleratesDisconnected reports whether a rolling restart continues while the named member does not
+// stream: it delays its replay, and neither commits nor a failover rely on it.
+func RollingRestartToleratesDisconnected(c cluster.Cluster, name string) bool {
 	m, _ := c.Member(name)
-	mayAcknowledge := c.Config.SynchronousMode != "" && MaySynchronize(c, m)
+	mayAcknowledge := c.Config.SynchronousMode != "" && MayBeSyncStandby(c, m)
 	return m.ApplyDelay > 0 && m.Tags.NoFailover() && !mayAcknowledge
 }
 
-// whyDelayExceedsTimeout returns which standby r would wait for in vain, with a remedy, or "".
-func whyDelayExceedsTimeout(c cluster.Cluster, r cluster.RollingRestart) string {
+// whyReplayDelayExceedsTimeout returns which standby r would wait for in vain, with a remedy, or "".
+func whyReplayDelayExceedsTimeout(c cluster.Cluster, r cluster.RollingRestart) string {
 	for _, m := range c.Members {
-		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !MayStayDisconnected(c, m.Name)
+		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !RollingRestartToleratesDisconnected(c, m.Name)
 		if awaited && m.ApplyDelay > 0 && m.ApplyDelay >= r.Timeout() {
 			return fmt.Sprintf("%s has a recovery_min_apply_delay of %v, so it cannot catch up within the timeout of %v; "+
 				"give it the tags nofailover and nosync, or raise --timeout", m.Name, m.ApplyDelay, r.Timeout())

@@ -19,7 +19,7 @@
 // Where to start reading:
 //   - What a node does next: Decide, and one file per situation, such as leader.go, noleader.go, follower.go and
 //     pause.go.
-//   - Why this member may not acquire the lease: whyNotAcquire in acquire.go.
+//   - Why this member may not acquire the lease: firstAcquireObstacle in acquire.go.
 //   - Which members may be promoted, and why others may not: [EvaluateCandidates].
 //   - How the lease is renewed regardless of the decision: keeplease.go.
 //   - Whether a member's WAL belongs to the cluster's history: lineage.go.

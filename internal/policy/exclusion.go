@@ -24,12 +24,12 @@ const (
 	OpReturnToSite // the switchover with which a leader returns to preferred_site by itself
 )
 
-// activity is a phase of an operation, and what it means for other operations.
-type activity struct {
+// operationPhase is a phase of an operation, and what it means for other operations.
+type operationPhase struct {
 	of         Operation
 	isUnderWay func(c cluster.Cluster, now time.Time) bool
 	refuses    []Operation // these may not begin meanwhile
-	yieldsTo   []Operation // these may begin meanwhile, and the activity then fails
+	yieldsTo   []Operation // these may begin meanwhile, and this operation then fails
 	refusal    string      // why, with a remedy
 }
 
@@ -42,11 +42,11 @@ const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgr
 // not committed yet; see WhyNotUpgradable below. So does a failover, the shutdown of the leader's agent, or a restore of the DCS.
 // An upgrade can be canceled only before its commit point, and cleaned up or reverted only after it. A scheduled restart of
 // a member is checked when it is due.
-var exclusions = []activity{
+var exclusions = []operationPhase{
 	// The members that have moved have a leader in the new DCS. Nothing may be changed in the one that they have left.
 	{
 		of:         OpDCSMove,
-		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Moved() },
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.HasLeftThisDCS() },
 		refuses:    []Operation{OpSwitchover, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpMemberRemoval},
 		refusal:    "a move to another DCS has begun; use the configuration file of a member that has moved",
 	},
@@ -129,10 +129,10 @@ var exclusions = []activity{
 	},
 }
 
-// WhyExcluded returns which operation under way keeps op from beginning, with a remedy, or "" if none does. now is the
-// wall clock time. If it is zero, no scheduled switchover counts as due.
-func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
-	// A record that this release cannot read may describe any activity, and a new operation could overwrite it. Switchovers
+// WhyOperationBlocked returns which operation under way keeps op from beginning, with a remedy, or "" if none does. now
+// is the wall clock time. If it is zero, no scheduled switchover counts as due.
+func WhyOperationBlocked(c cluster.Cluster, op Operation, now time.Time) string {
+	// A record that this release cannot read may describe any operation, and a new operation could overwrite it. Switchovers
 	// and restarts stay possible, because the operator needs them to install the right release.
 	writesRecord := !slices.Contains([]Operation{OpSwitchover, OpReturnToSite, OpMemberRestart}, op)
 	if err := c.CheckOperationFormats(); err != nil && writesRecord {
@@ -140,7 +140,7 @@ func WhyExcluded(c cluster.Cluster, op Operation, now time.Time) string {
 	}
 	for _, a := range exclusions {
 		if slices.Contains(a.refuses, op) && a.isUnderWay(c, now) {
-			return a.describeTo(op)
+			return a.describeConflictWith(op)
 		}
 	}
 	return ""
@@ -158,11 +158,11 @@ func WhyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
 	case d.StandbyCluster:
 		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
 	}
-	return whyMustYield(c, OpUpgrade)
+	return whyOperationMustAbort(c, OpUpgrade)
 }
 
-// whyMustYield returns which operation has begun that makes the running operation op fail, or "" if none has.
-func whyMustYield(c cluster.Cluster, op Operation) string {
+// whyOperationMustAbort returns which operation has begun that makes the running operation op fail, or "" if none has.
+func whyOperationMustAbort(c cluster.Cluster, op Operation) string {
 	for _, own := range exclusions {
 		if own.of != op || !own.isUnderWay(c, time.Time{}) {
 			continue
@@ -177,8 +177,8 @@ func whyMustYield(c cluster.Cluster, op Operation) string {
 	return ""
 }
 
-// describeTo returns the refusal of op. It is more specific for a request that repeats the operation under way.
-func (a activity) describeTo(op Operation) string {
+// describeConflictWith returns the refusal of op. It is more specific for a request that repeats the operation under way.
+func (a operationPhase) describeConflictWith(op Operation) string {
 	isRollingRestart := op == OpRollingRestart || op == OpScheduledRollingRestart
 	switch {
 	case a.of == OpRollingRestart && isRollingRestart:

@@ -43,15 +43,15 @@ func TestExclusions(t *testing.T) {
 	} {
 		refused := ""
 		for op := OpSwitchover; op <= OpReturnToSite; op++ {
-			refused += map[bool]string{false: ".", true: "x"}[WhyExcluded(c.cluster, op, now) != ""]
+			refused += map[bool]string{false: ".", true: "x"}[WhyOperationBlocked(c.cluster, op, now) != ""]
 		}
 		require.Equal(t, c.refused, refused, name)
 	}
 
 	for state, yields := range map[cluster.OperationState]bool{cluster.UpgradePreflight: true, cluster.UpgradeCutover: false} {
 		c := upgrade(state, false)
-		require.Empty(t, whyMustYield(c, OpUpgrade), state)
+		require.Empty(t, whyOperationMustAbort(c, OpUpgrade), state)
 		c.Failover = switchover(now.Add(time.Hour)).Failover
-		require.Equal(t, yields, whyMustYield(c, OpUpgrade) != "", state)
+		require.Equal(t, yields, whyOperationMustAbort(c, OpUpgrade) != "", state)
 	}
 }

@@ -45,9 +45,10 @@ type Refusal struct{ Member, Why string }
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
 
-// whyNoVote returns why a member cannot acquire the lease while votes are required. A candidate needs its own vote, so
-// it must be in the failsafe list (rule R13). If the other members deferred to one that is not, none would take over.
-func (f Failsafe) whyNoVote(member string) Cause {
+// whyCannotWinVotes returns why a member cannot acquire the lease while votes are required. A candidate needs its own
+// vote, so it must be in the failsafe list (rule R13). If the other members deferred to one that is not, none would
+// take over.
+func (f Failsafe) whyCannotWinVotes(member string) Cause {
 	if len(f.Voters) == 0 || slices.Contains(f.Voters, member) {
 		return noCause
 	}
@@ -131,10 +132,10 @@ func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[str
 	return urls
 }
 
-// followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
-// may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
+// followFailsafeLeader follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so
+// its key may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
 // lease.
-func followGrantee(v View, c Config) (Decision, bool) {
+func followFailsafeLeader(v View, c Config) (Decision, bool) {
 	f, l := v.Failsafe, v.Lease
 	hasGrantee := f.GrantedTo != "" && f.GrantedTo != v.Self.Name
 	wasReplaced := l.Held && l.Holder != f.GrantedTo // Its synchronous standbys have promoted one of themselves.

@@ -22,9 +22,9 @@ func followLeader(v View, c Config, name string) Decision {
 	case DataEmpty, DataInterrupted:
 		return decideClone(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
 	case DataInvalid, DataUnknown:
-		return unusableData(describeUnusableData(v), c.Dynamic.LoopWait)
+		return unusableDataDecision(describeUnusableData(v), c.Dynamic.LoopWait)
 	}
-	if d, ok := holdRestoredData(v, name); ok {
+	if d, ok := keepRestoredDataUntouched(v, name); ok {
 		return d
 	}
 	switch v.Server.Process {
@@ -92,23 +92,23 @@ func keepStreaming(v View, c Config, name string) Decision {
 			Detail: fmt.Sprintf("this node is a replica %s, at %v", upstreamPhrase(want), s.Branch.End)}
 		d.Wake = c.Dynamic.LoopWait + 500*time.Millisecond // The leader's renewal normally wakes this node earlier.
 		if want == "" {
-			d = passOnLeaderHistory(v, d, name)
+			d = supplyLeaderTimelineHistory(v, d, name)
 		}
 		return handleScheduledRestart(v, c, d)
 	}
-	d := pendingWALComparison(v, name, want)
+	d := pendingWALComparisonDecision(v, name, want)
 	if ok, why := leaderTimelineKnown(v, name); !ok {
-		d = probeLeader(v, d, name, why)
+		d = requestLeaderTimeline(v, d, name, why)
 		if oldUpstreamStopped(v) {
 			return d // The next cycle is at most a second away.
 		}
 		return detachFromUpstream(v, d, want)
 	}
-	if d, ok := holdIfAheadOfPrimary(v, name); ok {
+	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	rel, fork := compareWithLeader(v)
-	if rel == ancestry.RelationDiverged && mayEndAtFork(v.Server, fork) {
+	if rel == ancestry.RelationDiverged && mayHaveOnlyPartialRecordAfterFork(v.Server, fork) {
 		rel = ancestry.RelationBehind
 	}
 	switch rel {
@@ -134,14 +134,14 @@ func stopDivergedReplica(divergence string, wake time.Duration) Decision {
 		Actions: []Action{Stop{}}, Wake: wake}
 }
 
-// passOnLeaderHistory lets a replica that does not stream follow a failover. It has no WAL receiver to fetch the leader's
-// history file, and must not take one from the archive, where any server can put it.
-func passOnLeaderHistory(v View, d Decision, leader string) Decision {
+// supplyLeaderTimelineHistory lets a replica that does not stream follow a failover. It has no WAL receiver to fetch
+// the leader's history file, and must not take one from the archive, where any server can put it.
+func supplyLeaderTimelineHistory(v View, d Decision, leader string) Decision {
 	if m, isMember := v.Cluster.Member(leader); isMember && m.Timeline <= localTimeline(v) {
 		return d
 	}
 	if ok, _ := leaderTimelineKnown(v, leader); !ok {
-		return probeLeader(v, d, leader, "")
+		return requestLeaderTimeline(v, d, leader, "")
 	}
 	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
 		d.Actions = []Action{Follow{History: v.Timeline.HistoryFile}}
@@ -149,21 +149,23 @@ func passOnLeaderHistory(v View, d Decision, leader string) Decision {
 	return d
 }
 
-// mayEndAtFork reports whether all that a running replica has received after the fork may be the first pages of a record.
-// That is usual if the primary fails during a bulk load, and PostgreSQL then follows the new timeline without a restart.
+// mayHaveOnlyPartialRecordAfterFork reports whether all that a running replica has received after the fork may be the
+// first pages of a record. That is usual if the primary fails during a bulk load, and PostgreSQL then follows the new
+// timeline without a restart.
 //
 // Following is safe even if the replica does have a complete record after the fork. PostgreSQL replays its local WAL
 // before it streams, and does not switch to a timeline that forked before its replay position. The next HA cycle then
 // sees that position, and stops the server.
-func mayEndAtFork(s Server, fork wal.Position) bool {
+func mayHaveOnlyPartialRecordAfterFork(s Server, fork wal.Position) bool {
 	end := s.Branch.End
 	endsInPartialRecord := end.Timeline == fork.Timeline && !end.LSN.IsRecordEnd()
 	replayIsBeforeFork := s.Replayed != 0 && s.Replayed <= fork.LSN
 	return endsInPartialRecord && replayIsBeforeFork && !s.ReplayPaused
 }
 
-// pendingWALComparison returns the initial decision for a running replica whose WAL must be compared with the leader's.
-func pendingWALComparison(v View, name, want string) Decision {
+// pendingWALComparisonDecision returns the initial decision for a running replica whose WAL must be compared with the
+// leader's.
+func pendingWALComparisonDecision(v View, name, want string) Decision {
 	switch {
 	case !v.Server.Upstream.Is(want):
 		return Decision{Reason: ReasonRepointing, Wake: leaderlessCycleInterval,
@@ -194,9 +196,9 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		d.Wake = time.Second
-		return probeLeader(v, d, name, why)
+		return requestLeaderTimeline(v, d, name, why)
 	}
-	if d, ok := holdIfAheadOfPrimary(v, name); ok {
+	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	if rel, fork := compareWithLeader(v); rel != ancestry.RelationBehind {
@@ -229,9 +231,9 @@ func leaderRecovering(v View, leader string) bool {
 	return m.Recovering && !v.Store.Failed && v.Lease.isHeldBy(leader)
 }
 
-// probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted or recovering. Each probe
-// starts a backend there just when all clients are waiting, and its result starts a cycle that reads the DCS.
-func probeLeader(v View, d Decision, leader, why string) Decision {
+// requestLeaderTimeline requests the leader's TimelineInfo, unless the leader is still being promoted or recovering.
+// Each probe starts a backend there just when all clients are waiting, and its result starts a cycle that reads the DCS.
+func requestLeaderTimeline(v View, d Decision, leader, why string) Decision {
 	switch {
 	case leaderStillPromoting(v, leader):
 		why, d.Wake = "waiting for "+leader+" to be promoted", time.Second
@@ -320,7 +322,7 @@ func awaitLeaderHistory(v View, d Decision, name string) Decision {
 
 // compareWithLeader compares the local WAL with the leader's.
 func compareWithLeader(v View) (ancestry.Relation, wal.Position) {
-	if mayHaveOtherTimelineVersion(v) {
+	if mayHaveConflictingTimeline(v) {
 		return ancestry.RelationRestored, wal.Position{}
 	}
 	return ancestry.Compare(localAndLeaderBranches(v))
@@ -373,9 +375,9 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 		return false, "cannot query " + name + ": " + l.Problem
 	case l.Replica && !v.Cluster.Config.StandbyCluster:
 		return false, "waiting for " + name + " to be promoted"
-	case l.Replica && leaderBehind(v) && !localWALAbandoned(v, name):
+	case l.Replica && leaderIsBehindOnEarlierTimeline(v) && !localWALAbandoned(v, name):
 		return false, "waiting for " + name + " to catch up with this node"
-	case l.Replica && name == cluster.RemotePrimary && mustReplaceWAL(v):
+	case l.Replica && name == cluster.RemotePrimary && followingNeedsRewindOrClone(v):
 		return false, "the remote server has different WAL but is in recovery; waiting for it to become a primary " +
 			"before replacing local data"
 	case v.Cluster.Initialize.Valid() && l.SystemID != v.Cluster.Initialize.SystemID:
@@ -389,7 +391,7 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 // leader's, and then starts, rewinds or clones.
 func rejoinAsReplica(v View, c Config, name string) Decision {
 	if v.Server.Incomplete.Applies() {
-		return awaitCompleteData(v)
+		return stayStoppedWithIncompleteData(v)
 	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("preparing to rejoin as a replica of %s", name),
 		Wake: leaderlessCycleInterval}
@@ -402,12 +404,12 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		// damaged, the position is too high. That is harmless here, because the crash recovery before a rewind reads
 		// all of the WAL.
 		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
-		return startTaskUnlessBackingOff(v, TaskFindWALEnd, probeLeader(v, d, name, ""), find)
+		return startTaskUnlessBackingOff(v, TaskFindWALEnd, requestLeaderTimeline(v, d, name, ""), find)
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
-		return probeLeader(v, d, name, why)
+		return requestLeaderTimeline(v, d, name, why)
 	}
-	if d, ok := holdIfAheadOfPrimary(v, name); ok {
+	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	rel, fork := compareWithLeader(v)
@@ -438,7 +440,7 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 }
 
 func describeDivergence(v View, name string, rel ancestry.Relation, fork any) string {
-	if mayHaveOtherTimelineVersion(v) {
+	if mayHaveConflictingTimeline(v) {
 		return fmt.Sprintf("timeline %d exists in two versions since a rollback, and %s may have the other one",
 			v.Server.Branch.End.Timeline, name)
 	}

@@ -24,8 +24,8 @@ func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }
 
-// awaitCompleteData keeps PostgreSQL stopped.
-func awaitCompleteData(v View) Decision {
+// stayStoppedWithIncompleteData keeps PostgreSQL stopped.
+func stayStoppedWithIncompleteData(v View) Decision {
 	return Decision{Reason: ReasonDataIncomplete, Wake: time.Second,
 		Detail: describeIncompleteData(v) + "; PostgreSQL stays stopped until it is complete"}
 }
@@ -33,8 +33,8 @@ func awaitCompleteData(v View) Decision {
 // decideLeaderWithIncompleteData decides for a leader whose PostgreSQL is down and must not be started. It releases the
 // lease if another member can be promoted.
 func decideLeaderWithIncompleteData(v View, c Config) Decision {
-	d := awaitCompleteData(v)
-	if !peersFresh(v) {
+	d := stayStoppedWithIncompleteData(v)
+	if !peersPolledRecently(v) {
 		d.PollPeers = true
 		return d
 	}
@@ -46,9 +46,9 @@ func decideLeaderWithIncompleteData(v View, c Config) Decision {
 	return d
 }
 
-// awaitCompleteSource postpones a rewind or clone while its source reports an incomplete data directory. The local data
-// may be the only complete copy (invariant I16).
-func awaitCompleteSource(v View, source, why string) (Decision, bool) {
+// waitIfSourceDataIncomplete postpones a rewind or clone while its source reports an incomplete data directory. The
+// local data may be the only complete copy (invariant I16).
+func waitIfSourceDataIncomplete(v View, source, why string) (Decision, bool) {
 	if m, _ := v.Cluster.Member(source); !m.Incomplete {
 		return Decision{}, false
 	}

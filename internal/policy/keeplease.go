@@ -16,7 +16,7 @@ import (
 // could not be renewed. Grants are safe whether or not the DCS is reachable: a candidate needs the votes of the same
 // members, and a member does not vote while its grant lasts (rules R12, R13).
 func addLeaseRenewal(v View, c Config, d Decision) Decision {
-	if !v.Lease.isConfirmedHere() || shouldSkipRenewal(v, c, d) {
+	if !v.Lease.isHeldByThisNode() || shouldSkipRenewal(v, c, d) {
 		return d
 	}
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
@@ -48,7 +48,7 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		isReplaceable := !v.Store.Known || !WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name).Applies()
 		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
 		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
-		return requestGrants(v, c, d)
+		return addFailsafeGrantRequest(v, c, d)
 	}
 	return d
 }
@@ -92,7 +92,7 @@ func renewalDue(v View, c Config) bool {
 // loss of commits; see failoverOverridesChecks.
 func failoverRequestedSinceRenewal(v View) bool {
 	r := v.Cluster.Failover
-	return r.Forces(r.Candidate) && r.Candidate != v.Self.Name && v.RequestedFor < v.Lease.SinceRenewal
+	return r.ForcesPromotionOf(r.Candidate) && r.Candidate != v.Self.Name && v.RequestedFor < v.Lease.SinceRenewal
 }
 
 // RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the
@@ -107,7 +107,7 @@ func promotionUnpublished(v View) bool {
 	if v.Server.Role != RolePrimary {
 		return false
 	}
-	return !ancestry.SameLineage(v.Lease.Metadata, ancestry.ForPrimary(v.Lease.Metadata, v.Server.Branch))
+	return !ancestry.SameLineage(v.Lease.Metadata, ancestry.MetadataForPrimary(v.Lease.Metadata, v.Server.Branch))
 }
 
 // lineageUnpublished reports whether this node is a standby leader, and the lease record does not yet say so or lists
@@ -117,7 +117,7 @@ func lineageUnpublished(v View) bool {
 	meta := v.Lease.Metadata
 	streamsFromRemote := v.Server.Streaming && v.Server.Upstream == RemoteUpstream
 	receivesRemoteWAL := streamsFromRemote || v.Cluster.Config.Remote.Host == "" // Without a host, it uses the archive.
-	current := ancestry.ForStandbyLeader(meta, v.Server.Branch, receivesRemoteWAL)
+	current := ancestry.MetadataForStandbyLeader(meta, v.Server.Branch, receivesRemoteWAL)
 	awaitsFirstPromotion := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
 	isStandbyLeader := !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
 	isRecorded := meta.StandbyLeader && ancestry.SameLineage(meta, current)
@@ -143,14 +143,14 @@ func lostSyncStandbySinceRenewal(v View) bool {
 // grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
 const grantRetryInterval = 200 * time.Millisecond
 
-// GrantsDue reports whether a leader whose renewal has just failed should request failsafe grants.
-func GrantsDue(v View, c Config) bool {
-	return RenewalOverdue(v) && requestGrants(v, c, Decision{}).RequestGrants
+// ShouldRequestGrants reports whether a leader whose renewal has just failed should request failsafe grants.
+func ShouldRequestGrants(v View, c Config) bool {
+	return RenewalOverdue(v) && addFailsafeGrantRequest(v, c, Decision{}).RequestGrants
 }
 
-// requestGrants keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or rejects writes
-// (for example, when it is full or read-only).
-func requestGrants(v View, c Config, d Decision) Decision {
+// addFailsafeGrantRequest keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or
+// rejects writes (for example, when it is full or read-only).
+func addFailsafeGrantRequest(v View, c Config, d Decision) Decision {
 	f := v.Failsafe
 	if !c.Dynamic.FailsafeMode || len(f.List) == 0 || c.Dynamic.Pause {
 		return d

@@ -40,7 +40,7 @@ func missingWALBytesAt(v View, at wal.LSN) int64 {
 // cluster's lineage. That happens if a Patroni member was the leader meanwhile, or the remote cluster has diverged.
 func releaseAction(v View) Release {
 	b, last := v.Server.Branch, v.LastTask
-	hasDiverged := whyOffHistory(v.Cluster.History.Lines, b.History, b.End).Applies() || whyDiverged(v).Applies()
+	hasDiverged := whyContradictsHistoryKey(v.Cluster.History.Lines, b.History, b.End).Applies() || whyDiverged(v).Applies()
 	switch {
 	case IsRolledBack(v):
 		return Release{Unable: true}
@@ -68,8 +68,8 @@ func resumableLastLeader(v View, c Config) string {
 	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // It could not resume while it was absent.
 		elapsed = min(elapsed, presentFor)
 	}
-	// An unhealthy previous leader first leaves the lease to others (see withinDeferralPeriod). This timeout is longer, or
-	// its WAL would be given up before it had tried to resume.
+	// An unhealthy previous leader first leaves the lease to others (see healthyMembersStillHaveTime). This timeout is
+	// longer, or its WAL would be given up before it had tried to resume.
 	if !c.Dynamic.Pause && elapsed > 2*(v.Lease.TTL+releaseTargetTimeout(c)) {
 		return ""
 	}
@@ -120,9 +120,9 @@ func whySwitchoverFailed(v View) string {
 	return fmt.Sprintf("%s did not take over; %s remains the leader", n.Target, v.Self.Name)
 }
 
-// describeLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
+// describeWALLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
 // known.
-func describeLoss(v View) string {
+func describeWALLoss(v View) string {
 	lag := max(missingWALBytes(v), lagBehindLeader(v, v.Server.Branch.End.LSN))
 	if lag == 0 {
 		return ""

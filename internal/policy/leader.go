@@ -74,7 +74,7 @@ func decideHealthyPrimary(v View, c Config) Decision {
 // none.
 func decideIneligibleLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible.String(),
-		PollPeers: !peersFresh(v), Wake: c.Dynamic.LoopWait}
+		PollPeers: !peersPolledRecently(v), Wake: c.Dynamic.LoopWait}
 	if !v.Self.Ineligible.Applies() {
 		d.Detail = "this node should step down as leader: " + v.Self.StepDown.String()
 	}
@@ -130,7 +130,7 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	if why := whyPromotionDiverges(v, p, announced); why.Applies() && !v.Server.Restore.Present {
 		// The other members may show that the promotion from which this node seems to have diverged never happened.
-		if recordsLineage(v) && !peersFresh(v) {
+		if leaseRecordHasLineage(v) && !peersPolledRecently(v) {
 			d.PollPeers, d.Wake = true, leaderlessCycleInterval
 			return d
 		}
@@ -184,7 +184,7 @@ func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) Cause {
 		if p.LSN <= v.Lease.Metadata.Promotion.LSN {
 			return noCause
 		}
-		v.Lease.Metadata = ancestry.WithoutPromotion(v.Lease.Metadata)
+		v.Lease.Metadata = ancestry.WithoutLatestPromotion(v.Lease.Metadata)
 	}
 	return whyDiverged(v)
 }
@@ -236,7 +236,7 @@ func decideUnresponsiveLeader(v View, c Config) Decision {
 		if v.Self.StepDown.Applies() {
 			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown.String()
 		}
-		if !peersFresh(v) {
+		if !peersPolledRecently(v) {
 			d.PollPeers = true
 			return d
 		}
@@ -275,7 +275,7 @@ func decideLeaderDown(v View, c Config) Decision {
 		if broken.Applies() {
 			d.Reason, d.Detail = ReasonStartFailed, broken.String()
 		}
-		if !peersFresh(v) {
+		if !peersPolledRecently(v) {
 			d.PollPeers, d.Wake = true, time.Second
 			return d
 		}
@@ -291,7 +291,7 @@ func decideLeaderDown(v View, c Config) Decision {
 			d.Actions = []Action{FindWALEnd{}}
 			return d
 		}
-	} else if hasLongRecovery(v, c) {
+	} else if needsLongCrashRecovery(v, c) {
 		return decideAfterCrash(v, c)
 	}
 	return startLeader(v, c)

@@ -15,9 +15,9 @@ import (
 // Each promotion therefore has a unique ID, which is written to the lease record beforehand (the promotion is announced)
 // and to the new timeline's history file.
 
-// recordsLineage reports whether the lease record describes the cluster's WAL history. It does not if it was deleted, or
-// if no pgregent member has been the leader yet.
-func recordsLineage(v View) bool {
+// leaseRecordHasLineage reports whether the lease record describes the cluster's WAL history. It does not if it was
+// deleted, or if no pgregent member has been the leader yet.
+func leaseRecordHasLineage(v View) bool {
 	return v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader
 }
 
@@ -31,53 +31,54 @@ func whyDiverged(v View) Cause {
 // whyBranchDiverged returns why the WAL of any server, which ends at end, has left the cluster's history. It uses the
 // lease record, or the history key if an operator has deleted the record.
 func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
-	if !recordsLineage(v) {
-		if why := whyOffHistory(v.Cluster.History.Lines, h, end); why.Applies() && !noMemberOnHistory(v) {
+	if !leaseRecordHasLineage(v) {
+		if why := whyContradictsHistoryKey(v.Cluster.History.Lines, h, end); why.Applies() && !noMemberMatchesHistoryKey(v) {
 			return why
 		}
 		return noCause
 	}
-	meta := effectiveMetadata(v)
+	meta := metadataWithoutAbortedPromotions(v)
 	if v.Cluster.Config.StandbyCluster {
 		// A standby leader is rewound to the remote cluster if necessary, so missing one of the remote cluster's
 		// promotions does not disqualify a member.
 		meta.RemotePromotions = nil
 	}
-	if meta.StandbyLeader && noMemberOnLineage(v, meta) {
+	if meta.StandbyLeader && noMemberMatchesLineage(v, meta) {
 		return noCause
 	}
-	return whyOffLineage(meta, h, end, local)
+	return whyContradictsLineage(meta, h, end, local)
 }
 
-// noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
+// noMemberMatchesLineage reports whether all members have responded, including the standby leader that wrote the record, and
 // none has the WAL that the record describes. That leader replaced its data and could not update the record. The
 // recorded lineage then no longer exists. If it still counted, every member would be disqualified forever.
-func noMemberOnLineage(v View, meta cluster.LeaseMetadata) bool {
+func noMemberMatchesLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		isOnLineage := !peerHasNoData(v, p) && !whyOffLineage(meta, p.History, p.End, p.Promotions).Applies()
+		isOnLineage := !peerHasNoData(v, p) && !whyContradictsLineage(meta, p.History, p.End, p.Promotions).Applies()
 		if !p.Reachable || isOnLineage {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
 	}
-	return writer && whyOffLineage(meta, b.History, b.End, b.Promotions).Applies()
+	return writer && whyContradictsLineage(meta, b.History, b.End, b.Promotions).Applies()
 }
 
-// noMemberOnHistory reports whether all members have responded and none has the WAL that the history key describes. Its
-// writer may have been the leader only briefly, and its successors may have diverged before updating the key. If the key
-// still counted, every member would be disqualified forever.
-func noMemberOnHistory(v View) bool {
+// noMemberMatchesHistoryKey reports whether all members have responded and none has the WAL that the history key
+// describes. Its writer may have been the leader only briefly, and its successors may have diverged before updating the
+// key. If the key still counted, every member would be disqualified forever.
+func noMemberMatchesHistoryKey(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
 	mayBeOnHistory := func(p Peer) bool {
-		isOnHistory := !peerHasNoData(v, p) && !whyOffHistory(lines, p.History, p.End).Applies()
+		isOnHistory := !peerHasNoData(v, p) && !whyContradictsHistoryKey(lines, p.History, p.End).Applies()
 		return !p.Reachable || isOnHistory
 	}
-	return whyOffHistory(lines, b.History, b.End).Applies() && !slices.ContainsFunc(v.Peers, mayBeOnHistory)
+	return whyContradictsHistoryKey(lines, b.History, b.End).Applies() && !slices.ContainsFunc(v.Peers, mayBeOnHistory)
 }
 
-// whyOffHistory returns why WAL with the timeline history h, which ends at end, contradicts the history key in the DCS.
-func whyOffHistory(entries []cluster.HistoryEntry, h wal.History, end wal.Position) Cause {
+// whyContradictsHistoryKey returns why WAL with the timeline history h, which ends at end, contradicts the history key
+// in the DCS.
+func whyContradictsHistoryKey(entries []cluster.HistoryEntry, h wal.History, end wal.Position) Cause {
 	for _, l := range entries {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
 			return causef("its WAL has diverged: timeline %d ends at %v there, but at %v according to the history key",
@@ -95,16 +96,16 @@ func whyOffHistory(entries []cluster.HistoryEntry, h wal.History, end wal.Positi
 	return noCause
 }
 
-// effectiveMetadata returns the lease metadata without promotions that were announced but certainly never happened. A
-// member that fails between its announcement and its promotion would otherwise disqualify every member that has more WAL
-// than it had.
-func effectiveMetadata(v View) cluster.LeaseMetadata {
+// metadataWithoutAbortedPromotions returns the lease metadata without promotions that were announced but certainly
+// never happened. A member that fails between its announcement and its promotion would otherwise disqualify every
+// member that has more WAL than it had.
+func metadataWithoutAbortedPromotions(v View) cluster.LeaseMetadata {
 	n := v.Lease.Metadata
 	for n.Promotion.ID != "" && neverPromoted(v, n.Promotion) {
 		if n.Before == nil { // The announcing member had the earlier promotions in its WAL, so those did happen.
-			return ancestry.WithoutPromotion(n)
+			return ancestry.WithoutLatestPromotion(n)
 		}
-		n = ancestry.WithoutPromotion(n)
+		n = ancestry.WithoutLatestPromotion(n)
 	}
 	return n
 }
@@ -115,7 +116,7 @@ func effectiveMetadata(v View) cluster.LeaseMetadata {
 func neverPromoted(v View, announced cluster.Promotion) bool {
 	announcer := announced.Member()
 	announcerMayStillPromote := !v.Lease.mayAcquire() && !v.Lease.Open
-	if announcer == "" || announcerMayStillPromote || promotionWitnessed(v, announced) {
+	if announcer == "" || announcerMayStillPromote || otherMemberHasPromotion(v, announced) {
 		return false
 	}
 	end := v.Server.Branch.End
@@ -152,14 +153,14 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 // just started has not inspected its data directory yet.
 func peerHasNoData(v View, p Peer) bool {
 	m, _ := v.Cluster.Member(p.Name)
-	reportsNoWAL := !p.reportsWAL() && p.End.Timeline == 0
+	reportsNoWAL := !p.showsEvidenceOfData() && p.End.Timeline == 0
 	return !p.Patroni && reportsNoWAL && m.Role == cluster.RoleUninitialized
 }
 
-// promotionWitnessed reports whether a member other than the announcing one has the promotion in its history. The
+// otherMemberHasPromotion reports whether a member other than the announcing one has the promotion in its history. The
 // announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine
 // may respond under its name. For members that are down, the flush positions in the lease record count.
-func promotionWitnessed(v View, promotion cluster.Promotion) bool {
+func otherMemberHasPromotion(v View, promotion cluster.Promotion) bool {
 	// An announcement removes the recorded positions on its timeline ID. For the latest promotion, such a position
 	// therefore cannot stem from an earlier timeline with the same ID.
 	if promotion == v.Lease.Metadata.Promotion {
@@ -177,9 +178,9 @@ func promotionWitnessed(v View, promotion cluster.Promotion) bool {
 	return selfIsWitness || slices.ContainsFunc(v.Peers, isWitness)
 }
 
-// whyOffLineage returns why a server's WAL contradicts the promotions in the lease metadata. The server has the timeline
-// history h and the promotions local, and its WAL ends at end.
-func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
+// whyContradictsLineage returns why a server's WAL contradicts the promotions in the lease metadata. The server has the
+// timeline history h and the promotions local, and its WAL ends at end.
+func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
 	lineage, confirmed := ancestry.Lineage(meta), wal.Timeline(0)
 	for _, p := range slices.Backward(lineage) {
 		// A replica can know a promotion from WAL that it has not replayed yet. The promotion counts only once the

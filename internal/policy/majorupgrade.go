@@ -9,9 +9,9 @@ import (
 // upgraded data is adopted like any other (see adoptExistingData). The rules here cover the keys that remain, and the
 // members that still have the old version. docs/decisions/2026-12-26-upgrades-by-other-tools.md has the reasons.
 
-// hasReplacedData reports whether the initialize key was deleted, and the remaining keys describe another database
+// dcsDescribesOtherSystem reports whether the initialize key was deleted, and the remaining keys describe another database
 // system than the local one.
-func hasReplacedData(v View) bool {
+func dcsDescribesOtherSystem(v View) bool {
 	previous := v.Lease.Metadata.Flushed.SystemID
 	differs := v.Server.Data == DataReady && previous != "" && previous != v.Server.SystemID
 	onlyInitializeDeleted := v.Lease.Present && !v.Cluster.Initialize.Valid()
@@ -31,7 +31,7 @@ func isUpgradedPrimary(v View) bool {
 func mayInitializeWhilePaused(v View) bool {
 	dcsIsEmpty := !v.Cluster.Initialize.Present && !v.Lease.Present
 	mayAdoptData := dcsIsEmpty && v.Server.Data == DataReady && v.Server.WasPrimary
-	wasUpgraded := hasReplacedData(v) && isUpgradedPrimary(v)
+	wasUpgraded := dcsDescribesOtherSystem(v) && isUpgradedPrimary(v)
 	return mayAdoptData || wasUpgraded
 }
 
@@ -45,7 +45,7 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 	switch {
 	case c.Dynamic.StandbyCluster:
 		return Decision{}, false
-	case !hasReplacedData(v):
+	case !dcsDescribesOtherSystem(v):
 		if c.Dynamic.Pause && s.awaitsRequestedStart() && mayInitializeWhilePaused(v) {
 			return decideBootstrap(v, c), true
 		}
@@ -57,24 +57,24 @@ func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
 		return Decision{Reason: ReasonPaused,
 			Detail: "the cluster is paused; the data directory holds a new database system, as after a major upgrade"}, true
 	case !isUpgradedPrimary(v) && !operatorForcedThisNode(v):
-		return ineligible(fmt.Sprintf(
+		return ineligibleDecision(fmt.Sprintf(
 			"the data directory holds another database system, and is not the upgraded primary of the previous leader, %s; "+
 				"start that primary, or continue from this data with pgregent failover --candidate %s --force",
 			v.Lease.Holder, v.Self.Name)), true
 	case v.Self.Ineligible.Applies():
-		return skipLeaderRace(v, ineligible(textIneligible+v.Self.Ineligible.String())), true
+		return decideAsNonCandidate(v, ineligibleDecision(textIneligible+v.Self.Ineligible.String())), true
 	case s.mayHaveStrayProcesses():
 		return Decision{}, false
 	}
-	return tryAcquire(v, c, candidacy{
+	return decideAcquisition(v, c, candidacy{
 		acquire: Acquire{Bootstrap: true, NewSystem: true, ClearFailover: v.Cluster.Failover.Requested()},
 		detail: "the initialize key was deleted, and this node has a new database system, as after a major upgrade; " +
 			"initializing the DCS from it",
 	}), true
 }
 
-// whyVersionMayBeOld returns why the local data may predate a major upgrade.
-func whyVersionMayBeOld(v View) Cause {
+// whyDataMayPredateUpgrade returns why the local data may predate a major upgrade.
+func whyDataMayPredateUpgrade(v View) Cause {
 	own, holder, deleted := v.Server.Major, v.Lease.Holder, !v.Cluster.Initialize.Present
 	if own == 0 {
 		return noCause // The controller does not report the version.

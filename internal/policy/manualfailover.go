@@ -34,7 +34,7 @@ func hasHandedOver(v View, leader, candidate string) bool {
 	if p, ok := peerByName(v, leader); ok && p.Patroni {
 		// Patroni does not write the lease record, so only its response shows that it has not failed. The leader race
 		// polls it before it acquires the lease, and waits while it still runs a primary.
-		return p.Reachable || !peersFresh(v)
+		return p.Reachable || !peersPolledRecently(v)
 	}
 	released := !v.Lease.Held && v.Lease.Holder == leader && v.Lease.Metadata.End.LSN != 0
 	return released && (candidate != v.Self.Name || missingWALBytes(v) == 0)
@@ -75,7 +75,7 @@ func refuseFailover(v View, c Config, d Decision) Decision {
 // whyFailoverRefused returns why the request has to be refused. It does not apply while the request may still succeed.
 func whyFailoverRefused(v View, c Config, d Decision) Cause {
 	f := v.Failsafe
-	if why := f.whyNoVote(v.Self.Name); why.Applies() {
+	if why := f.whyCannotWinVotes(v.Self.Name); why.Applies() {
 		return why + "; " + FailsafeRemedy
 	}
 	polledSinceRequest := f.Polled && !f.Voting && f.SinceVoteRequest <= v.RequestedFor

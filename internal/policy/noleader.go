@@ -36,7 +36,7 @@ func decideWithoutLeader(v View, c Config) Decision {
 	k.leavesHolder = !isForced
 	k.awaitsLastLeader = !isForced
 	k.awaitsTarget = !isForced && !isTarget
-	return tryAcquire(v, c, k)
+	return decideAcquisition(v, c, k)
 }
 
 // prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end
@@ -60,7 +60,7 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	case isStopped && endUnknown:
 		d.Detail = "no leader; finding the end of the local WAL"
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
-	case isStopped && historyIncomplete(v) && whyDiverged(v).Applies():
+	case isStopped && walEndsBeyondKnownHistory(v) && whyDiverged(v).Applies():
 		// The WAL may only seem to have diverged. Without the full history, this node would stay ineligible.
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
@@ -68,32 +68,32 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	return d, false
 }
 
-// historyIncomplete reports whether a standby's WAL ends on a later timeline than its known history. A stopped server's
-// history comes from pg_control, which lacks a timeline switch after a crash before the next restartpoint.
-func historyIncomplete(v View) bool {
+// walEndsBeyondKnownHistory reports whether a standby's WAL ends on a later timeline than its known history. A stopped
+// server's history comes from pg_control, which lacks a timeline switch after a crash before the next restartpoint.
+func walEndsBeyondKnownHistory(v View) bool {
 	b := v.Server.Branch
 	return !v.Server.WasPrimary && b.History.Known() && b.End.Timeline > b.History.Tip
 }
 
-// waitForLease waits until the holder's lease expires. It polls the peers during the last second, because a poll after
+// awaitLeaseExpiry waits until the holder's lease expires. It polls the peers during the last second, because a poll after
 // the expiry would add to the outage.
-func waitForLease(v View) Decision {
+func awaitLeaseExpiry(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "no leader, and the lease is not available yet: " +
 		v.Lease.AcquireDetail, Wake: leaderlessCycleInterval}
 	if in := v.Lease.AcquirableIn; in > 0 {
 		d.Wake = in
 		if ahead := in - time.Second; ahead > 0 {
 			d.Wake = ahead
-		} else if !peersFresh(v) {
+		} else if !peersPolledRecently(v) {
 			d.PollPeers = true
 		}
 	}
 	return d
 }
 
-// waitForReleaseConditions waits if the release names another member or records a WAL position beyond the local one. A
+// deferToReleaseTargetOrWAL waits if the release names another member or records a WAL position beyond the local one. A
 // member with less WAL does not acquire the lease while another, including the previous leader, may have all of it.
-func waitForReleaseConditions(v View, c Config) (Decision, bool) {
+func deferToReleaseTargetOrWAL(v View, c Config) (Decision, bool) {
 	if v.Lease.Held {
 		return Decision{}, false
 	}
@@ -138,10 +138,10 @@ func electionCandidacy(v View, isForced bool) candidacy {
 	return k
 }
 
-// awaitElection runs the election on recent responses from the peers, and returns false once this node has won. A request
-// that names a member breaks ties. If isForced is set, this node wins regardless of WAL positions.
-func awaitElection(v View, c Config, isForced bool) (Decision, bool) {
-	if !peersFresh(v) {
+// waitUnlessElectionWon runs the election on recent responses from the peers, and returns false once this node has won.
+// A request that names a member breaks ties. If isForced is set, this node wins regardless of WAL positions.
+func waitUnlessElectionWon(v View, c Config, isForced bool) (Decision, bool) {
+	if !peersPolledRecently(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
 			d = requestVotes(v) // The missing votes are what the operator has to know.
@@ -150,7 +150,7 @@ func awaitElection(v View, c Config, isForced bool) (Decision, bool) {
 		return d, true
 	}
 	all, r, local := EvaluateCandidates(v, c), v.Cluster.Failover, v.Server.Branch.End
-	if i := slices.IndexFunc(all, walEndPending(v, c)); i >= 0 && !isForced {
+	if i := slices.IndexFunc(all, walEndPendingPredicate(v, c)); i >= 0 && !isForced {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
 			"no leader; waiting for %s to report its WAL position", all[i].Name), PollPeers: true, Wake: walEndTimeout / 50}, true
 	}
@@ -166,7 +166,7 @@ func awaitElection(v View, c Config, isForced bool) (Decision, bool) {
 	if isImmediate && isHealthy && hasEnoughWAL {
 		return lost(requested, fmt.Sprintf("%s is the requested candidate and is healthy", requested.Name))
 	}
-	me, site := selfAsPeer(v), favoredSite(v)
+	me, site := selfAsPeer(v), tieBreakSite(v)
 	hasWaitedLong := v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second
 	for _, p := range all {
 		// A Patroni member defers to any member with more WAL, even diverged WAL, and a member outside the failsafe list
@@ -188,11 +188,11 @@ func awaitElection(v View, c Config, isForced bool) (Decision, bool) {
 	return Decision{}, false
 }
 
-// walEndPending returns a predicate for members that have data and are about to know the end of their WAL. Without
+// walEndPendingPredicate returns a predicate for members that have data and are about to know the end of their WAL. Without
 // waiting for them, the first member to know its position after a power failure or a pause would acquire the lease,
 // even if another has more acknowledged commits. A member that cannot reach the DCS cannot become the leader and is not
 // waited for.
-func walEndPending(v View, c Config) func(Candidate) bool {
+func walEndPendingPredicate(v View, c Config) func(Candidate) bool {
 	free := v.timeSinceRelease()
 	if v.Lease.Held {
 		free = min(v.Lease.VersionAge-v.Lease.TTL, free)
@@ -214,7 +214,7 @@ func selfAsPeer(v View) Peer {
 	s := v.Server
 	return Peer{Name: v.Self.Name, Site: v.Self.Site, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
 		Replayed: s.Replayed, ReadySlots: s.ReadySlots, InRecovery: s.Process == ProcessRunning || !s.WasPrimary,
-		Degraded: degradation(v, v.Self.Name)}
+		Degraded: whyDegraded(v, v.Self.Name)}
 }
 
 // describeRaceWinner describes the winner of the leader race.
@@ -251,7 +251,7 @@ func successorCandidacy(v View, why string) candidacy {
 		// because the local WAL was compared with the very record that this transaction replaces.
 		a.Announce = nextPromotion(v)
 	}
-	return candidacy{acquire: a, detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v)}
+	return candidacy{acquire: a, detail: why + "; " + v.Lease.AcquireDetail + describeWALLoss(v)}
 }
 
 // releaseTargetTimeout returns how long a released lease is reserved for the member that the release names.

@@ -42,7 +42,7 @@ func refuseRestartWhileBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
 	}
-	if r := v.Reinit; r.awaitsForcedStart() && !v.Lease.Open {
+	if r := v.Reinit; r.isForcedAndNotStarted() && !v.Lease.Open {
 		switch v.Task.Kind {
 		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
 			d.Actions = append(d.Actions, Cancel{Why: "reinitialization was requested"})
@@ -51,8 +51,8 @@ func refuseRestartWhileBusy(v View, d Decision) Decision {
 	return d
 }
 
-// awaitsForcedStart reports whether a forced reinitialization is pending and has not begun to clone. r may be nil.
-func (r *ReinitRequest) awaitsForcedStart() bool { return r != nil && r.Force && !r.CloneStarted }
+// isForcedAndNotStarted reports whether a forced reinitialization is pending and has not begun to clone. r may be nil.
+func (r *ReinitRequest) isForcedAndNotStarted() bool { return r != nil && r.Force && !r.CloneStarted }
 
 // handleRestartRequest handles a request for an immediate restart.
 func handleRestartRequest(v View, c Config) (Decision, bool) {
@@ -95,7 +95,7 @@ func restartOrRefuse(v View, c Config, a Restart, why string) Decision {
 		if s.Streaming && !s.Reconnected && s.Upstream != UnknownUpstream {
 			a.Member = string(s.Upstream)
 		}
-	case !v.Lease.isConfirmedHere() || s.Role == RoleReplica:
+	case !v.Lease.isHeldByThisNode() || s.Role == RoleReplica:
 		return refuseRestart(request, why, "PostgreSQL is running as primary without the lease and could not be started again")
 	case leaseExpiresSoon(v) && !c.Dynamic.Pause:
 		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", leaderlessCycleInterval

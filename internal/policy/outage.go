@@ -29,11 +29,11 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 	// Other members may still reach the DCS. Their failover would be blocked if it needs this synchronous standby to
 	// disconnect from the old leader too.
 	holderMayBeGone := v.Lease.mayAcquire() && v.Failsafe.GrantedTo == ""
-	if holderMayBeGone && QuorumMustDisconnect(v, c) && !c.Dynamic.Pause {
-		if leave, ok := leaveExpiredEpoch(v, c); ok {
+	if holderMayBeGone && SyncStandbysMustDisconnect(v, c) && !c.Dynamic.Pause {
+		if leave, ok := disconnectFromExpiredLeader(v, c); ok {
 			return leave
 		}
-		d.PollPeers = !peersFresh(v)
+		d.PollPeers = !peersPolledRecently(v)
 	}
 	return d
 }

@@ -25,6 +25,6 @@ func TestMayEndAtFork(t *testing.T) {
 	} {
 		s := Server{Branch: ancestry.Branch{End: wal.Position{Timeline: 1, LSN: 0x4004000}}, Replayed: fork.LSN}
 		c.change(&s)
-		require.Equal(t, c.want, mayEndAtFork(s, fork), name)
+		require.Equal(t, c.want, mayHaveOnlyPartialRecordAfterFork(s, fork), name)
 	}
 }

@@ -14,9 +14,9 @@ func decideWhilePaused(v View, c Config) Decision {
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
 	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
-	case v.Lease.isConfirmedHere() && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
-		return reportWithoutRepair(decideAsStandbyLeader(v, c))
-	case v.Lease.isConfirmedHere():
+	case v.Lease.isHeldByThisNode() && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
+		return withoutRepairActions(decideAsStandbyLeader(v, c))
+	case v.Lease.isHeldByThisNode():
 		return decidePausedLeader(v, c)
 	case v.Server.awaitsRequestedStart() && otherLeader:
 		d := decideAsFollower(v, c)
@@ -38,9 +38,9 @@ func decideWhilePaused(v View, c Config) Decision {
 		k.checksEligibility = true
 		k.isNamed = acceptsLoss || missingWALBytes(v) == 0
 		k.ineligibleIntro = "the cluster is paused, and this node is the requested candidate but cannot be promoted: "
-		return tryAcquire(v, c, k)
+		return decideAcquisition(v, c, k)
 	case v.Server.isRunningReplica() && otherLeader:
-		return reportWithoutRepair(keepStreaming(v, c, v.Cluster.Leader.Name))
+		return withoutRepairActions(keepStreaming(v, c, v.Cluster.Leader.Name))
 	}
 	if d, ok := reacquireForManualStart(v, c); ok {
 		return d
@@ -54,9 +54,9 @@ func decideWhilePaused(v View, c Config) Decision {
 	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("the cluster is paused; PostgreSQL is not managed (%s)", what)}
 }
 
-// reportWithoutRepair adapts the decision for a running replica to a paused cluster. A replica that needs a rewind or a
+// withoutRepairActions adapts the decision for a running replica to a paused cluster. A replica that needs a rewind or a
 // clone is only reported, because the repair would stop a server that the operator is in charge of.
-func reportWithoutRepair(d Decision) Decision {
+func withoutRepairActions(d Decision) Decision {
 	d.Detail = "the cluster is paused; " + d.Detail
 	if d.Finding == FindingDiverged || d.Finding == FindingWALMissing {
 		d.Actions = nil
@@ -121,5 +121,5 @@ func reacquireForManualStart(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	const why = "the cluster is paused, and the previous leader's PostgreSQL was started manually as primary"
-	return tryAcquire(v, c, successorCandidacy(v, why)), true
+	return decideAcquisition(v, c, successorCandidacy(v, why)), true
 }

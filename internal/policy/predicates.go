@@ -19,8 +19,8 @@ func (s Self) shouldNotLead() bool { return s.Ineligible.Applies() || s.StepDown
 // isReachable reports whether the DCS has responded in this HA cycle.
 func (s Store) isReachable() bool { return s.Known && !s.Failed }
 
-// isConfirmedHere reports whether this node holds the lease: its guard has an open epoch, and the DCS has the same one.
-func (l Lease) isConfirmedHere() bool { return l.Open && l.Verdict == VerdictHeld }
+// isHeldByThisNode reports whether this node holds the lease: its guard has an open epoch, and the DCS has the same one.
+func (l Lease) isHeldByThisNode() bool { return l.Open && l.Verdict == VerdictHeld }
 
 // isHeldBy reports whether the named member has acquired the lease and not released it. The lease may have expired.
 func (l Lease) isHeldBy(name string) bool { return l.Held && l.Holder == name }
@@ -84,8 +84,9 @@ func (p Peer) runsReplica() bool { return p.Running && p.InRecovery }
 // respondedRecently reports whether the member's agent has responded recently enough for an election to rely on it.
 func (p Peer) respondedRecently() bool { return p.Reachable && p.Age <= maxPeerAge }
 
-// reportsWAL reports whether the member has a running server, a WAL position or a timeline history, and therefore data.
-func (p Peer) reportsWAL() bool { return p.Running || p.End.LSN != 0 || p.History.Known() }
+// showsEvidenceOfData reports whether the member has a running server, a WAL position or a timeline history, and
+// therefore data.
+func (p Peer) showsEvidenceOfData() bool { return p.Running || p.End.LSN != 0 || p.History.Known() }
 
 // failed reports whether the task was of the given kind and has failed.
 func (o Outcome) failed(kind TaskKind) bool { return o.Kind == kind && o.Failed != "" }

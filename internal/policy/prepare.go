@@ -55,8 +55,8 @@ func preparationFor(v View, r Request) (Preparation, bool) {
 	return p, true
 }
 
-// preparationNeeded reports whether the request of the current preparation is still pending.
-func preparationNeeded(v View, c Config) bool {
+// preparedRequestStillPending reports whether the request of the current preparation is still pending.
+func preparedRequestStillPending(v View, c Config) bool {
 	if _, valid := preparationFor(v, v.Preparation.Request); !valid || v.Stopping {
 		return false
 	}
@@ -75,7 +75,7 @@ func supervisePreparation(v View, c Config, d Decision) Decision {
 	p := v.Preparation
 	switch {
 	case p.Request == "" || hasAction[Prepare](d):
-	case !preparationNeeded(v, c):
+	case !preparedRequestStillPending(v, c):
 		d.Actions = append(d.Actions, EndPreparation{})
 	case p.Running():
 		d.Detail += "; preparing the " + p.String()
@@ -109,10 +109,10 @@ func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, boo
 		return refuseRequest(a.request(), text, why+", but it was refused: "+text), true
 	}
 	p, begun := preparationFor(v, RequestRestart)
-	switch blocked := WhyExcluded(v.Cluster, OpMemberRestart, time.Time{}); {
+	switch blocked := WhyOperationBlocked(v.Cluster, OpMemberRestart, time.Time{}); {
 	case blocked != "" && !a.Rolling:
 		return refuse(textRestartFailed + ": " + blocked)
-	case v.Preparation.Request == RequestSwitchover && preparationNeeded(v, c):
+	case v.Preparation.Request == RequestSwitchover && preparedRequestStillPending(v, c):
 		return refuse(string(RequestSwitchover) + textInProgress)
 	case p.Failed != "":
 		return refuse(textRestartFailed + ": " + p.Failed)

@@ -26,10 +26,10 @@ type Candidate struct {
 // Elections, switchovers, the REST API and the command line all use it. A caller outside the cluster passes as much of
 // the leader's View as it knows.
 func EvaluateCandidates(v View, c Config) []Candidate {
-	all, site := make([]Candidate, len(v.Peers)), favoredSite(v)
+	all, site := make([]Candidate, len(v.Peers)), tieBreakSite(v)
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // Only a running primary sends its remaining WAL.
-		p.Degraded = degradation(v, p.Name)
+		p.Degraded = whyDegraded(v, p.Name)
 		why, transient := whyIneligible(v, c, p)
 		all[i] = Candidate{Peer: p, Eligible: !why.Applies(), Why: why.String(), Transient: transient}
 	}
@@ -77,7 +77,7 @@ func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 		detail = " (" + p.Detail + ")"
 	}
 	// If this node is unhealthy too, neither defers to the other because of that, and WAL positions decide as usual.
-	isNoHealthier := v.Self.StepDown.Applies() && !v.Lease.Open && withinDeferralPeriod(v, c)
+	isNoHealthier := v.Self.StepDown.Applies() && !v.Lease.Open && healthyMembersStillHaveTime(v, c)
 	switch {
 	case !p.Polled || !p.Reachable:
 		return causef("it is unreachable%s", detail), false
@@ -85,13 +85,13 @@ func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 		return "it is tagged nofailover", false
 	case needsFailoverRequest(v, c, p.Name):
 		return textFailoverIsManual, false
-	case staysOutAfterCrash(v, p.Name):
+	case hasReleasedAfterCrash(v, p.Name):
 		return textStaysOutAfterCrash, false
 	case p.Ineligible && !isNoHealthier:
 		return causef("it reports itself as ineligible%s", detail), false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL is not responding", false
-	case p.Degraded.Applies() && switchoverNeedsSoundMember(v):
+	case p.Degraded.Applies() && switchoverExcludesDegraded(v):
 		return causef("it is degraded: %s; fix that, or accept it with --allow-degraded", p.Degraded), false
 	case p.DiskStalled && planned:
 		return "a write to its state directory is overdue", true
@@ -107,7 +107,7 @@ func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 	if v.Server.Role == RolePrimary && onOtherTimeline {
 		return causef("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
 	}
-	if why := v.Failsafe.whyNoVote(p.Name); why.Applies() {
+	if why := v.Failsafe.whyCannotWinVotes(p.Name); why.Applies() {
 		return why, false
 	}
 	if !planned && !p.Patroni {
@@ -143,7 +143,7 @@ func whyPromotionLosesWAL(v View, c Config, p Peer) (why Cause, transient bool) 
 	if why := whyLagging(v, c, p.End.LSN); why.Applies() && !acceptsLag {
 		// A synchronous standby is exempt only in a failover, because a switchover can wait for a standby that keeps up. A
 		// Patroni member applies the limit to itself regardless, so it would never take over.
-		if isExempt := !planned && !p.Patroni && lagIsHarmless(v, c, p.Name, p.End); !isExempt {
+		if isExempt := !planned && !p.Patroni && isExemptFromDefaultMaxLag(v, c, p.Name, p.End); !isExempt {
 			return why, true
 		}
 	}
@@ -156,7 +156,7 @@ func whyPromotionLosesWAL(v View, c Config, p Peer) (why Cause, transient bool) 
 //   - a later timeline, then more WAL (the lineage has been checked already);
 //   - PostgreSQL is running;
 //   - not degraded;
-//   - in the given site (see favoredSite);
+//   - in the given site (see tieBreakSite);
 //   - a higher failover priority;
 //   - more logical slots that are ready, because the consumers of the others would miss changes;
 //   - not in recovery;
@@ -167,7 +167,7 @@ func whyPromotionLosesWAL(v View, c Config, p Peer) (why Cause, transient bool) 
 // The primary sends them the rest, and their positions were read while it was still writing.
 func compareCandidates(a, b Peer, site string) int {
 	byWAL := b.End.Compare(a.End)
-	byPriority := cmp.Or(compareSoundFirst(a, b), compareSites(a, b, site),
+	byPriority := cmp.Or(compareDegradedLast(a, b), compareSites(a, b, site),
 		cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority()), cmp.Compare(b.ReadySlots, a.ReadySlots))
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
@@ -197,7 +197,7 @@ func describePreference(a, b Peer, site, called string) string {
 		return fmt.Sprintf("%s is streaming from the leader, and %s is not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
 		return fmt.Sprintf("%s has the same WAL position (%v), and its PostgreSQL is running", a.Name, a.End)
-	case sameWAL && compareSoundFirst(a, b) < 0:
+	case sameWAL && compareDegradedLast(a, b) < 0:
 		return fmt.Sprintf("%s is sound, and %s is degraded (%s)", a.Name, called, b.Degraded)
 	case sameWAL && compareSites(a, b, site) < 0:
 		return fmt.Sprintf("%s is in site %s, and %s is not", a.Name, site, called)
@@ -245,10 +245,10 @@ func whyLagging(v View, c Config, at wal.LSN) Cause {
 	return causef("it lags by %d bytes, more than maximum_lag_on_failover (%d)", lag, limit)
 }
 
-// lagIsHarmless reports whether a member is exempt from the default of maximum_lag_on_failover, because it is a
+// isExemptFromDefaultMaxLag reports whether a member is exempt from the default of maximum_lag_on_failover, because it is a
 // synchronous standby and still has the WAL that the last primary saw it flush. Otherwise a large transaction would
 // prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/safety.md.
-func lagIsHarmless(v View, c Config, name string, end wal.Position) bool {
+func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) bool {
 	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && v.Lease.Holder == name
 	if hasRemoteData := name == v.Self.Name && v.Server.RemoteData; wasStandbyLeader && hasRemoteData {
 		// This node published the leader's position itself, before it took the data of a remote cluster with less WAL. It
@@ -269,7 +269,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	// A leader that handed over may resume unasked, unless a Patroni member has been the leader since.
 	isAuthorized := isNamed && !mayResumeAsLeader(v)
 	switch {
-	case v.Cluster.Moved():
+	case v.Cluster.HasLeftThisDCS():
 		return "the cluster has moved to another DCS"
 	case v.Self.Ineligible.Applies():
 		return v.Self.Ineligible
@@ -279,7 +279,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 		return "it is tagged nofailover"
 	case needsFailoverRequest(v, c, v.Self.Name) && !isAuthorized:
 		return textFailoverIsManual
-	case staysOutAfterCrash(v, v.Self.Name):
+	case hasReleasedAfterCrash(v, v.Self.Name):
 		return textStaysOutAfterCrash
 	case s.Data != DataReady:
 		return "its data directory is empty or unusable"
@@ -290,11 +290,11 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	case s.Branch.End.LSN == 0:
 		return "its WAL position is unknown"
 	}
-	if why := v.Failsafe.whyNoVote(v.Self.Name); why.Applies() {
+	if why := v.Failsafe.whyCannotWinVotes(v.Self.Name); why.Applies() {
 		return why
 	}
 	if s.Restore.Present {
-		return whyRestoredDataWaits(v)
+		return whyRestoredDataMayNotLead(v)
 	}
 	if why := whyRolledBack(v); why.Applies() {
 		if acceptsRolledBackData(v) {
@@ -310,7 +310,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why.Applies() && !isForcedTakeover(v, c) {
 		return why
 	}
-	if isNamed || lagIsHarmless(v, c, v.Self.Name, s.Branch.End) {
+	if isNamed || isExemptFromDefaultMaxLag(v, c, v.Self.Name, s.Branch.End) {
 		return noCause
 	}
 	return whyLagging(v, c, s.Branch.End.LSN)
@@ -321,14 +321,15 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 // better than none. Without a lease record it never defers, because the waiting time is unknown and a replica's data is
 // not adopted.
 func defersToHealthierMember(v View, c Config) bool {
-	if !v.Lease.Present || !withinDeferralPeriod(v, c) {
+	if !v.Lease.Present || !healthyMembersStillHaveTime(v, c) {
 		return false
 	}
 	isHealthier := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
-	return !peersFresh(v) || slices.ContainsFunc(EvaluateCandidates(v, c), isHealthier)
+	return !peersPolledRecently(v) || slices.ContainsFunc(EvaluateCandidates(v, c), isHealthier)
 }
 
-// withinDeferralPeriod reports whether other members still have time to acquire the lease before an unhealthy one does.
-func withinDeferralPeriod(v View, c Config) bool {
+// healthyMembersStillHaveTime reports whether other members still have time to acquire the lease before an unhealthy
+// one does.
+func healthyMembersStillHaveTime(v View, c Config) bool {
 	return !v.Lease.Present || v.Lease.VersionAge <= 2*v.Lease.TTL+releaseTargetTimeout(c)
 }

@@ -40,7 +40,7 @@ func abortStalledPromotion(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Stopping || overdue:
 		d.Detail += "; stopping PostgreSQL"
-	case !peersFresh(v):
+	case !peersPolledRecently(v):
 		d.PollPeers = true
 		return d, true
 	case replaceable && !v.Store.Failed:

@@ -2,18 +2,18 @@ package policy
 
 import "time"
 
-// failoverRequestDue reports whether the failover request, if any, is unscheduled or has reached its scheduled time.
-func failoverRequestDue(v View) bool {
+// failoverScheduleReached reports whether the failover request, if any, is unscheduled or has reached its scheduled time.
+func failoverScheduleReached(v View) bool {
 	return v.Cluster.Failover.ScheduledAt.IsZero() || v.ScheduledIn <= 0
 }
 
 // hasDueFailoverRequest reports whether the failover key holds a request that is to be carried out now.
 func hasDueFailoverRequest(v View) bool {
-	return v.Cluster.Failover.Requested() && failoverRequestDue(v)
+	return v.Cluster.Failover.Requested() && failoverScheduleReached(v)
 }
 
-// failoverRequestDueFor returns how long the request has been due.
-func failoverRequestDueFor(v View) time.Duration {
+// timeSinceFailoverRequestDue returns how long the request has been due.
+func timeSinceFailoverRequestDue(v View) time.Duration {
 	if v.Cluster.Failover.ScheduledAt.IsZero() {
 		return v.RequestedFor
 	}
@@ -26,9 +26,10 @@ func failoverNamesThisNode(v View) bool {
 	return r.Err == nil && r.Candidate == v.Self.Name && r.ScheduledAt.IsZero()
 }
 
-// isNewerThanLease reports whether the failover request was made after the last write of the lease record. One read can
-// return both a request and the leader's reaction to it, so the request must have appeared clearly later.
-func isNewerThanLease(v View) bool {
+// failoverRequestIsNewerThanLease reports whether the failover request was made after the last write of the lease
+// record. One read can return both a request and the leader's reaction to it, so the request must have appeared clearly
+// later.
+func failoverRequestIsNewerThanLease(v View) bool {
 	return v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge
 }
 
@@ -38,10 +39,10 @@ func isNewerThanLease(v View) bool {
 // happened to fail.
 func failoverOverridesChecks(v View, c Config) bool {
 	r := v.Cluster.Failover
-	if !r.Forces(r.Candidate) {
+	if !r.ForcesPromotionOf(r.Candidate) {
 		return false
 	}
-	isNewer := isNewerThanLease(v)
+	isNewer := failoverRequestIsNewerThanLease(v)
 	switch {
 	case v.Lease.Held:
 		return isNewer
@@ -63,5 +64,5 @@ func isForcedTakeover(v View, c Config) bool {
 // record. Only such a request promotes data that is known to be old, such as a restored backup. An earlier one may have
 // been meant for the data that this node had before.
 func operatorForcedThisNode(v View) bool {
-	return v.Cluster.Failover.Forces(v.Self.Name) && (!v.Lease.Present || isNewerThanLease(v))
+	return v.Cluster.Failover.ForcesPromotionOf(v.Self.Name) && (!v.Lease.Present || failoverRequestIsNewerThanLease(v))
 }

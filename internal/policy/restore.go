@@ -33,20 +33,20 @@ func startBackupRecovery(v View, d Decision) Decision {
 
 // decideRestoredData decides for restored data while the cluster has no leader.
 func decideRestoredData(v View, c Config) Decision {
-	if why := whyRestoredDataWaits(v); why.Applies() {
-		return skipLeaderRace(v, restoredDataWaits(why))
+	if why := whyRestoredDataMayNotLead(v); why.Applies() {
+		return decideAsNonCandidate(v, restoredDataWaitDecision(why))
 	}
-	return tryAcquire(v, c, electionCandidacy(v, operatorForcedThisNode(v)))
+	return decideAcquisition(v, c, electionCandidacy(v, operatorForcedThisNode(v)))
 }
 
-// restoredDataWaits returns the decision to leave restored data as it is until an operator acts.
-func restoredDataWaits(why Cause) Decision {
+// restoredDataWaitDecision returns the decision to leave restored data as it is until an operator acts.
+func restoredDataWaitDecision(why Cause) Decision {
 	return Decision{Reason: ReasonRestored, Finding: FindingRestored, Detail: why.String()}
 }
 
-// whyRestoredDataWaits returns why restored data may not become the leader. If no cause applies, neither the lag nor the
-// history of the data matters.
-func whyRestoredDataWaits(v View) Cause {
+// whyRestoredDataMayNotLead returns why restored data may not become the leader. If no cause applies, neither the lag
+// nor the history of the data matters.
+func whyRestoredDataMayNotLead(v View) Cause {
 	r := v.Server.Restore
 	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
 	recoversToTarget := r.Prepared && r.Target != ""
@@ -72,7 +72,7 @@ func whyRestoredDataWaits(v View) Cause {
 func memberThatMayHaveData(v View) string {
 	empty := []string{v.Self.Name, slotname.ForMember(v.Self.Name)}
 	for _, p := range v.Peers {
-		if !p.respondedRecently() || p.Patroni || p.reportsWAL() {
+		if !p.respondedRecently() || p.Patroni || p.showsEvidenceOfData() {
 			return p.Name
 		}
 		empty = append(empty, p.Name, slotname.ForMember(p.Name))
@@ -91,13 +91,13 @@ func memberThatMayHaveData(v View) string {
 	return ""
 }
 
-// holdRestoredData leaves a point-in-time restore untouched while another member is the leader. Following the leader
-// would undo the restore, and only the operator knows its purpose.
-func holdRestoredData(v View, leader string) (Decision, bool) {
+// keepRestoredDataUntouched leaves a point-in-time restore untouched while another member is the leader. Following the
+// leader would undo the restore, and only the operator knows its purpose.
+func keepRestoredDataUntouched(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false
 	}
-	return restoredDataWaits(causef(
+	return restoredDataWaitDecision(causef(
 		"this node is prepared for point-in-time recovery (%s) and does not follow the leader %s; to return the "+
 			"cluster to that point, stop all other agents; to make this node a replica, run pgregent reinit %s",
 		v.Server.Restore.Target, leader, v.Self.Name)), true

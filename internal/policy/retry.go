@@ -52,8 +52,8 @@ func (t Retries) withAttempt(e Attempt) Retries {
 	return append(out, e)
 }
 
-// TaskFinished records the outcome of a task.
-func (t Retries) TaskFinished(o Outcome, at time.Duration) Retries {
+// WithTaskOutcome records the outcome of a task.
+func (t Retries) WithTaskOutcome(o Outcome, at time.Duration) Retries {
 	e := t.lastAttempt(retryKind(o.Kind, o.Permanent))
 	e.Kind = retryKind(o.Kind, o.Permanent)
 	switch {
@@ -72,8 +72,8 @@ func (t Retries) TaskFinished(o Outcome, at time.Duration) Retries {
 	return t.withAttempt(Attempt{Kind: e.Kind})
 }
 
-// ServerCrashed records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
-func (t Retries) ServerCrashed(why string, at time.Duration) Retries {
+// WithServerCrash records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
+func (t Retries) WithServerCrash(why string, at time.Duration) Retries {
 	e := t.lastAttempt(TaskStartReplica)
 	if e.SucceededAt == 0 || at-e.SucceededAt >= minUptime {
 		return t
@@ -81,9 +81,9 @@ func (t Retries) ServerCrashed(why string, at time.Duration) Retries {
 	return t.withFailure(e, Outcome{Failed: "PostgreSQL exited right after starting: " + why}, at)
 }
 
-// ServerResponded records that the server responds. Its start may already have been counted as failed because it timed
+// WithServerResponse records that the server responds. Its start may already have been counted as failed because it timed
 // out.
-func (t Retries) ServerResponded(at time.Duration) Retries {
+func (t Retries) WithServerResponse(at time.Duration) Retries {
 	e := t.lastAttempt(TaskStartReplica)
 	if !e.isFailing() {
 		return t

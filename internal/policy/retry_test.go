@@ -17,19 +17,19 @@ func TestLateStartIsAStart(t *testing.T) {
 	now := time.Duration(0)
 	for range 4 {
 		now += 24 * time.Hour
-		tries = tries.TaskFinished(late, now)
+		tries = tries.WithTaskOutcome(late, now)
 		require.Empty(t, tries.PersistentStartError(now, 8*time.Second))
-		tries = tries.ServerResponded(now + time.Second)
+		tries = tries.WithServerResponse(now + time.Second)
 	}
 	late.Permanent = true
-	tries = tries.TaskFinished(late, now+time.Hour)
+	tries = tries.WithTaskOutcome(late, now+time.Hour)
 	require.NotEmpty(t, tries.PersistentStartError(now+time.Hour, 8*time.Second))
-	tries = tries.ServerResponded(now + time.Hour + time.Second)
+	tries = tries.WithServerResponse(now + time.Hour + time.Second)
 	require.Empty(t, tries.PersistentStartError(now+time.Hour+time.Second, 8*time.Second))
 }
 
 // A standby that cannot disconnect from a failed leader is stopped instead. The election must not wait for the old backoff.
 func TestStopEndsDisconnectBackoff(t *testing.T) {
-	tries := policy.Retries{}.TaskFinished(policy.Outcome{Kind: policy.TaskDisconnect, Failed: "no response"}, time.Second)
-	require.Empty(t, tries.TaskFinished(policy.Outcome{Kind: policy.TaskStop}, 2*time.Second))
+	tries := policy.Retries{}.WithTaskOutcome(policy.Outcome{Kind: policy.TaskDisconnect, Failed: "no response"}, time.Second)
+	require.Empty(t, tries.WithTaskOutcome(policy.Outcome{Kind: policy.TaskStop}, 2*time.Second))
 }

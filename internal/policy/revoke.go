@@ -15,9 +15,9 @@ import (
 // The standbys disconnect when the lease expires, or, with early failover, as soon as they agree that the leader's host is
 // unreachable. A false alarm only delays commits briefly.
 
-// QuorumMustDisconnect reports whether the members of the sync key have to disconnect from the lease holder before one
+// SyncStandbysMustDisconnect reports whether the members of the sync key have to disconnect from the lease holder before one
 // of them replaces it. A Patroni member never disconnects, so a cluster that has one relies on the expiry of the lease.
-func QuorumMustDisconnect(v View, c Config) bool {
+func SyncStandbysMustDisconnect(v View, c Config) bool {
 	hasStandbys := c.isSynchronous() && len(v.Cluster.Sync.Standbys) > 0
 	return v.Lease.Held && hasStandbys && !v.Cluster.HasPatroniMember()
 }
@@ -25,14 +25,14 @@ func QuorumMustDisconnect(v View, c Config) bool {
 // maxDisconnectFailures is how often a standby tries to disconnect from an expired leader before it is stopped instead.
 const maxDisconnectFailures = 2
 
-// leaveExpiredEpoch disconnects this member from a leader whose lease has expired. If that leader is still running, it
-// could otherwise acknowledge commits during the election, and the winner would lack them.
-func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
+// disconnectFromExpiredLeader disconnects this member from a leader whose lease has expired. If that leader is still
+// running, it could otherwise acknowledge commits during the election, and the winner would lack them.
+func disconnectFromExpiredLeader(v View, c Config) (Decision, bool) {
 	s := v.Server
-	isNeeded := QuorumMustDisconnect(v, c) && isInSyncKey(v.Cluster.Sync, v.Self.Name) && !s.Disconnected
+	isNeeded := SyncStandbysMustDisconnect(v, c) && isInSyncKey(v.Cluster.Sync, v.Self.Name) && !s.Disconnected
 	isRunningStandby := s.isRunningReplica()
 	hasPosition := isRunningStandby || s.isStoppedWithData()
-	if !isNeeded || !hasPosition || !holderIsGone(v) {
+	if !isNeeded || !hasPosition || !leaseExpiredWithoutFailsafe(v) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonRevoking, Wake: leaderlessCycleInterval,
@@ -44,15 +44,15 @@ func leaveExpiredEpoch(v View, c Config) (Decision, bool) {
 	return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{}), true
 }
 
-// holderIsGone reports whether the lease has expired, and its holder does not seem to be running in failsafe mode. A
-// standby reconnects only after the lease record has changed. A holder in failsafe mode cannot write that record, so a
-// standby that left it could not return, and its commits would hang.
-func holderIsGone(v View) bool {
+// leaseExpiredWithoutFailsafe reports whether the lease has expired, and its holder does not seem to be running in
+// failsafe mode. A standby reconnects only after the lease record has changed. A holder in failsafe mode cannot write
+// that record, so a standby that left it could not return, and its commits would hang.
+func leaseExpiredWithoutFailsafe(v View) bool {
 	holderMayRun := slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.HoldsLease || p.Granting })
 	if v.Store.Failed { // Only the members that can read the record know whether it has expired.
 		return slices.ContainsFunc(v.Peers, isDisconnected) && !holderMayRun
 	}
-	lacksOnlyVotes := v.Lease.NeedVotes && peersFresh(v) && !holderMayRun
+	lacksOnlyVotes := v.Lease.NeedVotes && peersPolledRecently(v) && !holderMayRun
 	return v.Lease.Acquirable || lacksOnlyVotes
 }
 
@@ -88,14 +88,15 @@ func mayJoinEarlyFailover(v View, c Config) bool {
 	return isSynchronousPrimary && !WhyNoEarlyFailover(s, c, holder).Applies() && s.IsVoter(v.Self.Name)
 }
 
-// MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
-func MonitorsLeader(v View, c Config) bool {
+// MustMonitorLeaderHost reports whether this node must monitor the reachability of the leader's host for early failover.
+func MustMonitorLeaderHost(v View, c Config) bool {
 	return mayJoinEarlyFailover(v, c) && v.Server.Role == RoleReplica
 }
 
-// LeaseRevoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous
-// standbys has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
-func LeaseRevoked(v View, c Config) bool {
+// LeaseRevokedBySyncStandbys reports whether the lease holder can no longer acknowledge commits, because a quorum of
+// synchronous standbys has stopped streaming from it. Every acknowledged commit is on at least one member of any such
+// quorum.
+func LeaseRevokedBySyncStandbys(v View, c Config) bool {
 	hasLeftHolder := v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0
 	return hasLeftHolder && mayJoinEarlyFailover(v, c) && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
 }
@@ -157,10 +158,10 @@ const (
 // minQuorumPollInterval applies right after this node has disconnected, because the others do so at about the same time.
 const minQuorumPollInterval = 10 * time.Millisecond
 
-// revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
+// earlyFailoverBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
 // is too early for another attempt. Each attempt stalls the leader's commits. The intervals grow, because a healthy
 // leader may stay unreachable from here for a long time.
-func revokeBackingOff(v View) bool {
+func earlyFailoverBackingOff(v View) bool {
 	triedRecently := v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4
 	return triedRecently && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
@@ -192,15 +193,15 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		}
 	}
 	switch {
-	case LeaseRevoked(v, c):
+	case LeaseRevokedBySyncStandbys(v, c):
 		// Enough standbys have disconnected, but the lease is still not available, as after a renewal during a pause.
 		d.Detail += "; " + v.Lease.AcquireDetail
 	case v.Server.Disconnected:
 		d.Detail += "; waiting for enough synchronous standbys to disconnect from it"
 		d.Wake = min(d.Wake, max(minQuorumPollInterval, v.LastTask.Ago/4))
-	case revokeBackingOff(v) && v.LastTask.Failed != "":
+	case earlyFailoverBackingOff(v) && v.LastTask.Failed != "":
 		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "); retrying later"
-	case revokeBackingOff(v):
+	case earlyFailoverBackingOff(v):
 		d.Detail += ", but it is still renewing its lease; retrying later"
 	case !IsIsolated(v, c) && hasSyncQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += "; disconnecting from it to start an early failover"

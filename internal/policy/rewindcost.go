@@ -22,9 +22,9 @@ const (
 	maxBackupInPlaceOfRewind = 16 << 30
 )
 
-// planRewind adds to a rewind its expected duration, and the size of the source up to which a base backup is faster. It
-// returns a description of the plan, which is empty for a short rewind.
-func planRewind(v View, a Rewind) (Rewind, string) {
+// withRewindEstimates adds to a rewind its expected duration, and the size of the source up to which a base backup is
+// faster. It returns a description of the plan, which is empty for a short rewind.
+func withRewindEstimates(v View, a Rewind) (Rewind, string) {
 	// The rewind starts at the last checkpoint before the fork. If the redo point lies after the fork, that checkpoint is
 	// unknown, and the estimate is too low.
 	start := min(v.Server.Redo, a.Fork.LSN)
@@ -42,15 +42,15 @@ func planRewind(v View, a Rewind) (Rewind, string) {
 	}
 	a.Estimate = untilStart
 	detail := fmt.Sprintf("; rejoining with pg_rewind takes about %v", total.Round(time.Second))
-	if mayReplaceRewind(v) {
+	if mayCloneInsteadOfRewind(v) {
 		a.MaxBackupSize = uint64(min(total.Seconds()/backupPerGB.Seconds()*(1<<30), maxBackupInPlaceOfRewind))
 		detail += fmt.Sprintf(", and a base backup is faster up to %d MB of data", a.MaxBackupSize>>20)
 	}
 	return a, detail
 }
 
-// mayReplaceRewind reports whether a base backup of the leader may take the place of pg_rewind.
-func mayReplaceRewind(v View) bool {
+// mayCloneInsteadOfRewind reports whether a base backup of the leader may take the place of pg_rewind.
+func mayCloneInsteadOfRewind(v View) bool {
 	// The tag clonefrom asks to spare the leader base backups, and a remote cluster may be far away.
 	spareLeader := v.Cluster.Config.StandbyCluster ||
 		slices.ContainsFunc(v.Cluster.Members, func(m cluster.Member) bool { return m.Tags.CloneFrom() })

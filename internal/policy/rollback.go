@@ -90,8 +90,8 @@ func whyRolledBack(v View) Cause {
 	return noCause
 }
 
-// RollbackProblem returns the cause and the remedy for a node that IsRolledBack, and "" for any other.
-func RollbackProblem(v View) string {
+// DescribeDataRollback returns the cause and the remedy for a node that IsRolledBack, and "" for any other.
+func DescribeDataRollback(v View) string {
 	why := whyRolledBack(v)
 	if !why.Applies() {
 		return ""
@@ -141,7 +141,7 @@ func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 		return Decision{Reason: ReasonStarting, Wake: leaderlessCycleInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
-	d := rolledBack(why.String() + "; releasing the lease")
+	d := rolledBackDecision(why.String() + "; releasing the lease")
 	d.Actions = []Action{Release{Unable: true}}
 	if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete, so the lease is not safe to release.
 		d.Actions = []Action{Fence{Why: why.String()}}
@@ -149,8 +149,8 @@ func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// rolledBack returns the decision of a node that has lost WAL, without any action.
-func rolledBack(detail string) Decision {
+// rolledBackDecision returns the decision of a node that has lost WAL, without any action.
+func rolledBackDecision(detail string) Decision {
 	return Decision{Reason: ReasonRolledBack, Finding: FindingRolledBack, Detail: detail, Wake: leaderlessCycleInterval}
 }
 
@@ -173,7 +173,7 @@ func findOverwrittenWALEnd(v View) (Decision, bool) {
 func decideRolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
-		d := rolledBack(why.String() + "; starting PostgreSQL read-only")
+		d := rolledBackDecision(why.String() + "; starting PostgreSQL read-only")
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
 	if v.Server.ReplayingLocalWAL && !operatorForcedThisNode(v) {
@@ -182,21 +182,22 @@ func decideRolledBack(v View, c Config) Decision {
 	}
 	if !acceptsRolledBackData(v) {
 		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
-			return acquireToRelease(v, c, why)
+			return acquireLeaseOnlyToRelease(v, c, why)
 		}
-		return skipLeaderRace(v, rolledBack(RollbackProblem(v)))
+		return decideAsNonCandidate(v, rolledBackDecision(DescribeDataRollback(v)))
 	}
 	k := electionCandidacy(v, true)
 	k.isNamed = true
-	return tryAcquire(v, c, k)
+	return decideAcquisition(v, c, k)
 }
 
-// acquireToRelease acquires the lease only to release it. This node last renewed it during a pause, and such a lease never
-// expires for the other members (rule R4b), so the cluster would stay without a leader. The acquisition announces no
-// promotion. The evidence of the rollback therefore stays in the record, and the next decision releases the lease.
-func acquireToRelease(v View, c Config, why Cause) Decision {
+// acquireLeaseOnlyToRelease acquires the lease only to release it. This node last renewed it during a pause, and such a
+// lease never expires for the other members (rule R4b), so the cluster would stay without a leader. The acquisition
+// announces no promotion. The evidence of the rollback therefore stays in the record, and the next decision releases
+// the lease.
+func acquireLeaseOnlyToRelease(v View, c Config, why Cause) Decision {
 	detail := why.String() + "; this node held the lease while the cluster was paused, and acquires it only to release it"
-	d := tryAcquire(v, c, candidacy{detail: detail})
+	d := decideAcquisition(v, c, candidacy{detail: detail})
 	if d.Obstacle == ObstacleLeaseHeld { // The operator has to know of the rollback while the node waits.
 		d.Reason, d.Finding, d.Detail = ReasonRolledBack, FindingRolledBack, detail
 	}
@@ -211,10 +212,10 @@ func acceptsRolledBackData(v View) bool {
 	return v.Server.Role == RoleReplica && (operatorForcedThisNode(v) || onlyCopy)
 }
 
-// holdIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only
+// holdStandbyIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only
 // what it has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as
 // soon as the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
-func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
+func holdStandbyIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	timeline := v.Timeline.Branch.History.Tip
 	ahead := v.Timeline.Ahead || v.Server.Rollback.AheadOn == timeline
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {
@@ -236,9 +237,9 @@ func holdIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	return d, true
 }
 
-// mayHaveOtherTimelineVersion reports whether the local WAL may be another version of a timeline in the leader's
+// mayHaveConflictingTimeline reports whether the local WAL may be another version of a timeline in the leader's
 // history. Neither streaming nor pg_rewind can detect that, so the member must be reinitialized.
-func mayHaveOtherTimelineVersion(v View) bool {
+func mayHaveConflictingTimeline(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
 	for _, s := range v.Timeline.Branch.History.Switches {
 		switch {

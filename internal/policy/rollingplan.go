@@ -24,7 +24,7 @@ func PlanRollingRestart(c cluster.Cluster, r cluster.RollingRestart) []cluster.R
 		return needed && !slices.Contains(r.Restarted, m.Name)
 	}
 	standbys := func(selected func(cluster.Member) bool) (steps []cluster.RestartStep) {
-		for _, name := range rollingMembers(c, r) {
+		for _, name := range rollingRestartMembers(c, r) {
 			m, _ := c.Member(name)
 			m.Name = name // Its key may have expired.
 			if name != leader.Name && selected(m) {
@@ -49,8 +49,8 @@ func PlanRollingRestart(c cluster.Cluster, r cluster.RollingRestart) []cluster.R
 	return append(standbys(isDue), cluster.RestartStep{Member: leader.Name, Method: cluster.RestartBySwitchover})
 }
 
-// rollingMembers returns the sorted names of the members that take part in r: all that have had a key since it began.
-func rollingMembers(c cluster.Cluster, r cluster.RollingRestart) []string {
+// rollingRestartMembers returns the sorted names of the members that take part in r: all that have had a key since it began.
+func rollingRestartMembers(c cluster.Cluster, r cluster.RollingRestart) []string {
 	names := slices.Clone(r.Members)
 	for _, m := range c.Members {
 		names = append(names, m.Name)
@@ -72,7 +72,7 @@ func directStandbys(c cluster.Cluster) []cluster.Member {
 func hasSwitchoverCandidate(c cluster.Cluster) bool {
 	return slices.ContainsFunc(directStandbys(c), func(m cluster.Member) bool {
 		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
-		return isCandidate && (c.Config.SynchronousMode == "" || MaySynchronize(c, m))
+		return isCandidate && (c.Config.SynchronousMode == "" || MayBeSyncStandby(c, m))
 	})
 }
 
@@ -81,12 +81,12 @@ func syncCandidates(c cluster.Cluster) []cluster.Member {
 	if c.Config.SynchronousMode == "" || c.Config.StandbyCluster {
 		return nil
 	}
-	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !MaySynchronize(c, m) })
+	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !MayBeSyncStandby(c, m) })
 }
 
-// DescribeDegradation returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""
+// DescribeSyncStandbyImpact returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""
 // if it does neither.
-func DescribeDegradation(c cluster.Cluster, plan []cluster.RestartStep) string {
+func DescribeSyncStandbyImpact(c cluster.Cluster, plan []cluster.RestartStep) string {
 	candidates := syncCandidates(c)
 	if len(candidates) != 1 {
 		return ""
@@ -112,8 +112,8 @@ func WhyNoRollingRestart(c cluster.Cluster, r cluster.RollingRestart) string {
 			patroni = append(patroni, m.Name)
 		}
 	}
-	degradation := DescribeDegradation(c, PlanRollingRestart(c, r))
-	allPresent := len(rollingMembers(c, r)) == len(c.Members) // No step begins until a missing member has returned.
+	degradation := DescribeSyncStandbyImpact(c, PlanRollingRestart(c, r))
+	allPresent := len(rollingRestartMembers(c, r)) == len(c.Members) // No step begins until a missing member has returned.
 	switch {
 	case len(patroni) > 0:
 		return fmt.Sprintf("Patroni does not carry out rolling restarts, and runs on %s; finish the migration, or "+
@@ -123,27 +123,27 @@ func WhyNoRollingRestart(c cluster.Cluster, r cluster.RollingRestart) string {
 	case degradation != "" && !r.AllowDegraded && allPresent:
 		return degradation + "; add a standby, or accept that with --allow-degraded"
 	}
-	return whyDelayExceedsTimeout(c, r)
+	return whyReplayDelayExceedsTimeout(c, r)
 }
 
-// WhyMemberNotUp returns why the member keys show a member as down or not replicating, or "" if they show none.
-func WhyMemberNotUp(c cluster.Cluster) string {
+// WhyAnyMemberDown returns why the member keys show a member as down or not replicating, or "" if they show none.
+func WhyAnyMemberDown(c cluster.Cluster) string {
 	for _, m := range c.Members {
-		if why := whyNotUp(c, m.Name); why != "" {
+		if why := whyMemberDown(c, m.Name); why != "" {
 			return why
 		}
 	}
 	return ""
 }
 
-func whyNotUp(c cluster.Cluster, name string) string {
+func whyMemberDown(c cluster.Cluster, name string) string {
 	m, ok := c.Member(name)
 	switch {
 	case !ok:
 		return "the agent of " + name + " is not running"
 	case m.State != cluster.StateRunning:
 		return fmt.Sprintf("the state of %s is %q", name, m.State)
-	case MayStayDisconnected(c, name):
+	case RollingRestartToleratesDisconnected(c, name):
 	case name != c.Leader.Name && !m.Tags.NoStream() && m.ReplicationState != cluster.ReplicationStreaming:
 		return name + " is not streaming"
 	}

@@ -95,7 +95,7 @@ func TestMemberInItsRestartStep(t *testing.T) {
 			Step: cluster.RestartStep{Member: "b", Method: cluster.RestartStandby, Leader: "a"}}
 		tc.change(&v)
 		var got Action
-		if d := addRollingRestart(v, Config{}, Decision{Service: ServiceReplica}); len(d.Actions) > 0 {
+		if d := addRollingRestartActions(v, Config{}, Decision{Service: ServiceReplica}); len(d.Actions) > 0 {
 			got = d.Actions[0]
 		}
 		require.IsType(t, tc.want, got, name)

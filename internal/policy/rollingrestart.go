@@ -56,8 +56,8 @@ func (a UpdateRollingRestart) String() string {
 	return "record rolling restart progress [" + strings.Join(a.Record.Restarted, " ") + "]"
 }
 
-// addRollingRestart adds this node's part in a rolling restart to the decision d.
-func addRollingRestart(v View, c Config, d Decision) Decision {
+// addRollingRestartActions adds this node's part in a rolling restart to the decision d.
+func addRollingRestartActions(v View, c Config, d Decision) Decision {
 	r := v.Cluster.RollingRestart
 	if !r.Active() || v.Store.Failed {
 		return d
@@ -73,7 +73,7 @@ func addRollingRestart(v View, c Config, d Decision) Decision {
 	}
 	idle := len(d.Actions) == 0 && (d.Service.isLeader() || d.Service == ServiceReplica)
 	// A standby with recovery_min_apply_delay may not stream for hours, and would never get its turn.
-	awaitsDelay := d.Service == ServiceReplicaNotStreaming && MayStayDisconnected(v.Cluster, v.Self.Name)
+	awaitsDelay := d.Service == ServiceReplicaNotStreaming && RollingRestartToleratesDisconnected(v.Cluster, v.Self.Name)
 	if !idle && !awaitsDelay {
 		return d
 	}
@@ -108,7 +108,7 @@ func rollingRestartDue(v View, c Config) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
-	shouldStream := !v.Self.Tags.NoStream() && !MayStayDisconnected(v.Cluster, v.Self.Name)
+	shouldStream := !v.Self.Tags.NoStream() && !RollingRestartToleratesDisconnected(v.Cluster, v.Self.Name)
 	lostUpstream := r.Step.Method == cluster.RestartStandby && shouldStream && !v.Server.Streaming
 	// A restart would keep this standby from taking over if its leader has failed or is about to hand over.
 	mayBePromoted := lostUpstream || hasDueFailoverRequest(v)
@@ -123,7 +123,7 @@ func coordinateRollingRestart(v View, c Config, d Decision) Decision {
 		d.Wake = minWakeInterval(d.Wake, in)
 		return d
 	}
-	next, waiting := nextRollingRecord(v, c)
+	next, waiting := nextRollingRestartRecord(v, c)
 	if waiting != "" && v.RollingRestart.VersionAge > r.Timeout() {
 		next = r.Failed(fmt.Sprintf("timed out after %v: %s", r.Timeout(), waiting))
 		waiting = ""
@@ -134,12 +134,12 @@ func coordinateRollingRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	d.Detail += "; the rolling restart is waiting: " + waiting
-	d.PollPeers = r.Step.Member == "" || !peersFresh(v)
+	d.PollPeers = r.Step.Member == "" || !peersPolledRecently(v)
 	return d
 }
 
-// nextRollingRecord returns either the next version of the record, or why it is too early for one.
-func nextRollingRecord(v View, c Config) (next cluster.RollingRestart, waiting string) {
+// nextRollingRestartRecord returns either the next version of the record, or why it is too early for one.
+func nextRollingRestartRecord(v View, c Config) (next cluster.RollingRestart, waiting string) {
 	r := v.Cluster.RollingRestart
 	if why := WhyNoRollingRestart(v.Cluster, r); why != "" {
 		return r.Failed(why), ""
@@ -150,12 +150,12 @@ func nextRollingRecord(v View, c Config) (next cluster.RollingRestart, waiting s
 		return r.Failed(fmt.Sprintf("it is %v overdue", late.Round(time.Second))), ""
 	case !r.InProgress():
 		r.Members = []string{v.Self.Name} // Its own key may be missing.
-		r.Members = rollingMembers(v.Cluster, r)
+		r.Members = rollingRestartMembers(v.Cluster, r)
 		return r, ""
 	case r.Step.Member != "":
 		return superviseRestartStep(v)
 	}
-	if why := cmp.Or(whyMemberUnavailable(v, ""), whyNotInSync(v, c)); why != "" {
+	if why := cmp.Or(whyOtherMemberUnavailable(v, ""), whyReplicationNotRecovered(v, c)); why != "" {
 		return r, why
 	}
 	plan := PlanRollingRestart(v.Cluster, r)
@@ -166,7 +166,7 @@ func nextRollingRecord(v View, c Config) (next cluster.RollingRestart, waiting s
 		return r, "a switchover is pending"
 	}
 	m, _ := v.Cluster.Member(plan[0].Member)
-	r.Members = rollingMembers(v.Cluster, r)
+	r.Members = rollingRestartMembers(v.Cluster, r)
 	r.Step = cluster.RestartStep{Member: m.Name, Method: plan[0].Method, Leader: v.Self.Name, PostmasterStart: m.PostmasterStart}
 	return r, ""
 }
@@ -196,10 +196,10 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 	m, _ := v.Cluster.Member(step.Member)
 	switch {
 	case m.State != cluster.StateRunning || m.PostmasterStart == 0:
-		return r, step.Member + " has not come back: " + cmp.Or(whyNotUp(v.Cluster, step.Member), "it does not report its server")
+		return r, step.Member + " has not come back: " + cmp.Or(whyMemberDown(v.Cluster, step.Member), "it does not report its server")
 	case m.PostmasterStart != step.PostmasterStart:
 		return completeRestartStep(v), ""
-	case step.Leader != v.Self.Name, step.Method == cluster.RestartStandby && hasOtherFailure(v, step.Member):
+	case step.Leader != v.Self.Name, step.Method == cluster.RestartStandby && isOtherMemberDown(v, step.Member):
 		// The member has not stopped yet, and the cluster now needs it. The step begins again when all are up.
 		r.Step = cluster.RestartStep{}
 		if r.Withdrawals++; r.Withdrawals > maxWithdrawals {
@@ -213,9 +213,9 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 	return r, step.Member + " has not restarted yet"
 }
 
-// hasOtherFailure reports whether a member other than the named one is known to be down or not replicating.
-func hasOtherFailure(v View, name string) bool {
-	return peersFresh(v) && whyMemberUnavailable(v, name) != ""
+// isOtherMemberDown reports whether a member other than the named one is known to be down or not replicating.
+func isOtherMemberDown(v View, name string) bool {
+	return peersPolledRecently(v) && whyOtherMemberUnavailable(v, name) != ""
 }
 
 // completeRestartStep returns the record after the member of the current step has started again.
@@ -236,15 +236,15 @@ func completeRestartStep(v View) cluster.RollingRestart {
 	return r
 }
 
-// whyMemberUnavailable returns why a member other than except is not up and replicating, or "" if all are. The key of a
+// whyOtherMemberUnavailable returns why a member other than except is not up and replicating, or "" if all are. The key of a
 // failed member remains for a while, so the leader also polls the members and checks its own WAL senders.
-func whyMemberUnavailable(v View, except string) string {
+func whyOtherMemberUnavailable(v View, except string) string {
 	direct := directStandbys(v.Cluster)
-	for _, name := range rollingMembers(v.Cluster, v.Cluster.RollingRestart) {
+	for _, name := range rollingRestartMembers(v.Cluster, v.Cluster.RollingRestart) {
 		if name == except {
 			continue
 		}
-		if why := whyNotUp(v.Cluster, name); why != "" {
+		if why := whyMemberDown(v.Cluster, name); why != "" {
 			return why
 		}
 		m, _ := v.Cluster.Member(name)
@@ -256,7 +256,7 @@ func whyMemberUnavailable(v View, except string) string {
 		case name == v.Self.Name:
 		case !p.respondedRecently():
 			return name + " has not responded"
-		case p.Running && MayStayDisconnected(v.Cluster, name):
+		case p.Running && RollingRestartToleratesDisconnected(v.Cluster, name):
 		case !p.Running, isDirect && !p.Connected:
 			return name + " is not streaming"
 		}
@@ -264,12 +264,12 @@ func whyMemberUnavailable(v View, except string) string {
 	return ""
 }
 
-// whyNotInSync returns why replication has not recovered from the last step, or "" if it has: the standbys have caught
-// up, and those that can be synchronous are.
-func whyNotInSync(v View, c Config) string {
+// whyReplicationNotRecovered returns why replication has not recovered from the last step, or "" if it has: the
+// standbys have caught up, and those that can be synchronous are.
+func whyReplicationNotRecovered(v View, c Config) string {
 	target := min(v.Cluster.RollingRestart.CatchUpLSN, v.Server.Branch.End.LSN) // A failover may have lost WAL.
 	for _, p := range v.Peers {
-		if MayStayDisconnected(v.Cluster, p.Name) {
+		if RollingRestartToleratesDisconnected(v.Cluster, p.Name) {
 			continue
 		}
 		reached := p.Replayed
@@ -283,7 +283,7 @@ func whyNotInSync(v View, c Config) string {
 	candidates, sync := syncCandidates(v.Cluster), v.Cluster.Sync
 	voters := 0
 	for _, m := range candidates {
-		fallback := leaderPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
+		fallback := syncStandbyPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
 		switch {
 		case sync.IsVoter(m.Name) && isSyncLeader(sync, v.Self.Name):
 			voters++

@@ -11,9 +11,9 @@ import (
 
 // Sites only rank members that are equally safe to promote. No rule here makes a member eligible.
 
-// favoredSite returns the site whose members win a tie between candidates: the one that a due request names, or else
+// tieBreakSite returns the site whose members win a tie between candidates: the one that a due request names, or else
 // the last leader's. Both come from the DCS, so all members rank alike. It is empty if there is neither.
-func favoredSite(v View) string {
+func tieBreakSite(v View) string {
 	if r := v.Cluster.Failover; r.Site != "" && hasDueFailoverRequest(v) {
 		return r.Site
 	}
@@ -25,15 +25,15 @@ func compareSites(a, b Peer, site string) int {
 	return compareTrueFirst(cluster.SameSite(a.Site, site), cluster.SameSite(b.Site, site))
 }
 
-// leaderPlacement returns the rule of synchronous_cross_site for the current leader.
-func leaderPlacement(c cluster.Cluster) syncrep.Placement {
+// syncStandbyPlacement returns the rule of synchronous_cross_site for the current leader.
+func syncStandbyPlacement(c cluster.Cluster) syncrep.Placement {
 	leader, _ := c.Member(c.Leader.Name)
 	return syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: leader.Site}
 }
 
-// MaySynchronize reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
-func MaySynchronize(c cluster.Cluster, m cluster.Member) bool {
-	return !m.Tags.NoSync() && leaderPlacement(c).Allows(m.Site)
+// MayBeSyncStandby reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
+func MayBeSyncStandby(c cluster.Cluster, m cluster.Member) bool {
+	return !m.Tags.NoSync() && syncStandbyPlacement(c).Allows(m.Site)
 }
 
 // PreferredSiteIsReady reports whether this node is the leader outside preferred_site, and a healthy standby there
@@ -41,7 +41,7 @@ func MaySynchronize(c cluster.Cluster, m cluster.Member) bool {
 func PreferredSiteIsReady(v View, c Config) bool {
 	d, state := c.Dynamic, v.Cluster
 	enabled := d.PreferredSite != "" && !d.Pause && !d.ManualFailover
-	busy := WhyExcluded(state, OpReturnToSite, time.Time{}) != ""
+	busy := WhyOperationBlocked(state, OpReturnToSite, time.Time{}) != ""
 	leadsElsewhere := v.Lease.Open && !v.Store.Failed && v.Self.Site != d.PreferredSite
 	if !enabled || busy || !leadsElsewhere {
 		return false

@@ -98,16 +98,16 @@ func followRemoteCluster(v View, c Config) Decision {
 	return d
 }
 
-// leaderBehind reports whether the probed server is on an earlier timeline and has no WAL that this node lacks. Such a
-// server is a replica that will catch up.
-func leaderBehind(v View) bool {
+// leaderIsBehindOnEarlierTimeline reports whether the probed server is on an earlier timeline and has no WAL that this
+// node lacks. Such a server is a replica that will catch up.
+func leaderIsBehindOnEarlierTimeline(v View) bool {
 	local, remote := localAndLeaderBranches(v)
 	rel, _ := ancestry.Compare(remote, local)
 	return rel == ancestry.RelationBehind && remote.End.Timeline < local.End.Timeline
 }
 
-// mustReplaceWAL reports whether following the probed server would require a rewind or a clone.
-func mustReplaceWAL(v View) bool {
+// followingNeedsRewindOrClone reports whether following the probed server would require a rewind or a clone.
+func followingNeedsRewindOrClone(v View) bool {
 	rel, _ := compareWithLeader(v)
 	return rel == ancestry.RelationDiverged || rel == ancestry.RelationOtherPromotion || rel == ancestry.RelationRestored
 }

@@ -6,7 +6,7 @@ func decideShutdown(v View, c Config) Decision {
 	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete", Exit: true}
 	if c.Dynamic.Pause {
 		// Until the lease is renewed as paused, the guard still has a deadline and would stop the primary.
-		hasDeadline := v.Lease.isConfirmedHere() && !v.Lease.NoDeadline
+		hasDeadline := v.Lease.isHeldByThisNode() && !v.Lease.NoDeadline
 		if hasDeadline && !v.Store.Failed && v.StoppingFor < c.Dynamic.RetryTimeout {
 			return Decision{Reason: ReasonStopping, Detail: "shutting down; renewing the lease as paused",
 				Actions: []Action{Renew{}}, Wake: leaderlessCycleInterval}
@@ -14,7 +14,7 @@ func decideShutdown(v View, c Config) Decision {
 		done.Detail = "shutting down; PostgreSQL and the lease are left unchanged because the cluster is paused"
 		return done
 	}
-	mustRelease := v.Lease.Open || v.Lease.Unreleased && mayRelease(v)
+	mustRelease := v.Lease.Open || v.Lease.Unreleased && mayReleaseUnconfirmedLease(v)
 	running := v.Server.Process == ProcessRunning
 	switch {
 	case v.Lease.Open && running && v.Server.mayAcceptWrites():
@@ -41,7 +41,7 @@ func decideShutdown(v View, c Config) Decision {
 // proceeds without such a standby, because the agent has to exit.
 func decideLeaderShutdown(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStopping, Detail: "shutting down; choosing a switchover candidate"}
-	if !peersFresh(v) && !v.Store.Failed {
+	if !peersPolledRecently(v) && !v.Store.Failed {
 		d.PollPeers, d.Wake = true, leaderlessCycleInterval
 		return d
 	}

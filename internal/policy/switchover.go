@@ -33,7 +33,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("a switchover needs a candidate while the cluster is paused")
-	case v.LastTask.failed(TaskDemote) && v.LastTask.Ago < failoverRequestDueFor(v):
+	case v.LastTask.failed(TaskDemote) && v.LastTask.Ago < timeSinceFailoverRequestDue(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
 	case !scheduled && !begun && v.RequestedFor > switchoverStartTimeout:
 		return drop("the leader could not begin it within %v; repeat the request if it is still needed", switchoverStartTimeout)
@@ -42,11 +42,11 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	case preparation.Running() && !v.Self.StepDown.Applies():
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested"}, true
 	}
-	waited := failoverRequestDueFor(v)
+	waited := timeSinceFailoverRequestDue(v)
 	if preparation.Done { // Another candidate may not have caught up, so the prepared one is kept.
 		r.Candidate, waited = preparation.Member, preparation.Ago
 	}
-	if !peersFresh(v) {
+	if !peersPolledRecently(v) {
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; polling the other members", PollPeers: true,
 			Wake: time.Second}, true
 	}
@@ -96,7 +96,7 @@ func refuseStalledSwitchover(v View, d Decision) Decision {
 	r := v.Cluster.Failover
 	_, preparing := preparationFor(v, RequestSwitchover)
 	immediate := r.Requested() && r.ScheduledAt.IsZero()
-	isLeader := v.Lease.isConfirmedHere() && !v.Store.Failed
+	isLeader := v.Lease.isHeldByThisNode() && !v.Store.Failed
 	steppingDown := v.Stopping || v.Task.Kind == TaskDemote || v.Task.Kind == TaskFence
 	working := preparing || len(d.Actions) > 0 || d.PollPeers
 	hopeless := v.Server.LockedOut.Applies() && v.Task.Kind == TaskNone

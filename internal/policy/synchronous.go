@@ -18,10 +18,10 @@ import (
 // hasSyncKey reports whether replication is synchronous and the sync key restricts who may be promoted.
 func hasSyncKey(s cluster.Sync, c Config) bool { return c.isSynchronous() && s.Leader != "" }
 
-// hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
-// recorded the end of its WAL when it released the lease. A Patroni member that has been the leader since leaves the
-// lease record unchanged, but updates the status key.
-func hasAllWAL(v View, at wal.LSN) bool {
+// hasAllWALOfLastLeader reports whether a member whose WAL ends at the given position has every commit, because the
+// previous leader recorded the end of its WAL when it released the lease. A Patroni member that has been the leader
+// since leaves the lease record unchanged, but updates the status key.
+func hasAllWALOfLastLeader(v View, at wal.LSN) bool {
 	end := v.Lease.Metadata.End.LSN
 	isLastWAL := v.Lease.isReleased() && end != 0 && lagBehindLeader(v, end) == 0
 	return isLastWAL && at >= end
@@ -42,7 +42,7 @@ type LossAssessment struct {
 // AssessLoss returns the LossAssessment for this node if it acquires the lease now.
 func AssessLoss(v View, c Config) LossAssessment {
 	end := v.Server.Branch.End.LSN
-	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingWALBytes(v), lagBehindLeader(v, end))}
+	i := LossAssessment{Complete: hasAllWALOfLastLeader(v, end), MissingBytes: max(missingWALBytes(v), lagBehindLeader(v, end))}
 	if hasSyncKey(v.Cluster.Sync, c) && !i.Complete {
 		i.Synchronous = !whyMayLackCommits(v, c, v.Self.Name, end).Applies() && !whyNoQuorum(v, c).Applies()
 	}
@@ -69,7 +69,7 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
 	switch {
-	case !hasSyncKey(s, c), isInSyncKey(s, name), hasAllWAL(v, at):
+	case !hasSyncKey(s, c), isInSyncKey(s, name), hasAllWALOfLastLeader(v, at):
 		return noCause
 	case name == v.Self.Name && wasPromotedByForce(v):
 		return noCause
@@ -85,12 +85,12 @@ func whyNoQuorum(v View, c Config) Cause {
 	// The leader in the sync key has every commit only if it was also the last lease holder. Otherwise another member may
 	// have become the leader and failed before updating the key, and its commits are then on the other standbys.
 	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name
-	hasEveryCommit := wasLastPrimary || hasAllWAL(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
+	hasEveryCommit := wasLastPrimary || hasAllWALOfLastLeader(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
 	if !hasSyncKey(s, c) || hasEveryCommit {
 		return noCause
 	}
 	hasLeft := v.Server.Disconnected || v.Server.Restore.Present // A restored backup has never followed the holder.
-	if QuorumMustDisconnect(v, c) && !hasLeft {
+	if SyncStandbysMustDisconnect(v, c) && !hasLeft {
 		return causef("it has not disconnected from %s, which may still be running", v.Lease.Holder)
 	}
 	have, unusable := 0, 0
@@ -100,12 +100,12 @@ func whyNoQuorum(v View, c Config) Cause {
 		}
 		mayStillStream := !p.Disconnected && !peerHasNoData(v, p) && !p.Superseded
 		switch {
-		case QuorumMustDisconnect(v, c) && mayStillStream: // It may still acknowledge a commit of the holder.
+		case SyncStandbysMustDisconnect(v, c) && mayStillStream: // It may still acknowledge a commit of the holder.
 		case p.RolledBack: // It may have acknowledged commits beyond the position that it reports.
 		case mayHaveNewerBranch(v, p, v.Server.Branch):
-		case hasNoLaterCommit(v, p):
+		case hasNoCommitMissingHere(v, p):
 			have++
-		case peerHasNoData(v, p) || onReplacedTimeline(v, p):
+		case peerHasNoData(v, p) || onReusedTimelineID(v, p):
 			unusable++
 		}
 	}
@@ -122,16 +122,16 @@ func whyNoQuorum(v View, c Config) Cause {
 		"ahead of it (need %d, have %d)", s.Quorum, have)
 }
 
-// hasNoLaterCommit reports whether a member certainly has no acknowledged commit that this node lacks.
-func hasNoLaterCommit(v View, p Peer) bool {
+// hasNoCommitMissingHere reports whether a member certainly has no acknowledged commit that this node lacks.
+func hasNoCommitMissingHere(v View, p Peer) bool {
 	local := v.Server.Branch.End
 	switch {
-	case p.Superseded && positionIsFinal(v, p): // A member of the old major version has acknowledged no commit of the new one.
+	case p.Superseded && peerWALEndIsFinal(v, p): // A member of the old major version has acknowledged no commit of the new one.
 		return true
 	case p.End.LSN == 0:
 		return false
 	}
-	isNotAhead := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && positionIsFinal(v, p)
+	isNotAhead := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && peerWALEndIsFinal(v, p)
 	return isNotAhead || onAbandonedBranch(v, p)
 }
 
@@ -174,7 +174,7 @@ func countOtherSyncMembers(s cluster.Sync, name string) int {
 func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
 	needsNone := isSyncLeader(s, p.Name) && (v.Lease.Present || p.Patroni)
-	if !hasSyncKey(s, c) || hasAllWAL(v, p.End.LSN) || needsNone {
+	if !hasSyncKey(s, c) || hasAllWALOfLastLeader(v, p.End.LSN) || needsNone {
 		return false
 	}
 	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
@@ -204,17 +204,17 @@ func mayHaveNewerBranch(v View, voter Peer, candidate ancestry.Branch) bool {
 	return otherPromotion || !candidate.History.Contains(voter.End)
 }
 
-// positionIsFinal reports whether a member's WAL certainly ends at the position that it reported: it had read all of
+// peerWALEndIsFinal reports whether a member's WAL certainly ends at the position that it reported: it had read all of
 // its local WAL, and it took the position after the previous leader could no longer write. An earlier position may miss
 // an acknowledged commit that this node lacks. A stopped server proves nothing about when the position was taken,
 // because a stalled agent may report an old one.
 //
 // A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
 // of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
-func positionIsFinal(v View, p Peer) bool {
+func peerWALEndIsFinal(v View, p Peer) bool {
 	unchangedFor := v.Lease.VersionAge
 	if v.Lease.Held {
-		unchangedFor -= writesEndAfter(v.Lease.TTL)
+		unchangedFor -= maxWriteTimeAfterRenewal(v.Lease.TTL)
 	}
 	// A Patroni member reads its position for each request. Without a lease record, the time of the last write is unknown.
 	isRecent := p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= unchangedFor
@@ -229,13 +229,13 @@ func onAbandonedBranch(v View, p Peer) bool {
 	})
 }
 
-// onReplacedTimeline reports whether a member's WAL ends on a timeline whose ID this node has used again, for a
+// onReusedTimelineID reports whether a member's WAL ends on a timeline whose ID this node has used again, for a
 // promotion in a later epoch. This node had every acknowledged commit at that time.
-func onReplacedTimeline(v View, p Peer) bool {
+func onReusedTimelineID(v View, p Peer) bool {
 	ours := cluster.Promotion{ID: promotionID(v.Server.Branch.Promotions, p.End.Timeline)}
 	theirs := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}
 	wasReplacedHere := ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
-	return wasReplacedHere && positionIsFinal(v, p) && !knowsLaterTimeline(p)
+	return wasReplacedHere && peerWALEndIsFinal(v, p) && !knowsLaterTimeline(p)
 }
 
 // knowsLaterTimeline reports whether a member has recorded a promotion beyond the timeline that it reports. It may have
@@ -244,6 +244,6 @@ func knowsLaterTimeline(p Peer) bool {
 	return slices.ContainsFunc(p.Promotions, func(promotion cluster.Promotion) bool { return promotion.Timeline > p.End.Timeline })
 }
 
-// writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no
+// maxWriteTimeAfterRenewal returns the time after which a leader that has not renewed a lease with this ttl acknowledges no
 // writes.
-func writesEndAfter(ttl time.Duration) time.Duration { return ttl * 23 / 25 }
+func maxWriteTimeAfterRenewal(ttl time.Duration) time.Duration { return ttl * 23 / 25 }

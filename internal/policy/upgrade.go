@@ -110,28 +110,28 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 	switch {
 	case local.Busy:
 		return upgradeDecision("waiting for an interrupted step of the upgrade to end"), true
-	case (between || local.Phase == UpgradeCommitting) && isStuckAsLeader(v):
+	case (between || local.Phase == UpgradeCommitting) && leaderUpgradeKeepsFailing(v):
 		d := upgradeDecision("releasing the lease because the data directory is stuck between two versions: %s", v.LastTask.Failed)
 		d.Actions = []Action{Release{Unable: true}}
 		return d, true
 	case local.Phase == UpgradeCommitting && !v.Stopping:
-		return switchVersion(v), true
+		return decideVersionSwitch(v), true
 	case !v.Store.isReachable():
 		// The usual rules are safe meanwhile, because a data directory that is between two versions cannot be started.
 		return Decision{}, false
 	case u.State == cluster.UpgradeCutover && u.Leader == v.Self.Name:
-		return concludeCutover(v, c), true
+		return commitOrFailUpgrade(v, c), true
 	case between:
-		return resolveDataDirectory(v)
-	case hasOldVersion(v) && !v.Stopping && !involvedInLease:
+		return completeOrRollBackDataUpgrade(v)
+	case lagsBehindCommittedUpgrade(v) && !v.Stopping && !involvedInLease:
 		return decideOnOldVersion(v, c), true
 	}
 	return Decision{}, false
 }
 
-// isStuckAsLeader reports whether the leader keeps failing to complete or roll back its data directory, for example
-// because its disk is full. Another member can then take over, on the version that the DCS names.
-func isStuckAsLeader(v View) bool {
+// leaderUpgradeKeepsFailing reports whether the leader keeps failing to complete or roll back its data directory, for
+// example because its disk is full. Another member can then take over, on the version that the DCS names.
+func leaderUpgradeKeepsFailing(v View) bool {
 	last := v.LastTask
 	failing := (last.Kind == TaskSwitchVersion || last.Kind == TaskRollBackUpgrade) && last.Failures >= 3
 	holdsLease := v.Lease.Open || v.Lease.Unreleased
@@ -144,12 +144,12 @@ func upgradeDecision(format string, args ...any) Decision {
 		isUpgradeStep: true}
 }
 
-func switchVersion(v View) Decision {
+func decideVersionSwitch(v View) Decision {
 	return startTaskUnlessBackingOff(v, TaskSwitchVersion, upgradeDecision("switching to the upgraded data directory"), SwitchVersion{})
 }
 
-// concludeCutover commits or fails the upgrade, once UpgradePrimary has ended for any reason.
-func concludeCutover(v View, c Config) Decision {
+// commitOrFailUpgrade commits or fails the upgrade, once UpgradePrimary has ended for any reason.
+func commitOrFailUpgrade(v View, c Config) Decision {
 	u, local := v.Cluster.Upgrade, v.Upgrade
 	why := whyUpgradeCannotCommit(v, c)
 	switch {
@@ -186,11 +186,11 @@ func whyUpgradeCannotCommit(v View, c Config) string {
 	return WhyNotUpgradable(v.Cluster, c.Dynamic)
 }
 
-// resolveDataDirectory completes or rolls back a data directory that is between two versions.
+// completeOrRollBackDataUpgrade completes or rolls back a data directory that is between two versions.
 //
 // Safety: the commit is conditional on an upgrade record that shows this node's cutover, and the record no longer does. A
 // commit that is still in flight therefore fails, and cannot arrive after the data directory was rolled back.
-func resolveDataDirectory(v View) (Decision, bool) {
+func completeOrRollBackDataUpgrade(v View) (Decision, bool) {
 	local := v.Upgrade
 	u := v.Cluster.Upgrade
 	current := local.NewSystemID == v.Cluster.Initialize.SystemID || u.Committed() && local.NewSystemID == u.NewSystemID
@@ -199,14 +199,14 @@ func resolveDataDirectory(v View) (Decision, bool) {
 	case v.Stopping && (timeUntilRetry(v, TaskSwitchVersion) > 0 || timeUntilRetry(v, TaskRollBackUpgrade) > 0):
 		return Decision{}, false // The next agent tries again.
 	case committed:
-		return switchVersion(v), true
+		return decideVersionSwitch(v), true
 	}
 	d := upgradeDecision("the upgrade was not committed; restoring the old data directory")
 	return startTaskUnlessBackingOff(v, TaskRollBackUpgrade, d, RollBackUpgrade{}), true
 }
 
-// hasOldVersion reports whether the cluster has committed an upgrade that this node has not followed yet.
-func hasOldVersion(v View) bool {
+// lagsBehindCommittedUpgrade reports whether the cluster has committed an upgrade that this node has not followed yet.
+func lagsBehindCommittedUpgrade(v View) bool {
 	u := v.Cluster.Upgrade
 	lostAfterPreflight := isPreparedForUpgrade(v) && v.Server.hasNoData()
 	return u.Supersedes(v.Server.SystemID) || u.Committed() && lostAfterPreflight
@@ -222,17 +222,17 @@ func decideOnOldVersion(v View, c Config) Decision {
 	u, s := v.Cluster.Upgrade, v.Server
 	switch {
 	case u.RevertTo == v.Self.Name && s.Data == DataReady && v.Lease.mayAcquire():
-		return acquireToRevert(v, c)
+		return acquireLeaseToRevertUpgrade(v, c)
 	case s.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 	case s.Process != ProcessNone:
-		return stopOldVersion(v)
+		return stopOldVersionAfterReplay(v)
 	case needsCleanShutdown(v):
 		d := upgradeDecision("starting the old version once more, to replay its WAL and shut it down cleanly")
 		d.Actions = []Action{StartReplica{}}
 		return d
-	case u.Keeps(v.Self.Name) || u.RevertTo != "":
-		return holdOldVersion(v, "this node stays on the old version, with PostgreSQL stopped")
+	case u.KeepsOnOldVersion(v.Self.Name) || u.RevertTo != "":
+		return keepOldVersionData(v, "this node stays on the old version, with PostgreSQL stopped")
 	}
 	last := v.Retries.lastAttempt(TaskRelink)
 	prepared := isPreparedForUpgrade(v) && s.Data == DataReady && !u.Cleanup
@@ -250,9 +250,9 @@ func decideOnOldVersion(v View, c Config) Decision {
 		}
 	}
 	if hopeless {
-		return holdOldVersion(v, "this node cannot be relinked, and waits for a primary of the new version to clone")
+		return keepOldVersionData(v, "this node cannot be relinked, and waits for a primary of the new version to clone")
 	}
-	d := holdOldVersion(v, "relinking failed and is retried: "+last.Failed)
+	d := keepOldVersionData(v, "relinking failed and is retried: "+last.Failed)
 	if last.Failed == "" {
 		d = upgradeDecision("relinking to the new version, with the catalogs of %s", u.Leader)
 	}
@@ -269,14 +269,14 @@ func needsCleanShutdown(v View) bool {
 	s := v.Server
 	ranTaskSinceCommit := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor
 	tried := ranTaskSinceCommit || v.Retries.lastAttempt(TaskRelink).Failed != ""
-	involved := v.Upgrade.Phase == UpgradePrepared || v.Cluster.Upgrade.Keeps(v.Self.Name)
+	involved := v.Upgrade.Phase == UpgradePrepared || v.Cluster.Upgrade.KeepsOnOldVersion(v.Self.Name)
 	isCrashedStandby := s.Data == DataReady && !s.CleanStop && !s.WasPrimary
 	return isCrashedStandby && involved && !tried
 }
 
-// stopOldVersion stops a running standby once it has replayed the WAL that it has. If it stopped before the old primary's
-// shutdown checkpoint, its files would differ from those that were upgraded, and it would have to be cloned.
-func stopOldVersion(v View) Decision {
+// stopOldVersionAfterReplay stops a running standby once it has replayed the WAL that it has. If it stopped before the
+// old primary's shutdown checkpoint, its files would differ from those that were upgraded, and it would have to be cloned.
+func stopOldVersionAfterReplay(v View) Decision {
 	s := v.Server
 	pending := s.Replayed <= v.Cluster.Upgrade.Checkpoint.LSN && (s.ReplayingLocalWAL || s.Branch.End.LSN > s.Replayed)
 	isReplaying := s.Starting || s.Responsive && pending
@@ -288,8 +288,8 @@ func stopOldVersion(v View) Decision {
 	return startTaskUnlessBackingOff(v, TaskStop, upgradeDecision("the cluster has been upgraded; stopping the old version"), Stop{})
 }
 
-// holdOldVersion keeps the old data directory as it is.
-func holdOldVersion(v View, detail string) Decision {
+// keepOldVersionData keeps the old data directory as it is.
+func keepOldVersionData(v View, detail string) Decision {
 	if v.Cluster.Leader.Name == "" {
 		detail = "the cluster has been upgraded, and this node cannot be promoted because it has the old version; " +
 			UpgradeOutageRemedy(v.Cluster)
@@ -334,9 +334,9 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 	return startTaskUnlessBackingOff(v, TaskSwitchVersion, d, SwitchVersion{ForClone: true}), true
 }
 
-// acquireToRevert makes this node the leader of the old version again, at an operator's request. The lease excludes a
-// primary of the new version as it does any other.
-func acquireToRevert(v View, c Config) Decision {
-	return tryAcquire(v, c, candidacy{acquire: Acquire{RevertUpgrade: true},
+// acquireLeaseToRevertUpgrade makes this node the leader of the old version again, at an operator's request. The lease
+// excludes a primary of the new version as it does any other.
+func acquireLeaseToRevertUpgrade(v View, c Config) Decision {
+	return decideAcquisition(v, c, candidacy{acquire: Acquire{RevertUpgrade: true},
 		detail: "returning to the old version as requested; every commit since the upgrade is lost"})
 }

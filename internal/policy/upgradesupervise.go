@@ -56,16 +56,16 @@ const (
 	jobRepeatInterval = 10 * time.Second
 )
 
-// superviseUpgrade adds to any decision the steps of an upgrade that leave PostgreSQL to the usual rules. Without an
+// addOnlineUpgradeSteps adds to any decision the steps of an upgrade that leave PostgreSQL to the usual rules. Without an
 // upgrade record and without leftovers of an upgrade, it returns d unchanged.
-func superviseUpgrade(v View, c Config, d Decision) Decision {
+func addOnlineUpgradeSteps(v View, c Config, d Decision) Decision {
 	u := v.Cluster.Upgrade
 	isInvolved := u.Present || v.Upgrade.Phase != UpgradeNone
 	if !isInvolved || !v.Store.isReachable() {
 		return d
 	}
 	if v.Task.Kind == TaskUpgradePrimary {
-		return superviseCutover(v, c, d)
+		return cancelCutoverIfUncommittable(v, c, d)
 	}
 	if v.Task.Kind == TaskRelink && (v.Stopping || !u.Committed()) {
 		d.Actions = append(d.Actions, Cancel{Why: "the standby is no longer to be relinked"})
@@ -73,7 +73,7 @@ func superviseUpgrade(v View, c Config, d Decision) Decision {
 	if d.isUpgradeStep || v.Upgrade.Busy {
 		return d
 	}
-	if v.Lease.isConfirmedHere() && !slices.ContainsFunc(d.Actions, endsEpoch) {
+	if v.Lease.isHeldByThisNode() && !slices.ContainsFunc(d.Actions, endsEpoch) {
 		d = advanceUpgrade(v, c, d)
 	}
 	if a := nextUpgradeJob(v); a != nil && !v.Stopping {
@@ -91,8 +91,8 @@ func endsEpoch(a Action) bool {
 	return false
 }
 
-// superviseCutover cancels a cutover that can no longer be committed, so that the outage ends early.
-func superviseCutover(v View, c Config, d Decision) Decision {
+// cancelCutoverIfUncommittable cancels a cutover that can no longer be committed, so that the outage ends early.
+func cancelCutoverIfUncommittable(v View, c Config, d Decision) Decision {
 	why := whyUpgradeCannotCommit(v, c)
 	if v.Cluster.Upgrade.State != cluster.UpgradeCutover {
 		why = "the upgrade was canceled"
@@ -120,15 +120,15 @@ func advanceUpgrade(v View, c Config, d Decision) Decision {
 		u.RevertTo = ""
 		d.Actions = []Action{WriteUpgrade{u}}
 	case u.State == cluster.UpgradePreflight && v.Preparation.Request == "":
-		d.Actions, d.Wake = concludePreflight(v), leaderlessCycleInterval
+		d.Actions, d.Wake = evaluateUpgradePreflight(v), leaderlessCycleInterval
 	case u.State == cluster.UpgradeCommitted && v.Server.Role == RolePrimary:
 		d.Actions, d.Wake = finishUpgrade(v), 2*leaderlessCycleInterval
 	}
 	return d
 }
 
-// concludePreflight collects the results of all members, and begins the cutover if all are ready.
-func concludePreflight(v View) []Action {
+// evaluateUpgradePreflight collects the results of all members, and begins the cutover if all are ready.
+func evaluateUpgradePreflight(v View) []Action {
 	u := v.Cluster.Upgrade
 	var blockers []string
 	for _, name := range u.Members {
@@ -143,15 +143,15 @@ func concludePreflight(v View) []Action {
 		case r.ID != u.ID || r.State == cluster.MemberChecking:
 			return nil
 		default:
-			blockers = append(blockers, withMemberName(m.Name, r.Blockers)...)
-			u.Warnings = slices.Concat(u.Warnings, withMemberName(m.Name, r.Warnings))
+			blockers = append(blockers, prefixWithMemberName(m.Name, r.Blockers)...)
+			u.Warnings = slices.Concat(u.Warnings, prefixWithMemberName(m.Name, r.Warnings))
 			u.PredictedOutage = max(u.PredictedOutage, r.PredictedOutage)
 		}
 	}
 	if len(blockers) == 0 {
-		blockers = checksumBlockers(v.Cluster)
+		blockers = describeChecksumMismatches(v.Cluster)
 	}
-	job, ran := latestJob(v, JobCheckpoint)
+	job, ran := latestUpgradeJob(v, JobCheckpoint)
 	switch {
 	case len(blockers) > 0:
 		return []Action{WriteUpgrade{u.Fail(blockers...)}}
@@ -169,8 +169,8 @@ func concludePreflight(v View) []Action {
 	return []Action{WriteUpgrade{u}, UpgradePrimary{}}
 }
 
-// checksumBlockers names the standbys whose files the upgraded primary's pg_control would not describe.
-func checksumBlockers(c cluster.Cluster) (blockers []string) {
+// describeChecksumMismatches names the standbys whose files the upgraded primary's pg_control would not describe.
+func describeChecksumMismatches(c cluster.Cluster) (blockers []string) {
 	leader, _ := c.Member(c.Upgrade.Leader)
 	for _, m := range c.Members {
 		if m.Name != c.Upgrade.Keep && m.Upgrade.DataChecksums != leader.Upgrade.DataChecksums {
@@ -180,7 +180,7 @@ func checksumBlockers(c cluster.Cluster) (blockers []string) {
 	return blockers
 }
 
-func withMemberName(name string, sentences []string) (named []string) {
+func prefixWithMemberName(name string, sentences []string) (named []string) {
 	for _, s := range sentences {
 		named = append(named, name+": "+s)
 	}
@@ -190,7 +190,7 @@ func withMemberName(name string, sentences []string) (named []string) {
 // finishUpgrade runs JobFinish, and ends the upgrade once every member that is present has followed or has had ample time.
 func finishUpgrade(v View) []Action {
 	u := v.Cluster.Upgrade
-	job, ran := latestJob(v, JobFinish)
+	job, ran := latestUpgradeJob(v, JobFinish)
 	retry := job.Failed != "" && job.Failures < maxFinishFailures
 	pending := func(m cluster.Member) bool {
 		starting := m.Upgrade.State == cluster.MemberUpgraded && m.State != cluster.StateRunning
@@ -219,8 +219,8 @@ func finishUpgrade(v View) []Action {
 	return []Action{WriteUpgrade{u}}
 }
 
-// latestJob returns the latest job if it is of the given kind and belongs to the current upgrade record.
-func latestJob(v View, kind UpgradeJobKind) (UpgradeJob, bool) {
+// latestUpgradeJob returns the latest job if it is of the given kind and belongs to the current upgrade record.
+func latestUpgradeJob(v View, kind UpgradeJobKind) (UpgradeJob, bool) {
 	if job := v.Upgrade.Job; job.Kind == kind && job.ID == v.Cluster.Upgrade.ID {
 		return job, true
 	}
@@ -231,14 +231,14 @@ func latestJob(v View, kind UpgradeJobKind) (UpgradeJob, bool) {
 func nextUpgradeJob(v View) Action {
 	u, local, s := v.Cluster.Upgrade, v.Upgrade, v.Server
 	start := func(kind UpgradeJobKind) Action {
-		if job, ran := latestJob(v, kind); local.Job.Running || ran && job.Ago < jobRepeatInterval {
+		if job, ran := latestUpgradeJob(v, kind); local.Job.Running || ran && job.Ago < jobRepeatInterval {
 			return nil
 		}
 		return StartUpgradeJob{kind}
 	}
 	beforeCommit := local.Job.Kind == JobPreflight || local.Job.Kind == JobCheckpoint
 	inUse := local.ID == u.ID && (u.Active() || u.Committed())
-	_, checkpointed := latestJob(v, JobCheckpoint)
+	_, checkpointed := latestUpgradeJob(v, JobCheckpoint)
 	primaryHasStopped := u.State == cluster.UpgradeCutover && s.Role == RoleReplica && !s.Streaming
 	runsNewVersion := local.Phase == UpgradeCommitted && s.Responsive && s.SystemID == v.Cluster.Initialize.SystemID
 	switch {

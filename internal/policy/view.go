@@ -383,8 +383,8 @@ type Outcome struct {
 // maxPeerAge is the maximum age of a peer's response for use in an election.
 const maxPeerAge = 2 * time.Second
 
-// peersFresh reports whether all other members were polled recently, whether or not they responded.
-func peersFresh(v View) bool {
+// peersPolledRecently reports whether all other members were polled recently, whether or not they responded.
+func peersPolledRecently(v View) bool {
 	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > maxPeerAge })
 }
 

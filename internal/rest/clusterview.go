@@ -62,7 +62,7 @@ func NewClusterView(c cluster.Cluster, scope string) ClusterView {
 func newMemberView(m cluster.Member, c cluster.Cluster) MemberView {
 	host, port := m.HostPort()
 	v := MemberView{
-		Name: m.Name, Role: c.ListedRole(m.Name), State: m.State, APIURL: m.APIURL, Host: host, Port: port,
+		Name: m.Name, Role: c.DisplayRole(m.Name), State: m.State, APIURL: m.APIURL, Host: host, Port: port,
 		Timeline: m.Timeline, PendingRestart: m.PendingRestart, PendingRestartReason: m.PendingRestartReason,
 		ScheduledRestart: m.ScheduledRestart, Tags: m.Tags, Site: m.Site,
 	}

@@ -94,11 +94,11 @@ func NextStep(s State, w Target) Step {
 	case w.Strict && len(w.Active) == 0:
 		return s.blockCommitsStep(w.Leader, w.Excluded)
 	case w.All:
-		return s.nextStepWhenAllAck(w)
+		return s.nextStepWithoutQuorumCommit(w)
 	}
 	steps, err := Plan(s, w) // an error concerns only what follows the returned steps
 	if len(steps) == 0 && err != nil {
-		steps = s.recoverySteps(w)
+		steps = s.stepsAfterStandbyLoss(w)
 	}
 	for _, step := range steps {
 		if step.Kind == StepVotes {
@@ -137,9 +137,9 @@ func (s State) blockCommitsStep(leader string, excluded Names) Step {
 	return Step{Kind: StepAcks, Acks: next}
 }
 
-// nextStepWhenAllAck implements NextStep for the mode in which every synchronous standby acknowledges every commit, so
-// that any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
-func (s State) nextStepWhenAllAck(w Target) Step {
+// nextStepWithoutQuorumCommit implements NextStep for the mode in which every synchronous standby acknowledges every
+// commit, so that any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
+func (s State) nextStepWithoutQuorumCommit(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
 		if !all || !keep.SubsetOf(s.Acks.Members) {
@@ -169,9 +169,9 @@ func (v Votes) withSafeQuorum(next Votes, ready Names) Votes {
 	return next
 }
 
-// recoverySteps handles states for which Plan has no step because standbys were lost in the middle of a change. The
+// stepsAfterStandbyLoss handles states for which Plan has no step because standbys were lost in the middle of a change. The
 // active members of Acks become the voters, with a quorum that includes one that has every commit.
-func (s State) recoverySteps(w Target) []Step {
+func (s State) stepsAfterStandbyLoss(w Target) []Step {
 	connected := s.Acks.Members.intersect(w.Active)
 	next := s
 	next.Votes = Votes{Leader: w.Leader, Voters: connected,

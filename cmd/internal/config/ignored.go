@@ -71,7 +71,7 @@ func warnIfSiteNameAmbiguous(r *configfile.Reader) {
 // checkParameters checks the PostgreSQL parameters of the local file.
 func checkParameters(r *configfile.Reader) {
 	r.Warnings = append(r.Warnings, dynconfig.IgnoredParameterWarnings(r.Mapping("postgresql"))...)
-	for _, section := range dynconfig.ParameterSections() {
+	for _, section := range dynconfig.ParameterSectionNames() {
 		parameters := r.Mapping("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name

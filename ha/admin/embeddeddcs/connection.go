@@ -58,7 +58,7 @@ func (m *Member) connect(ctx context.Context) (*clusterConnection, error) {
 		return nil, newError(admin.ErrUnavailable, "cannot read the DCS: %w", err)
 	}
 	c.state = ops.NewState(snapshot)
-	if c.state.Moved() {
+	if c.state.HasLeftThisDCS() {
 		c.close()
 		return nil, admin.ErrMoved
 	}

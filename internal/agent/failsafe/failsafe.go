@@ -162,7 +162,7 @@ func (f *Mode) UpdateFromDCS() {
 	inEffect := on || !isSet && len(r.Members) > 0
 	f.lease.SetFailsafe(inEffect, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
-		f.lease.SetListCopy(slices.Sorted(maps.Keys(m)))
+		f.lease.SetFailsafeListCopy(slices.Sorted(maps.Keys(m)))
 	}
 	v := f.Voter()
 	if inEffect {
@@ -184,9 +184,9 @@ func (f *Mode) UpdateFromDCS() {
 		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{
 			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.ReachableSince,
 		})
-		f.lease.SetDesiredList(lease.FailsafeList{Members: members, Unanimous: unanimous})
+		f.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members, Unanimous: unanimous})
 		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
-		f.lease.SetMayRunPatroni(f.software.possiblePatroniMembers(f.self.Name, r.Members, f.store.Failsafe.Members))
+		f.lease.SetPossiblePatroniMembers(f.software.possiblePatroniMembers(f.self.Name, r.Members, f.store.Failsafe.Members))
 	}
 }
 
@@ -250,7 +250,7 @@ func (f *Mode) View(now time.Duration) policy.Failsafe {
 	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStartedAt, Voting: f.voteInProgress,
 		SinceVoteRequest: now - f.votesRequestedAt}
 	_, open := f.lease.LatestEpoch()
-	v.ListPending = open && !f.lease.ListSettled()
+	v.ListPending = open && !f.lease.FailsafeListConverged()
 	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.LastRenewedAt() {
 		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, f.grantsNeeded, f.hadQuorum
 	}
@@ -391,7 +391,7 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 func (f *Mode) cacheRoundState(r *lease.GrantRound) {
 	f.grantedBy = r.GrantedMembers()
 	f.notGrantedBy = r.NotGrantedMembers()
-	f.grantsNeeded = len(f.grantedBy) + r.Shortfall()
+	f.grantsNeeded = len(f.grantedBy) + r.MissingConsents()
 }
 
 func (f *Mode) endRound(r *lease.GrantRound) {

@@ -249,11 +249,11 @@ func (v *Voter) MustNotStream(stamp lease.Stamp) bool {
 	return inDataDir || v.Snapshot().MustNotStream(stamp)
 }
 
-// forgetStampsAfter calls lease.Voter.ForgetAfter, unless the voter's newest stamp has changed meanwhile.
+// forgetStampsAfter calls lease.Voter.ForgetStampsAfter, unless the voter's newest stamp has changed meanwhile.
 func (v *Voter) forgetStampsAfter(current, newest lease.Stamp) {
 	v.mu.Lock()
 	if v.voter.NewestStamp() == newest {
-		v.voter.ForgetAfter(current)
+		v.voter.ForgetStampsAfter(current)
 	}
 	v.mu.Unlock()
 	v.saveInBackground()

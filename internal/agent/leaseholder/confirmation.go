@@ -67,11 +67,11 @@ func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) polic
 		// the upgraded member.
 		doubt.StateLost = !isNewSystem
 	}
-	objections, members := policy.Objections(v, slices.Concat(known.Members, record.Members), v.Now-c.doubtSince)
+	objections, members := policy.DescribeUnconfirmedMembers(v, slices.Concat(known.Members, record.Members), v.Now-c.doubtSince)
 	switch {
 	case v.Lease.Open:
 		doubt.Why = "this node may have been replaced as the leader"
-		c.agreed = c.agreed || l.HoldsLease() && !policy.MayHaveBeenReplaced(v)
+		c.agreed = c.agreed || l.HoldsLease() && !policy.LeaderMayHaveBeenReplaced(v)
 	case len(objections) > 0:
 		doubt.Why = objections[0]
 	case known.MembersComplete, record.IsRestored():
@@ -99,12 +99,12 @@ func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) polic
 	}
 	switch {
 	case c.holderStopped:
-		l.SetEvidence(lease.EvidenceUnanimous)
+		l.SetRecordEvidence(lease.EvidenceUnanimous)
 		return policy.Doubt{}
 	case c.observed, c.agreed, isNewCluster:
-		l.SetEvidence(lease.EvidenceObserved)
+		l.SetRecordEvidence(lease.EvidenceObserved)
 		return policy.Doubt{}
 	}
-	l.SetEvidence(lease.EvidenceNone)
+	l.SetRecordEvidence(lease.EvidenceNone)
 	return doubt
 }

@@ -98,7 +98,7 @@ func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion
 	for _, p := range promotions {
 		known.Stamp.Epoch = max(known.Stamp.Epoch, p.Epoch())
 	}
-	l.SetPredecessor(known)
+	l.SetLastSavedRevision(known)
 }
 
 // RecordAcquireResult records the result of an attempt to acquire the lease.
@@ -356,7 +356,7 @@ func (l *Holder) HoldsLease() bool { return l.Status(l.SessionID()) == lease.Sta
 
 // View returns the policy's view of the lease.
 func (l *Holder) View(now time.Duration) policy.Lease {
-	l.AllowAcquirePaused(l.store.Failover.Forces(l.self.Name))
+	l.SetPausedRecordExpires(l.store.Failover.ForcesPromotionOf(l.self.Name))
 	v := api.LeaseView(l.Lease, l.SessionID(), now, l.IsNewCluster())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)

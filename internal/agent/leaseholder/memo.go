@@ -13,7 +13,7 @@ import (
 // guardMemo is the state that an agent leaves with its guard, in fence.Term.Memo. An agent that restarts during a DCS
 // outage uses it to request failsafe grants.
 type guardMemo struct {
-	lease.Memo
+	lease.FailsafeMemo
 	APIURLs map[string]string `json:"api_urls"`
 }
 
@@ -47,7 +47,7 @@ func (l *Holder) UpdateGuardMemo(ctx context.Context) error {
 }
 
 func (l *Holder) encodeMemo() string {
-	m, ok := l.Memo()
+	m, ok := l.FailsafeMemo()
 	if !ok {
 		return ""
 	}
@@ -61,7 +61,7 @@ func (l *Holder) encodeMemo() string {
 func (l *Holder) resumeFromGuardMemo() {
 	var m guardMemo
 	if !l.guardHasNoDeadline() && memoFormat.Unmarshal([]byte(l.guard.Memo), &m) == nil {
-		l.ResumeFromMemo(m.Memo, l.host.Now())
+		l.ResumeFromFailsafeMemo(m.FailsafeMemo, l.host.Now())
 		l.resumedAPIURLs = m.APIURLs
 	}
 }

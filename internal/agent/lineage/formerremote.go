@@ -101,7 +101,7 @@ func (f *FormerRemoteMonitor) handlePollResult(to remoteAddress, got postgres.Ti
 		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
 		f.lineage.setFollowedRemote(remoteAddress{})
 	case !got.Replica:
-		host, port, _ := f.store.UpstreamHostPort()
+		host, port, _ := f.store.StandbyClusterHostPort()
 		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+
 			"also accepts writes, so the two are diverging", to.Host, to.Port)
 		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+

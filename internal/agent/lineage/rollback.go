@@ -157,7 +157,7 @@ func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markPrimaryOnRolledBackData(timeline)
 		} else {
-			r.problems.SetFromCauseAndRemedy(problem.WALRolledBack, policy.RollbackProblem(v))
+			r.problems.SetFromCauseAndRemedy(problem.WALRolledBack, policy.DescribeDataRollback(v))
 			r.problems.Clear(problem.AheadOfPrimary)
 		}
 	case d.Finding == policy.FindingAheadOfPrimary:
@@ -204,7 +204,7 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 		r.waitStart = commitWaitStart{}
 		r.trackCommitWait(branch.End.LSN) // Observe withdraws this if the new primary does not wait.
 		if branch.End.LSN.IsRecordEnd() { // Otherwise a rollback before the promotion would go unnoticed.
-			f = f.AdvanceMember(r.self.Name, branch.End)
+			f = f.WithMemberAdvanced(r.self.Name, branch.End)
 		}
 		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
@@ -231,7 +231,7 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 	f.Primary = r.self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
-			f = f.AdvanceMember(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
+			f = f.WithMemberAdvanced(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
 		}
 	}
 	raise(r.self.Name, s.Current)
@@ -292,7 +292,7 @@ func (r *RollbackDetector) MetadataForRelease(metadata cluster.LeaseMetadata, ro
 	}
 	f := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
 	if r.knownFlushedPosition.LSN != 0 && f.SystemID != "" {
-		f = f.AdvanceMember(r.self.Name, r.knownFlushedPosition)
+		f = f.WithMemberAdvanced(r.self.Name, r.knownFlushedPosition)
 		f.Primary = r.self.Name
 		metadata.Flushed = f
 	}
@@ -373,7 +373,7 @@ func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LS
 			r.knownFlushedPosition = s.branch.End
 		}
 	}
-	if expected := recorded.AdvanceMember(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
+	if expected := recorded.WithMemberAdvanced(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
 		end.LSN < expected.LSN {
 		r.knownFlushedPosition = expected
 		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)

@@ -223,7 +223,7 @@ func (r *LeaseRevoker) ApplyToView(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// The lease of a paused cluster never expires, and its holder may never renew it. A standby that disconnected from
 	// that holder could stay disconnected forever.
-	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWaitForStandbys()
+	r.monitoring = ok && !record.Paused && policy.MustMonitorLeaderHost(*v, c) && r.commitsWaitForStandbys()
 	isObserved := r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
 	// An unchanged lease record does not prove that this standby is still disconnected, because a Patroni leader never
 	// changes the record.
@@ -234,12 +234,12 @@ func (r *LeaseRevoker) ApplyToView(v *policy.View, c policy.Config) {
 	hasFinalPosition := isObserved || v.Server.Process == policy.ProcessNone
 	v.Server.Disconnected = r.DisconnectedFrom != lease.Stamp{} && hasFinalPosition
 	if !r.monitoring {
-		r.lease.SetRevoked(false)
+		r.lease.SetHolderRevoked(false)
 		return
 	}
 	v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()
-	revoked := policy.LeaseRevoked(*v, c)
-	r.lease.SetRevoked(revoked)
+	revoked := policy.LeaseRevokedBySyncStandbys(*v, c)
+	r.lease.SetHolderRevoked(revoked)
 	if revoked {
 		v.Lease = r.lease.View(v.Now)
 		v.Lease.HolderUnreachableFor = r.leaderUnreachableFor()

@@ -88,7 +88,7 @@ func (c *Sync) isExpectedToStream(m cluster.Member) bool {
 // isReplaying reports whether a member is a running replica whose replay is neither delayed nor paused.
 func isReplaying(m cluster.Member) bool {
 	running := m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
-	return running && !policy.HoldsBackReplay(m)
+	return running && !policy.IsReplayDelayedOrPaused(m)
 }
 
 // mayBecomeSynchronous reports whether nothing in a member's key keeps it from becoming a synchronous standby of this node.

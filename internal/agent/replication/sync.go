@@ -323,7 +323,7 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 			where = "in"
 		}
 		return " (synchronous_cross_site is " + string(p.Mode) + ")", "start or repair a replica " + where + " site " + p.LeaderSite +
-			", or set synchronous_cross_site to " + string(p.Mode.Relaxed())
+			", or set synchronous_cross_site to " + string(p.Mode.WithFallbackToOtherSites())
 	}
 	if len(excluded) == 0 {
 		return "", "start or repair a replica"

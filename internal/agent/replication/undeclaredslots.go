@@ -21,7 +21,7 @@ func (s *Slots) undeclaredSlots() (found []postgres.Slot) {
 	for _, slot := range s.server.Slots {
 		hasConsumer := slot.Type == "logical" || slot.Active
 		isInternal := slot.Name == postgres.ArchiveSlot || tableSyncSlot.MatchString(slot.Name)
-		if hasConsumer && !isInternal && !s.store.DeclaresSlot(slot.Name) {
+		if hasConsumer && !isInternal && !s.store.IsPermanentOrMemberSlot(slot.Name) {
 			found = append(found, slot)
 		}
 	}
@@ -54,7 +54,7 @@ func (s *Slots) reportUndeclaredSlots() {
 			Subject: slot.Name,
 			Cause: fmt.Sprintf("%s replication slot %q is not listed in slots, so pgregent does not preserve it in a "+
 				"switchover or failover", slot.Type, slot.Name),
-			Remedy: "run `" + declaration.DeclareCommand(slot.Name) + "`, or accept the loss by listing it in ignore_slots",
+			Remedy: "run `" + declaration.EditConfigCommandLine(slot.Name) + "`, or accept the loss by listing it in ignore_slots",
 		})
 	}
 	s.problems.ReplaceForSource(component.SourceUndeclaredSlots, found)

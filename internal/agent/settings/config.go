@@ -130,7 +130,7 @@ func (c *Config) usableDynamicConfig(stored cluster.Config) dynconfig.Dynamic {
 		c.rawDynamic = stored.Raw
 		return c.withoutForbiddenSettings(stored.Dynamic)
 	}
-	c.rawDynamic = dynconfig.Effective(stored.Raw, c.rawDynamic)
+	c.rawDynamic = dynconfig.ReplaceInvalidValues(stored.Raw, c.rawDynamic)
 	return c.withoutForbiddenSettings(dynconfig.Parse(c.rawDynamic))
 }
 
@@ -347,5 +347,5 @@ func BootstrapConfig(file map[string]any) map[string]any {
 	}
 	extended := maps.Clone(merged)
 	maps.Copy(merged, file)
-	return dynconfig.Effective(merged, extended)
+	return dynconfig.ReplaceInvalidValues(merged, extended)
 }

@@ -115,7 +115,7 @@ func (m *Member) Progress() cluster.MemberUpgrade {
 		return m.preflight
 	case local.Phase == postgres.UpgradeCommitted:
 		return cluster.MemberUpgrade{ID: local.ID, State: cluster.MemberUpgraded}
-	case old && u.Keeps(m.self.Name):
+	case old && u.KeepsOnOldVersion(m.self.Name):
 		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept, Complete: complete}
 	case old:
 		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberOld, Complete: complete}

@@ -160,12 +160,12 @@ func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 	return err
 }
 
-func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	c.a.checkHasYielded("Guard.Retire")
+func (c *guardClient) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	c.a.checkHasYielded("Guard.CloseEpochGracefully")
 	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeInjectedFailure("stop")
-		return c.g.rules.RetireEpoch(now, 0, epoch, requester)
+		return c.g.rules.CloseEpochGracefully(now, 0, epoch, requester)
 	})
 }
 

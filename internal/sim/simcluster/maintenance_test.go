@@ -244,7 +244,7 @@ func (d *drill) move(to, interrupted string) {
 
 // continueInPreviousDCS does what the documentation prescribes if the leader is lost during a move.
 func (d *drill) continueInPreviousDCS() {
-	if d.cluster().Moved() {
+	if d.cluster().HasLeftThisDCS() {
 		d.complete("abort-move b")
 	}
 	if d.cluster().Leader.Name == "" {

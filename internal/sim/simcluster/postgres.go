@@ -326,7 +326,7 @@ func (n *Node) performFastShutdown(gen int) {
 			n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 		}
 		if g := n.pg.parentGuard; g != nil && g.awaitedGeneration == gen {
-			g.run(func() { g.applyEffectsAndReportProcesses(g.rules.ShutdownProved(n.clock())) })
+			g.run(func() { g.applyEffectsAndReportProcesses(g.rules.CleanShutdownObserved(n.clock())) })
 		}
 		n.pg.postmaster.postAfter(w.randomDuration(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
 			if n.pg.generation == gen {

@@ -166,7 +166,7 @@ func isolated() health.Overview {
 	o, lastSeen := healthy(), now.Add(-47*time.Second)
 	u := events.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
 		Lease: lastSeen.Add(time.Minute), Unreachable: []string{ams1}}
-	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, now)
+	o.Leaderships, o.Outages = u.AddPresumedOutage(o.Leaderships, o.Outages, now)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = fra2 + " can reach neither the last leader, " + fra1 + ", nor the DCS"
 	o.Commits = "none, because there is no known leader"

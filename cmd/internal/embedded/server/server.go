@@ -29,7 +29,7 @@ func Main() {
 		fmt.Fprintln(os.Stderr, embedded.ProgramName, "is started by pgregent and cannot be run directly")
 		os.Exit(2)
 	}
-	fence.Prioritize() // a busy PostgreSQL must not delay raft's heartbeats
+	fence.RaiseCPUPriority() // a busy PostgreSQL must not delay raft's heartbeats
 	tuneGCForSmallHeap()
 	log := newLogger()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
