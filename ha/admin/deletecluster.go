@@ -2,9 +2,12 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -32,10 +35,16 @@ func (c *Client) DeleteCluster(ctx context.Context, o DeleteOptions) error {
 		return err
 	}
 	var txn dcs.Txn
+	if !slices.Contains(plan.Keys, cluster.KeyLeader) { // Nobody has confirmed the demotion of a leader that is elected now.
+		txn.If = []dcs.Cond{{Key: cluster.KeyLeader, Version: dcs.Absent}}
+	}
 	for _, key := range plan.Keys {
 		txn.Then = append(txn.Then, dcs.Delete(key))
 	}
-	if err := (opsCluster{c}).Commit(ctx, txn); err != nil {
+	switch err := (opsCluster{c}).Commit(ctx, txn); {
+	case errors.Is(err, dcs.ErrConflict):
+		return newError(ErrRejected, "a member has become the leader in the meantime; nothing was deleted")
+	case err != nil:
 		return &api.Refusal{Text: err.Error(), Err: ops.ClassifyWriteError(err)}
 	}
 	return nil

@@ -129,7 +129,8 @@ func (c *Client) changeLeaderThroughDCS(ctx context.Context, before ops.State, r
 	request.progress.report(Progress{Message: fmt.Sprintf("Could not %s using Patroni api, falling back to DCS", request.kind), Warning: true})
 	err := c.writeFailoverKey(ctx, request.Failover, before.Failover.Version)
 	// The conflicting request may be this one, if the member failed after it had stored it.
-	mayBeStored := err == nil || errors.Is(err, errConcurrentRequest)
+	mayBeOwnRequest := mayBeDelivered && errors.Is(err, errConcurrentRequest)
+	mayBeStored := err == nil || mayBeOwnRequest
 	awaitsOutcome := request.ScheduledAt.IsZero() && !c.config.NoFollowUp
 	if mayBeStored && awaitsOutcome {
 		return c.awaitLeaderChange(ctx, before, request, before.Config.TTL+leaderChangeTimeout)

@@ -27,14 +27,18 @@ type SwitchoverOptions struct {
 	At time.Time
 	// AllowDegraded accepts a candidate that would serve worse than the leader; see problem.Code.Degrades.
 	AllowDegraded bool
+	// Confirmed, if not nil, is the status that the operator was shown. The switchover is rejected if another request has
+	// been stored since, or another member has become the leader. Only a [Client] checks it.
+	Confirmed *Status
 	// Progress receives the steps of the leader's preparation. Only a [Client] calls it.
 	Progress ProgressFunc
 }
 
 // FailoverOptions configures a failover.
 type FailoverOptions struct {
-	Candidate string // the member to promote; required
-	Site      string // if not empty, the failover is rejected unless the candidate is in this site
+	Candidate string  // the member to promote; required
+	Site      string  // if not empty, the failover is rejected unless the candidate is in this site
+	Confirmed *Status // as in [SwitchoverOptions]
 	Progress  ProgressFunc
 }
 
@@ -97,6 +101,9 @@ func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (op
 	s, err := c.readStateForChange(ctx)
 	request := o.request(s.Leader.Name)
 	if err == nil {
+		err = checkStillAsConfirmed(s, o.Confirmed)
+	}
+	if err == nil {
 		o.Site = request.Site
 		err = newStatus(c.Name(), s).CheckSwitchover(o)
 	}
@@ -107,9 +114,25 @@ func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (op
 func (c *Client) readForFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderChangeRequest, error) {
 	s, err := c.readStateForChange(ctx)
 	if err == nil {
+		err = checkStillAsConfirmed(s, o.Confirmed)
+	}
+	if err == nil {
 		err = newStatus(c.Name(), s).CheckFailover(o)
 	}
 	return s, leaderChangeRequest{Failover: cluster.Failover{Candidate: o.Candidate}, kind: ops.Failover, progress: o.Progress}, err
+}
+
+// checkStillAsConfirmed refuses a leader change that would replace a request, or demote a leader, that the operator has not
+// seen. The client's own write is conditional on s, so it cannot replace a later request either.
+func checkStillAsConfirmed(s ops.State, confirmed *Status) error {
+	switch {
+	case confirmed == nil:
+	case s.Failover.Requested() && s.Failover.Version != confirmed.opsState().Failover.Version:
+		return errConcurrentRequest
+	case s.Leader.Name != "" && s.Leader.Name != confirmed.Leader:
+		return newError(ErrRejected, "%s has become the leader in the meantime; nothing was changed", s.Leader.Name)
+	}
+	return nil
 }
 
 // Candidates returns the sorted names of the members that a switchover or failover may name: all but the leader and those

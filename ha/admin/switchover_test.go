@@ -3,6 +3,7 @@ package admin_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -237,5 +238,53 @@ func TestOperationsWithWrongPassword(t *testing.T) {
 		} {
 			requireOnlyClass(t, err, admin.ErrUnauthorized)
 		}
+	})
+}
+
+func TestRequestStoredAfterConfirmationIsNotReplaced(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		ctx := t.Context()
+		shown := c.status(t)
+		_, err := c.client.Switchover(ctx, admin.SwitchoverOptions{Candidate: "pg2", At: time.Now().Add(time.Hour)})
+		require.NoError(t, err)
+		c.Kill("pg1")
+
+		later := admin.SwitchoverOptions{Candidate: "pg3", At: time.Now().Add(2 * time.Hour), Confirmed: &shown}
+		_, err = c.client.Switchover(ctx, later)
+		requireOnlyClass(t, err, admin.ErrRejected)
+		_, err = c.client.Failover(ctx, admin.FailoverOptions{Candidate: "pg3", Confirmed: &shown})
+		requireOnlyClass(t, err, admin.ErrRejected)
+		require.Equal(t, "pg2", c.status(t).Switchover.Candidate)
+
+		shown = c.status(t) // An operator who has seen the request may replace it.
+		_, err = c.client.Switchover(ctx, later)
+		require.NoError(t, err)
+		require.Equal(t, "pg3", c.status(t).Switchover.Candidate)
+	})
+}
+
+func TestFailoverDoesNotDemoteLeaderElectedAfterConfirmation(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		shown := c.status(t)
+		c.Switchover("pg2")
+		c.WaitForReplicas()
+		_, err := c.client.Failover(t.Context(), admin.FailoverOptions{Candidate: "pg3", Confirmed: &shown})
+		requireOnlyClass(t, err, admin.ErrRejected)
+		require.Equal(t, "pg2", c.status(t).Leader)
+	})
+}
+
+// No member has received the request, so the one that appears in the DCS belongs to another operator.
+func TestFallbackDoesNotAwaitAnotherRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{})
+		client, ctx := c.Admin(), t.Context()
+		c.Kill("pg1")
+		storeAnother := sync.OnceFunc(func() {
+			_, err := client.Switchover(ctx, admin.SwitchoverOptions{Candidate: "pg2", At: time.Now().Add(time.Hour)})
+			require.NoError(t, err)
+		})
+		_, err := client.Failover(ctx, admin.FailoverOptions{Candidate: "pg3", Progress: func(admin.Progress) { storeAnother() }})
+		requireOnlyClass(t, err, admin.ErrRejected)
 	})
 }

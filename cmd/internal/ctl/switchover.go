@@ -224,10 +224,12 @@ func (s *session) requestLeaderChange(ctx context.Context, m leaderChangeFlags) 
 	var change admin.LeaderChange
 	if m.isSwitchover() {
 		o := m.switchoverOptions()
+		o.Confirmed = &s.status
 		o.Progress = a.printRequestProgress
 		change, err = s.admin.Switchover(ctx, o)
 	} else {
 		o := m.failoverOptions()
+		o.Confirmed = &s.status
 		o.Progress = a.printRequestProgress
 		change, err = s.admin.Failover(ctx, o)
 	}
