@@ -164,3 +164,16 @@ func TestWaitIsForOneRollingRestart(t *testing.T) {
 		requireOnlyClass(t, err, admin.ErrOutcomeUnknown)
 	})
 }
+
+func TestWaitReportsRestartsThatItHasMissed(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		started, err := c.client.StartRollingRestart(t.Context(), admin.RollingRestartOptions{})
+		require.NoError(t, err)
+		c.WaitFor("the rolling restart", func() bool { return c.status(t).RollingRestart.State == admin.RollingRestartDone })
+		var reported []string
+		ended, err := c.client.WaitForRollingRestart(t.Context(), started, func(p admin.Progress) { reported = append(reported, p.Member) })
+		require.NoError(t, err)
+		require.Len(t, reported, 3)
+		require.Equal(t, ended.Restarted, reported)
+	})
+}

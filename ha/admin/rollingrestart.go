@@ -222,8 +222,8 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 }
 
 // WaitForRollingRestart waits until the rolling restart that [Client.StartRollingRestart] has returned ends, and returns
-// its outcome. It reports the steps to progress, but may miss one that takes less than a second. The error wraps [ErrFailed]
-// if the rolling restart failed or was canceled.
+// its outcome. It reports each member's restart to progress, afterwards if it has not seen the step in progress. The error
+// wraps [ErrFailed] if the rolling restart failed or was canceled.
 //
 // After a failover the new leader continues. If a member stays down, the rolling restart fails when the timeout of its step
 // has passed. WaitForRollingRestart outlasts a DCS outage, and gives up with
@@ -241,6 +241,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 	defer tick.Stop()
 	r := started
 	var reported string
+	reportedMembers := map[string]bool{}
 	var version uint64
 	deadline := time.Now().Add(max(0, time.Until(r.ScheduledAt)) + api.DefaultRollingRestartTimeout)
 	for {
@@ -250,7 +251,14 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 			if record.ID != started.ID {
 				return r, newError(ErrOutcomeUnknown, "the record of the rolling restart was removed or replaced; check `pgregent list`")
 			}
-			if r = latestRollingRestart(s); !record.Active() {
+			r = latestRollingRestart(s)
+			for _, name := range r.Restarted {
+				if !reportedMembers[name] {
+					reportedMembers[name] = true
+					progress.report(Progress{Member: name, Message: "restarted " + name})
+				}
+			}
+			if !record.Active() {
 				return r, r.failure()
 			}
 			if record.Version != version {
@@ -259,6 +267,7 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 			}
 			if text := r.DescribeActivity(); text != reported && r.State == RollingRestartRunning {
 				reported = text
+				reportedMembers[r.Current.Member] = true
 				progress.report(Progress{Member: r.Current.Member, Message: text})
 			}
 		}
