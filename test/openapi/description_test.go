@@ -10,6 +10,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -64,4 +65,13 @@ func TestEveryRouteIsDescribed(t *testing.T) {
 		}
 	}
 	require.Empty(t, described, "these operations have no route")
+}
+
+// The daemon passes the paths under join.PathPrefix to another handler on the same port, which would hide a route there.
+func TestJoinProtocolIsDeclaredPrivate(t *testing.T) {
+	description := loadDescription(t)
+	require.Contains(t, description.Info.Description, join.PathPrefix)
+	for path := range description.Paths.Map() {
+		require.False(t, strings.HasPrefix(path, join.PathPrefix), path)
+	}
 }

@@ -22,7 +22,10 @@ Errors, and the results of most changes, are sentences instead of JSON. Clients 
 
 A member without users or certificate names accepts every caller. Otherwise a caller needs at least the role in ` +
 	`x-pgregent-role: read, operator or admin. With restapi.access.protect_reads, the other operations need the role read, except ` +
-	`that health checks return their status code without a body. See docs/rest.md.`
+	`that health checks return their status code without a body. See docs/rest.md.
+
+The paths under /join/ on the same port are not part of this API. They are a private protocol with which pgregent adds a ` +
+	`machine to the cluster and renews a member's certificate. It has its own authentication, and other clients must not use it.`
 
 // Tags, which group the operations.
 const (
