@@ -126,7 +126,7 @@ type CleanUpOptions struct {
 
 // CleanUpUpgrade makes all members remove the files of the old version, which the next upgrade requires. A member that
 // was kept on the old version is cloned. It returns when the running members have done so; only ctx limits the wait. The
-// error wraps [ErrRejected] while the upgrade is in progress or the cluster has no leader.
+// error wraps [ErrRejected] if there was no upgrade, while it is in progress, and while the cluster has no leader.
 func (c *Client) CleanUpUpgrade(ctx context.Context, o CleanUpOptions) error {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
@@ -167,7 +167,8 @@ func (o RevertOptions) request() (api.UpgradeRequest, error) {
 
 // RevertUpgrade makes a member that still has the old version the leader. Every commit since the upgrade is lost. It
 // returns when the cluster has a primary; only ctx limits the wait. In failsafe mode the member needs votes, as in any
-// election, so turn failsafe_mode off if the majority of the members is lost for good.
+// election, so turn failsafe_mode off if the majority of the members is lost for good. The plan and the progress name the
+// missing votes.
 //
 // The error wraps [ErrRejected] while the cluster has a leader, and [ErrFailed] if an upgraded member became the leader first.
 func (c *Client) RevertUpgrade(ctx context.Context, o RevertOptions) error {
@@ -197,6 +198,9 @@ func (c *Client) PlanRevertUpgrade(ctx context.Context, o RevertOptions) (Plan, 
 		Warnings: []string{"every commit since the upgrade is lost"}}
 	if m, _ := s.Member(o.Member); !m.Upgrade.Complete {
 		plan.Warnings = append(plan.Warnings, o.Member+" also lacks commits from before the upgrade")
+	}
+	if why := ops.WhyRevertWaits(ctx, opsCluster{c}, s, o.Member); why != "" {
+		plan.Warnings = append(plan.Warnings, why)
 	}
 	return plan, nil
 }

@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -63,7 +64,9 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 func TestUpgradeRefusals(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		ctx := upgradeContext(t)
+		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, admin.CleanUpOptions{}), admin.ErrRejected)
 		c.awaitUpgradePlan(ctx, admin.UpgradeOptions{To: 18})
+		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, admin.CleanUpOptions{}), admin.ErrRejected, "a dry run leaves no files")
 		for _, refused := range []struct {
 			options admin.UpgradeOptions
 			class   error
@@ -120,12 +123,20 @@ func TestRevertUpgrade(t *testing.T) {
 		require.ErrorIs(t, err, admin.ErrRejected, "the cluster has a leader")
 		c.Kill("pg1")
 		c.Kill("pg2")
-		// The lost members cannot vote for the kept one.
-		require.NoError(t, c.client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"failsafe_mode": false}}))
+		var plan admin.Plan
 		c.WaitFor("the revert is possible", func() bool {
-			plan, err := c.client.PlanRevertUpgrade(ctx, revert)
-			return err == nil && len(plan.Warnings) == 1
+			plan, err = c.client.PlanRevertUpgrade(ctx, revert)
+			return err == nil
 		})
+		// The lost members cannot vote for the kept one. The revert ends only if the progress names the remedy.
+		require.Len(t, plan.Warnings, 2)
+		require.Contains(t, plan.Warnings[1], "pg1 is unreachable, pg2 is unreachable")
+		require.Contains(t, plan.Warnings[1], "failsafe_mode")
+		revert.Progress = func(p admin.Progress) {
+			if strings.Contains(p.Message, "failsafe_mode") {
+				require.NoError(t, c.client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"failsafe_mode": false}}))
+			}
+		}
 		require.NoError(t, c.client.RevertUpgrade(ctx, revert))
 		after, err := c.client.Status(ctx)
 		require.NoError(t, err)

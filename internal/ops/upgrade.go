@@ -162,6 +162,8 @@ func upgradeRecordForCleanup(c cluster.Cluster) (cluster.Upgrade, error) {
 	switch {
 	case u.Active():
 		return u, errors.New("the upgrade is still in progress; `pgregent list` shows what it is waiting for")
+	case !u.Committed() && len(MembersWithOldFiles(c)) == 0: // The files can outlive the record of their upgrade.
+		return u, errors.New("no upgrade has been committed and no running member has old files, so there is nothing to clean up")
 	case c.Leader.Name == "":
 		return u, errors.New("the cluster has no leader, so the old files may still be needed")
 	}

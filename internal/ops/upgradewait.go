@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +66,20 @@ func AwaitUpgradeRevert(ctx context.Context, c Cluster, progress func(step strin
 	return err
 }
 
+// WhyRevertWaits names the failsafe votes that a member lacks to become the leader on the old version, with the remedy. It
+// returns "" if the member needs no votes or may get them. It polls the members if votes may be needed.
+func WhyRevertWaits(ctx context.Context, c Cluster, s State, member string) string {
+	if s.Leader.Name != "" || !s.Config.FailsafeMode {
+		return ""
+	}
+	why := whyVotesMissing(s.Cluster, member, c.Ask(ctx, s.KnownMembers(true)))
+	if why == "" {
+		return ""
+	}
+	return "the return to the old version waits for failsafe votes: " + why + "; if you are certain that no upgraded " +
+		"member is running (otherwise both versions accept writes), run `pgregent edit-config --force -s failsafe_mode=false`"
+}
+
 // pollUpgrade reads the DCS until done returns true. It outlasts a DCS outage, as the members do.
 func pollUpgrade(ctx context.Context, c Cluster, progress func(step string), done func(State) bool) (State, error) {
 	tick := time.NewTicker(upgradePollInterval)
@@ -77,6 +92,8 @@ func pollUpgrade(ctx context.Context, c Cluster, progress func(step string), don
 			step = "the DCS is unreachable; waiting for it"
 		case done(s):
 			return s, nil
+		case s.Upgrade.RevertTo != "":
+			step = cmp.Or(WhyRevertWaits(ctx, c, s, s.Upgrade.RevertTo), step)
 		}
 		if step != reported && ctx.Err() == nil {
 			progress(step)
@@ -124,7 +141,11 @@ func DescribeUpgrade(c cluster.Cluster) string {
 		return fmt.Sprintf("cutover to PostgreSQL %d: %s runs pg_upgrade (predicted outage: %s)", u.To, u.Leader,
 			humanize.Duration(u.PredictedOutage))
 	case u.Committed() && c.Leader.Name == "" && u.RevertTo != "":
-		return "returning to the old version on " + u.RevertTo + " once the lease has expired"
+		text := "returning to the old version on " + u.RevertTo + " once the lease has expired"
+		if c.Config.FailsafeMode {
+			text += " and no failsafe votes are missing"
+		}
+		return text
 	case u.Committed() && c.Leader.Name == "" && len(old) > 0:
 		return fmt.Sprintf("the upgrade to PostgreSQL %d is committed, so members of the old version (%s) cannot be promoted; %s",
 			u.To, strings.Join(old, ", "), policy.UpgradeOutageRemedy(c))

@@ -17,11 +17,14 @@ func WhyCannotReplaceLeader(c cluster.Cluster, candidate string, statuses []api.
 	if p := api.FindUnknownPrimaryProblem(c, statuses...); p.Code != "" {
 		return p.String()
 	}
-	return whyVotesMissing(c, candidate, statuses)
+	if why := whyVotesMissing(c, candidate, statuses); why != "" {
+		return why + "; " + policy.FailsafeRemedy
+	}
+	return ""
 }
 
 // whyVotesMissing returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without
-// a leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. statuses must
+// a leader (rule R13). It returns "" if the candidate needs no votes or may get them. statuses must
 // include every member of c.Known(true) that responds.
 func whyVotesMissing(c cluster.Cluster, candidate string, statuses []api.PollResult) string {
 	own := failsafeStatusOf(candidate, statuses)
@@ -33,7 +36,7 @@ func whyVotesMissing(c cluster.Cluster, candidate string, statuses []api.PollRes
 	}
 	list := strings.Join(own.Ballot, ", ")
 	if !slices.Contains(own.Ballot, candidate) {
-		return fmt.Sprintf("%s is not in the failsafe list (%s); %s", candidate, list, policy.FailsafeRemedy)
+		return fmt.Sprintf("%s is not in the failsafe list (%s)", candidate, list)
 	}
 	var missing []string
 	for _, name := range own.Ballot {
@@ -45,8 +48,8 @@ func whyVotesMissing(c cluster.Cluster, candidate string, statuses []api.PollRes
 	if hasQuorum && whyNoVote(candidate, statuses, c.Config.TTL) == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s needs %d of the votes of the failsafe list (%s), including its own, but %s; %s", candidate,
-		own.BallotVotes, list, strings.Join(missing, ", "), policy.FailsafeRemedy)
+	return fmt.Sprintf("%s needs %d of the votes of the failsafe list (%s), including its own, but %s", candidate,
+		own.BallotVotes, list, strings.Join(missing, ", "))
 }
 
 // whyNoVote returns why a member will not vote within one ttl, as a predicate, or "" if it may.

@@ -41,7 +41,7 @@ func TestMissingVotes(t *testing.T) {
 			state.Config.TTL = 8 * time.Second
 			require.Empty(t, whyVotesMissing(state, "b", c.statuses), "failsafe mode is off")
 			state.Config.FailsafeMode = true
-			if why := whyVotesMissing(state, "b", c.statuses); c.refused {
+			if why := WhyCannotReplaceLeader(state, "b", c.statuses); c.refused {
 				require.Contains(t, why, policy.FailsafeRemedy)
 			} else {
 				require.Empty(t, why)

@@ -198,7 +198,7 @@ func moveLeader(c *client) {
 func upgrade(c *client) {
 	c.expect(412, "pg1", "DELETE /upgrade", "")
 	c.expect(412, "pg1", "POST /upgrade", `{"cancel": true}`)
-	c.expect(202, "pg1", "POST /upgrade", `{"cleanup": true}`)
+	c.expect(412, "pg1", "POST /upgrade", `{"cleanup": true}`)
 	c.cluster.WaitForReplicas()
 	c.expect(412, "pg1", "POST /upgrade", `{"revert_to": "pg3", "allow_lag": true}`)
 	c.expect(202, "pg1", "POST /upgrade", `{"to": 19, "bin_dir": "/opt/19/bin", "dry_run": true, "keep": "pg3"}`)

@@ -82,25 +82,35 @@ func (o upgradeFlags) confirmationPrompt(scope string) string {
 
 func (s *session) upgrade(ctx context.Context, o upgradeFlags) error {
 	a := s.app
-	if o.begin.To != 0 {
-		warnings, err := s.admin.UpgradeImpact(ctx)
-		if err != nil {
-			return err
-		}
-		for _, warning := range warnings {
-			a.printPlanWarning(warning)
-		}
+	warnings, err := s.upgradeWarnings(ctx, o)
+	if err != nil {
+		return err
+	}
+	for _, warning := range warnings {
+		a.printPlanWarning(warning)
 	}
 	if question := o.confirmationPrompt(s.config.Scope); question != "" && !o.force {
 		if err := a.confirmOrAbort(question, "aborted; nothing was changed"); err != nil {
 			return err
 		}
 	}
-	err := s.sendUpgradeRequest(ctx, o)
+	err = s.sendUpgradeRequest(ctx, o)
 	if refusal := (*admin.ResponseError)(nil); errors.As(err, &refusal) {
 		return fmt.Errorf("%s refused the request: %s", refusal.Member, refusal.Message)
 	}
 	return err
+}
+
+// upgradeWarnings returns what the operator should know before confirming the request.
+func (s *session) upgradeWarnings(ctx context.Context, o upgradeFlags) ([]string, error) {
+	switch {
+	case o.begin.To != 0:
+		return s.admin.UpgradeImpact(ctx)
+	case o.revert.Member != "":
+		plan, err := s.admin.PlanRevertUpgrade(ctx, o.revert)
+		return plan.Warnings, err
+	}
+	return nil, nil
 }
 
 func (s *session) sendUpgradeRequest(ctx context.Context, o upgradeFlags) (err error) {
