@@ -4,6 +4,7 @@ package local
 
 import (
 	"context"
+	"encoding/binary"
 	"strconv"
 	"strings"
 	"syscall"
@@ -38,13 +39,14 @@ func (r *rig) sendOnly(conn *pgconn.PgConn, statement string) {
 }
 
 // stalledStandby connects a physical replication client that reads nothing.
-func (r *rig) stalledStandby(name string) {
+func (r *rig) stalledStandby(name string) *pgconn.PgConn {
 	r.t.Helper()
 	conn, err := r.client.Connect(r.t.Context(), pgclient.Target{Host: "127.0.0.1", Port: r.port, Account: pgclient.Replication, Replication: true,
 		Params: map[string]string{"application_name": name}})
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Conn().Close() })
 	r.sendOnly(conn, "START_REPLICATION "+r.sql("SELECT pg_current_wal_flush_lsn()"))
+	return conn
 }
 
 // fastShutdown requests a fast shutdown, and returns the result of ExpediteShutdown.
@@ -74,6 +76,26 @@ func (r *rig) fillSendBuffers(senders int) {
 	})
 }
 
+// queueKeepalives makes the blocked WAL sender of a stalled standby queue about 2 MB of keepalive messages.
+//
+// A WAL sender delays the shutdown checkpoint only while it has unsent output, and it queues at most 128 kB of WAL. A
+// socket that was full accepts a few hundred kB more when the last acknowledgment arrives, which is late on a busy
+// machine. Full send buffers alone therefore do not guarantee that the shutdown waits.
+func (r *rig) queueKeepalives(standby *pgconn.PgConn) {
+	r.t.Helper()
+	const count = 100_000
+	// A standby status update has the write, flush and apply positions, a timestamp, and a flag that requests a reply.
+	update := [34]byte{0: 'r', 33: 1}
+	for i := range uint64(count) {
+		binary.BigEndian.PutUint64(update[1:], i+1)
+		standby.Frontend().Send(&pgproto3.CopyData{Data: update[:]})
+	}
+	r.must(standby.Frontend().Flush())
+	r.eventually("the WAL sender has read every status update", func() bool {
+		return r.sql("SELECT count(*) FROM pg_stat_replication WHERE write_lsn - '0/0' = "+strconv.Itoa(count)) == "1"
+	})
+}
+
 // TestExpediteShutdown checks that a fast shutdown reaches its checkpoint despite clients that would each block it, that
 // a healthy standby still receives the checkpoint, and that a hung archiver is reported.
 //
@@ -93,10 +115,11 @@ func TestExpediteShutdown(t *testing.T) {
 
 	a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	a.sendOnly(a.openSession(map[string]string{"replication": "database"}), "START_REPLICATION SLOT cdc LOGICAL 0/0")
-	a.stalledStandby("stalled")
+	stalled := a.stalledStandby("stalled")
 	a.sendOnly(a.openSession(nil), "SELECT repeat('x', 1000000) FROM generate_series(1, 100)")
 	a.sendOnly(a.openSession(nil), "COPY (SELECT 1) TO PROGRAM 'trap \"\" TERM; sleep 120'")
 	a.fillSendBuffers(1)
+	a.queueKeepalives(stalled)
 	a.eventually("the COPY runs", func() bool {
 		return a.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'COPY%'") == "1"
 	})
@@ -131,8 +154,9 @@ func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	receiver, err := strconv.Atoi(b.sql("SELECT pid FROM pg_stat_wal_receiver"))
 	b.must(err)
 	b.must(syscall.Kill(receiver, syscall.SIGSTOP))
-	a.stalledStandby("other")
+	other := a.stalledStandby("other")
 	a.fillSendBuffers(2)
+	a.queueKeepalives(other)
 	var plan postgres.ShutdownPlan
 	for _, w := range a.until("two WAL senders", func(s postgres.Status) bool { return len(s.Walsenders) == 2 }).Walsenders {
 		if w.ApplicationName == "other" {
