@@ -176,7 +176,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
 			Reason: api.ReasonStarting},
 		Name: c.Name, Scope: c.Scope, Site: c.Site, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
-		LoopAt: n.host.Date()})
+		LoopAt: n.host.Date(), Undetermined: true})
 	return n
 }
 

@@ -112,6 +112,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
 		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
 	}
+	r.Undetermined = !n.server.HasObservation()
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)
@@ -263,6 +264,7 @@ func (r *report) reportWaitingForDCS(err error) {
 	}}
 	r.update(func(report *api.Report) {
 		report.Detail = "waiting for the DCS"
+		report.Undetermined = false // Health checks fail until the DCS responds, whatever PostgreSQL is doing.
 		report.StoreError = cause
 		report.Problems = problem.Texts(problems)
 		report.ProblemDetails = problems

@@ -71,6 +71,9 @@ type Report struct {
 	PlannedUntil time.Time
 	// LoopAt is the start of the latest HA cycle.
 	LoopAt time.Time
+	// Undetermined reports that the agent has just started and has not observed PostgreSQL yet. The server may well be
+	// running, because it outlives a detached agent.
+	Undetermined bool
 
 	LeaseLeft time.Duration
 	// Operations holds the node's latest state transitions, oldest first.

@@ -148,6 +148,7 @@ func (a *API) serveRead(x *exchange) {
 	x.endpoint = a.routes[http.MethodGet][first]
 	if x.endpoint == nil {
 		x.endpoint = &a.healthEndpoint
+		a.awaitDeterminedReport(x)
 	}
 	login := loginAccepted
 	if x.settings.ProtectReads || !x.endpoint.IsHealthCheck { // public health checks never look at credentials

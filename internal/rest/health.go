@@ -16,6 +16,25 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
+const (
+	// startupGrace is how long after the creation of the handler a health check may wait for the agent.
+	startupGrace        = 3 * time.Second
+	startupPollInterval = 10 * time.Millisecond
+)
+
+// awaitDeterminedReport delays a health check until a new agent has observed PostgreSQL. After an agent upgrade, an
+// immediate 503 would make a load balancer close the sessions of a server that has never stopped.
+func (a *API) awaitDeterminedReport(x *exchange) {
+	for x.report.Undetermined && x.now.Sub(a.startedAt) < startupGrace {
+		select {
+		case <-x.req.Context().Done():
+			return
+		case <-time.After(startupPollInterval):
+			x.report, x.now = a.node.Report(), time.Now()
+		}
+	}
+}
+
 // healthCheckStatus returns the status code for a health check path. As in Patroni, the first matching case wins.
 //
 // There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not

@@ -2,8 +2,11 @@ package rest
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -212,4 +215,31 @@ func TestStatusIsCached(t *testing.T) {
 	require.NotSame(t, late, other)
 	aged, _ := a.encodedStatus(other.report, now.Add(statusCacheTTL))
 	require.NotSame(t, other, aged)
+}
+
+// TestHealthCheckAwaitsFirstObservation checks that a new agent delays a health check, for a limited time, instead of
+// reporting a server that it has not observed as down.
+func TestHealthCheckAwaitsFirstObservation(t *testing.T) {
+	for _, c := range []struct {
+		observedAfter, respondsAfter time.Duration
+		code                         int
+	}{
+		{time.Second, time.Second, http.StatusOK},
+		{time.Hour, startupGrace, http.StatusServiceUnavailable},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			node := primaryNode()
+			observed := node.report
+			node.report = Report{Undetermined: true}
+			defer time.AfterFunc(c.observedAfter, func() {
+				node.mu.Lock()
+				defer node.mu.Unlock()
+				node.report = observed
+			}).Stop()
+			began, response := time.Now(), httptest.NewRecorder()
+			NewHandler(node, Options{}).ServeHTTP(response, httptest.NewRequest(http.MethodOptions, "/primary", nil))
+			require.Equal(t, c.code, response.Code)
+			require.InDelta(t, c.respondsAfter, time.Since(began), float64(startupPollInterval))
+		})
+	}
 }

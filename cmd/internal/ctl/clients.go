@@ -57,9 +57,9 @@ defaults
     timeout server 24h
 `
 
-// haproxyListenTemplate marks a member down after three failed checks, which outlasts an agent upgrade. One successful
-// check marks it up, because a member only passes when it is certain of its role. Marking a member down closes its
-// sessions.
+// haproxyListenTemplate marks a member down after three failed checks, so an agent upgrade may leave the REST API's port
+// closed for twice fastinter. One successful check marks it up, because a member only passes when it is certain of its
+// role. Marking a member down closes its sessions.
 const haproxyListenTemplate = `
 listen %s
     bind %s%s

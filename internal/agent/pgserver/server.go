@@ -368,6 +368,9 @@ func (s *Server) UseLatestObservation(ctx context.Context, asked time.Duration, 
 	return l.lastSeq
 }
 
+// HasObservation reports whether Status comes from an observation. It does not while the first one is in progress.
+func (s *Server) HasObservation() bool { return s.ObservedSince(0) }
+
 // ObservedSince reports whether Status comes from an observation that started at the given time or later.
 func (s *Server) ObservedSince(at time.Duration) bool { return s.observedAt >= at }
 
