@@ -84,9 +84,9 @@ func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
 	}
 }
 
-// addUpdates adds the updates that replace the claim and the name's records. A, AAAA and CNAME records are all deleted: a
-// leftover would either remain or silently block the new record (RFC 2136, 3.4.2.2).
-func (n *updater) addUpdates(claim string) func(*dns.Msg) {
+// addRecordReplacements adds the updates that replace the claim and the name's records. A, AAAA and CNAME records are
+// all deleted: a leftover would either remain or silently block the new record (RFC 2136, 3.4.2.2).
+func (n *updater) addRecordReplacements(claim string) func(*dns.Msg) {
 	return func(m *dns.Msg) {
 		kinds := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}
 		if n.records[0].Header().Rrtype == dns.TypeSRV {

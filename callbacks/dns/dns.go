@@ -220,7 +220,7 @@ func (n *updater) updateRecordsToThisMember(ctx context.Context, server string, 
 				return fmt.Errorf("the server accepted the update, but %s does not have the record: delete the conflicting records at that name", n.name)
 			}
 		}
-		if justWritten, err = n.sendUpdate(ctx, server, n.addPrerequisites(found, false), n.addUpdates(own)); err != nil {
+		if justWritten, err = n.sendUpdate(ctx, server, n.addPrerequisites(found, false), n.addRecordReplacements(own)); err != nil {
 			return err
 		}
 		if justWritten {

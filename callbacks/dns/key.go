@@ -12,7 +12,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// tsigKey is a TSIG key.
+// tsigKey is the shared secret that signs requests to the DNS servers (RFC 8945).
 type tsigKey struct{ name, algorithm, secret string }
 
 var (

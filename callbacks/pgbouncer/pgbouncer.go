@@ -85,9 +85,9 @@ const (
 	applyTimeout    = 10 * time.Second
 	// maxPauseDuration is the time after which the demotion must be over and the clients should have been resumed.
 	maxPauseDuration = 10 * time.Second
-	// handoverTimeout is how long a former primary waits for the resume before it reports a problem. A handover
+	// awaitResumeTimeout is how long a former primary waits for the resume before it reports a problem. A handover
 	// normally takes a fraction of a second.
-	handoverTimeout = time.Second
+	awaitResumeTimeout = time.Second
 	// latePauseWindow is how long after a leader change a PAUSE may still arrive from a former leader whose agent or
 	// host was stalled.
 	latePauseWindow = time.Minute
@@ -179,9 +179,9 @@ func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) e
 		return fmt.Errorf(cannotResumeFormat, err)
 	}
 	defer c.close()
-	since, wait := b.pauseStartedByThisMember(c)
-	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.pauseStartedByThisMember(c) {
-		if ctx.Err() != nil || time.Since(began) >= handoverTimeout {
+	since, wait := b.ownPauseInEffect(c)
+	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.ownPauseInEffect(c) {
+		if ctx.Err() != nil || time.Since(began) >= awaitResumeTimeout {
 			return errors.New("the pooler is paused until the new primary resumes it")
 		}
 		select {
@@ -206,8 +206,8 @@ func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) e
 	return nil
 }
 
-// pauseStartedByThisMember reports whether this member has paused the pooler, or is about to, and since when.
-func (b *pooler) pauseStartedByThisMember(c *console) (since time.Time, wait bool) {
+// ownPauseInEffect reports whether this member has paused the pooler, or is about to, and since when.
+func (b *pooler) ownPauseInEffect(c *console) (since time.Time, inEffect bool) {
 	b.mu.Lock()
 	since, pausing := b.pausedAt, b.pausing
 	b.mu.Unlock()

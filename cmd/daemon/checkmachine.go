@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// machineCheck checks a configuration against the files and programs of this machine. It connects to nothing.
-type machineCheck struct {
+// localFilesCheck checks a configuration against the files and programs of this machine. It connects to nothing.
+type localFilesCheck struct {
 	config   *config.Config
 	warnings []string
 	errs     []error
@@ -28,7 +28,7 @@ type machineCheck struct {
 // checkLocalFilesAndPrograms returns an error for everything that c refers to and that is missing or unusable. What may
 // depend on the calling user, such as permissions and PATH, is only a warning: the daemon often runs as another one.
 func checkLocalFilesAndPrograms(ctx context.Context, c *config.Config) (warnings []string, err error) {
-	m := &machineCheck{config: c}
+	m := &localFilesCheck{config: c}
 	if c.Embedded != nil {
 		_, err := embedded.FindProgram(*c.Embedded)
 		m.addError(configfile.EmbeddedSection, err)
@@ -44,7 +44,7 @@ func checkLocalFilesAndPrograms(ctx context.Context, c *config.Config) (warnings
 	return m.warnings, errors.Join(m.errs...)
 }
 
-func (m *machineCheck) addError(setting string, err error) {
+func (m *localFilesCheck) addError(setting string, err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, fs.ErrPermission):
@@ -54,17 +54,17 @@ func (m *machineCheck) addError(setting string, err error) {
 	}
 }
 
-func (m *machineCheck) addWarning(setting string, err error) {
+func (m *localFilesCheck) addWarning(setting string, err error) {
 	m.warnings = append(m.warnings, fmt.Sprintf("%s cannot be checked: %v", setting, err))
 }
 
 // bootstrapPostgreSQLSection returns the postgresql section of bootstrap.dcs.
-func (m *machineCheck) bootstrapPostgreSQLSection() map[string]any {
+func (m *localFilesCheck) bootstrapPostgreSQLSection() map[string]any {
 	section, _ := m.config.BootstrapDCS["postgresql"].(map[string]any)
 	return section
 }
 
-func (m *machineCheck) checkPrograms(ctx context.Context) {
+func (m *localFilesCheck) checkPrograms(ctx context.Context) {
 	var names []string
 	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.bootstrapPostgreSQLSection()} {
 		for _, section := range dynconfig.ParameterSectionNames() {
@@ -89,7 +89,7 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 }
 
 // checkClientTLSFiles checks that the certificates and keys of the agent's connections exist.
-func (m *machineCheck) checkClientTLSFiles() {
+func (m *localFilesCheck) checkClientTLSFiles() {
 	check := func(section string, names ...string) {
 		for _, name := range names {
 			m.checkFile(section+"."+name, configfile.Section(m.config.Section(section)).Text(name))
@@ -116,7 +116,7 @@ func (m *machineCheck) checkClientTLSFiles() {
 
 // checkPostgresCertificates checks PostgreSQL's own certificate files. A relative path is in the data directory, which
 // may not exist yet.
-func (m *machineCheck) checkPostgresCertificates() {
+func (m *localFilesCheck) checkPostgresCertificates() {
 	parameters := configfile.Section{}
 	for _, pg := range []map[string]any{m.bootstrapPostgreSQLSection(), m.config.Section("postgresql")} {
 		section, _ := pg["parameters"].(map[string]any)
@@ -132,7 +132,7 @@ func (m *machineCheck) checkPostgresCertificates() {
 	}
 }
 
-func (m *machineCheck) checkFile(setting, path string) {
+func (m *localFilesCheck) checkFile(setting, path string) {
 	if path != "" {
 		_, err := os.Stat(path)
 		m.addError(setting, err)
@@ -140,7 +140,7 @@ func (m *machineCheck) checkFile(setting, path string) {
 }
 
 // checkAPICertificates loads the certificates of the REST API and its client, as the daemon does.
-func (m *machineCheck) checkAPICertificates() {
+func (m *localFilesCheck) checkAPICertificates() {
 	if api := m.config.RestAPI; api.CertFile != "" {
 		_, err := api.TLSOptions.Config()
 		m.addError("restapi", err)

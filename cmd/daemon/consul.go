@@ -84,8 +84,8 @@ const (
 	catalogCloseTimeout = time.Second
 )
 
-// catalogRestoreInterval is the time between tests of whether Consul still has the entry.
-const catalogRestoreInterval = 30 * time.Second
+// catalogCheckInterval is the time between tests of whether Consul still has the entry.
+const catalogCheckInterval = 30 * time.Second
 
 // registrar is the part of consul.Registrar that serviceRegisteringStore uses.
 type registrar interface {
@@ -165,7 +165,7 @@ func (c *serviceRegisteringStore) queueCatalogUpdate(value []byte) {
 func (c *serviceRegisteringStore) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
-	restore := time.NewTicker(catalogRestoreInterval)
+	restore := time.NewTicker(catalogCheckInterval)
 	defer restore.Stop()
 	for timeout := catalogTimeout; timeout != catalogCloseTimeout; {
 		select {
@@ -206,7 +206,7 @@ func (c *serviceRegisteringStore) reregisterIfMissing(ctx context.Context) {
 	}
 }
 
-// Reconfigure reconfigures the underlying store.
+// Reconfigure passes a new token and new certificates to the Consul store that c wraps.
 func (c *serviceRegisteringStore) Reconfigure(ctx context.Context, k consul.Config) error {
 	s, ok := c.Store.(*consul.Store)
 	if !ok {

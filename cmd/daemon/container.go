@@ -16,9 +16,9 @@ import (
 // inContainerEnv is set for a daemon started by runAsContainerInit. The container stops when that daemon shuts down.
 const inContainerEnv = "PGREGENT_IN_CONTAINER"
 
-// minUptime is how long the daemon must have run for runAsContainerInit to restart it. After an earlier exit the
-// container stops, so that its supervisor notices the failure and backs off.
-const minUptime = 5 * time.Second
+// minUptimeForRestart is how long the daemon must have run for runAsContainerInit to restart it. After an earlier exit
+// the container stops, so that its supervisor notices the failure and backs off.
+const minUptimeForRestart = 5 * time.Second
 
 // runAsContainerInit implements `pgregent run` as PID 1 of a container. PID 1 must reap orphans, and its exit kills all
 // other processes, so it acts only as an init process and runs the daemon as its child. If the daemon crashes or is
@@ -35,7 +35,7 @@ func runAsContainerInit(errOut io.Writer) error {
 			return fmt.Errorf("container init process: start the agent: %w", err)
 		}
 		status, stopRequested := superviseDaemon(daemon, requests, ended)
-		if stopRequested || time.Since(started) < minUptime {
+		if stopRequested || time.Since(started) < minUptimeForRestart {
 			if status.Signaled() {
 				return ctl.ExitStatus(128 + int(status.Signal()))
 			}

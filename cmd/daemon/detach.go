@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/detach"
 )
 
-// detachCommand returns the detach command.
+// detachCommand returns the command that stops the agent and leaves PostgreSQL running.
 func (o Options) detachCommand() *cobra.Command {
 	var asJSON *bool
 	c := newLocalMemberCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade",

@@ -75,8 +75,9 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 	return embedded.StopServer(ctx, *d.config.Embedded)
 }
 
-// voteTimeout limits how long --dcs-only waits for its etcd before it reports readiness. There may be no quorum yet.
-const voteTimeout = 15 * time.Second
+// dcsOnlyReadyTimeout limits how long --dcs-only waits for its etcd before it reports readiness. There may be no quorum
+// yet.
+const dcsOnlyReadyTimeout = 15 * time.Second
 
 // idleAsWitness waits until ctx is canceled or SIGUSR2 detaches the daemon. A witness has no work besides its etcd.
 // With --dcs-only, a data member runs as one.
@@ -90,7 +91,7 @@ func (d *daemon) idleAsWitness(ctx context.Context) {
 	}
 	d.log.Info(message, "version", d.options.version(), "member", d.config.Name, "cluster", d.config.Scope)
 	if d.options.dcsOnly { // The operator stops the next member when this one is ready.
-		wait, cancel := context.WithTimeout(ctx, voteTimeout)
+		wait, cancel := context.WithTimeout(ctx, dcsOnlyReadyTimeout)
 		embedded.AwaitServing(wait, *d.config.Embedded)
 		cancel()
 	}
@@ -100,8 +101,8 @@ func (d *daemon) idleAsWitness(ctx context.Context) {
 	notifySystemd("STOPPING=1")
 }
 
-// embeddedMemberLister returns the value of ha.Config.Roster. The list is complete only if every member needs an
-// admission to use the DCS, which requires the certificates of init and join.
+// embeddedMemberLister returns the function for ha.Config.Roster, which lists the data members. The list
+// is complete only if every member needs an admission to use the DCS, which requires the certificates of init and join.
 func (d *daemon) embeddedMemberLister() func(context.Context) ([]string, error) {
 	c := d.config
 	if c.Embedded == nil || c.PKI.Dir == "" {
@@ -110,7 +111,8 @@ func (d *daemon) embeddedMemberLister() func(context.Context) ([]string, error) 
 	return func(ctx context.Context) ([]string, error) { return embedded.DataMemberNames(ctx, *c.Embedded) }
 }
 
-// dcsPeerProbe returns the value of ha.Config.ProbeDCSPeers.
+// dcsPeerProbe returns the function for ha.Config.ProbeDCSPeers, which tests whether the other members' etcd is
+// reachable.
 func (d *daemon) dcsPeerProbe() func(context.Context) map[string]error {
 	c := d.config.Embedded
 	if c == nil {

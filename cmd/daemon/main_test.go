@@ -50,9 +50,9 @@ func TestCompletion(t *testing.T) {
 // commands.
 func TestCommandLines(t *testing.T) {
 	for _, c := range []struct {
-		classic bool
-		args    string
-		want    string
+		patronictl bool
+		args       string
+		want       string
 	}{
 		{false, "lisst", `unknown command "lisst"`},
 		{false, "list --no-such", "unknown flag: --no-such"},
@@ -64,7 +64,7 @@ func TestCommandLines(t *testing.T) {
 		{false, "config diff", "needs a change"},
 		{false, "member delete pg3", `unknown command "delete"`},
 	} {
-		root := Options{}.rootCommand(c.classic, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+		root := Options{}.rootCommand(c.patronictl, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 		root.SetArgs(strings.Fields(c.args))
 		require.ErrorContains(t, root.Execute(), c.want, c.args)
 	}

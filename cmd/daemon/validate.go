@@ -25,7 +25,7 @@ type validationResult struct {
 	VIPSection string `json:"vip_section,omitempty"`
 }
 
-// validateCommand returns the validate command.
+// validateCommand returns the command that checks a configuration file without starting the member.
 func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	var syntaxOnly bool
 	var asJSON *bool

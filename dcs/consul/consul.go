@@ -40,7 +40,7 @@ const (
 
 	defaultSessionTTLMin = 10 * time.Second
 
-	sessionSlack = 3 * time.Second // in addition to the minimum TTL
+	extraExpiryDelay = 3 * time.Second // in addition to the minimum TTL
 )
 
 // Open connects to Consul and reads the prefix once to detect wrong settings. It retries until ctx is done, or for
@@ -86,7 +86,7 @@ func (s *Store) Close() error {
 // Limits implements dcs.Store. MinTTL increases if the servers reject a session because of their session_ttl_min.
 func (s *Store) Limits() dcs.Limits {
 	minTTL := time.Duration(s.minTTL.Load())
-	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, MaxExpiryDelay: minTTL + sessionSlack}
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, MaxExpiryDelay: minTTL + extraExpiryDelay}
 }
 
 // Cached implements dcs.Store. This backend keeps no cache.

@@ -27,7 +27,7 @@ func testSlowResponsesSucceed(e *env) {
 
 // testLateResponseIsUnknownOutcome lets the deadline expire while the response is in flight.
 func testLateResponseIsUnknownOutcome(e *env) {
-	e.wantNoFalseRejections(e.networkFaultHook(Slow), slowDelay/2)
+	e.wantNoFalseRejections(e.networkFaultHook(Slow), slowResponseDelay/2)
 }
 
 // testLargeValuesAtLowBandwidth limits the bandwidth so that 100 kB take half a second.

@@ -28,9 +28,9 @@ type recordingClient struct {
 	failingSince time.Duration // start of the current series of writes with unknown outcomes, or 0
 }
 
-// maxFailingWrites is how long a client keeps writing with unknown outcomes. It then only reads until the store
+// maxFailingWriteDuration is how long a client keeps writing with unknown outcomes. It then only reads until the store
 // responds, because a long outage would otherwise produce a history that takes too long to check.
-const maxFailingWrites = time.Second
+const maxFailingWriteDuration = time.Second
 
 // makeRandomCall makes one random call: a Read, or more often a transaction on one to three keys with conditions on the
 // last values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
@@ -44,7 +44,7 @@ func (c *recordingClient) makeRandomCall() error {
 	if c.random.IntN(3) == 0 {
 		return c.read(ctx, call)
 	}
-	if c.failingSince != 0 && call-c.failingSince > maxFailingWrites {
+	if c.failingSince != 0 && call-c.failingSince > maxFailingWriteDuration {
 		err := c.read(ctx, call)
 		if err == nil {
 			c.failingSince = 0

@@ -26,8 +26,8 @@ const (
 	HalfClosed
 )
 
-// slowDelay is the response delay of Slow.
-const slowDelay = 200 * time.Millisecond
+// slowResponseDelay is the response delay of Slow.
+const slowResponseDelay = 200 * time.Millisecond
 
 // NewProxyHarness returns a Harness for the servers at the TCP addresses targets. open must create a client that connects only
 // to addrs, with endpoint discovery disabled. Open's clients connect through a Proxy per server, and Direct's connect
@@ -87,7 +87,7 @@ func proxySettingsFor(t testing.TB, fault NetworkFault) (Mode, Faults) {
 	t.Helper()
 	switch fault {
 	case Slow:
-		return Pass, Faults{ReplyDelay: slowDelay}
+		return Pass, Faults{ReplyDelay: slowResponseDelay}
 	case LowBandwidth:
 		return Pass, Faults{Rate: 200_000}
 	case RequestLoss:

@@ -83,9 +83,9 @@ func (w *world) disturb(_ testing.TB, fault NetworkFault) (undo func()) {
 	}
 	switch fault {
 	case Slow:
-		return slowly(slowDelay)
+		return slowly(slowResponseDelay)
 	case LowBandwidth:
-		return slowly(slowDelay / 4)
+		return slowly(slowResponseDelay / 4)
 	case RequestLoss:
 		return w.inject(memory.Hang, 0)
 	case Lossy:

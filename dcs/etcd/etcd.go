@@ -36,10 +36,10 @@ var _ dcs.Store = (*Store)(nil)
 // lease TTL, which is 1.5 times --election-timeout=1000, rounded up to whole seconds. etcd checks for expired leases
 // every 500 ms and revokes each in a transaction.
 const (
-	maxOps       = 128
-	maxValue     = 1 << 20
-	minTTL       = 2
-	sessionSlack = 2 * time.Second
+	maxOps         = 128
+	maxValue       = 1 << 20
+	minTTL         = 2
+	maxExpiryDelay = 2 * time.Second
 )
 
 // Open connects to the cluster and reads the prefix once to detect wrong settings. It retries until ctx is done, or for
@@ -110,7 +110,7 @@ func (s *Store) Endpoints() []string {
 // Limits implements dcs.Store. MinTTL increases if a granted lease reveals a longer election timeout.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: time.Duration(s.minTTLSeconds.Load()) * time.Second, MaxValue: maxValue, MaxOps: maxOps,
-		MaxExpiryDelay: sessionSlack}
+		MaxExpiryDelay: maxExpiryDelay}
 }
 
 // Cached implements dcs.Store. This backend keeps no cache.

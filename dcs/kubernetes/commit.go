@@ -15,8 +15,9 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Commit implements dcs.Store. A transaction takes effect with one write of the root object, the Endpoints or ConfigMap
-// that holds the leader key. That write is conditional on the resourceVersion at which the conditions were checked.
+// Commit implements dcs.Store. A transaction takes effect with one write of the leader object, the Endpoints or
+// ConfigMap that holds the leader key. That write is conditional on the resourceVersion at which the conditions were
+// checked.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
@@ -81,7 +82,7 @@ func (s *Store) bypassCacheAfterConflict() {
 }
 
 // cachedViewFor returns the cached view if txn can be committed without a fresh read, and otherwise nil. The commit
-// verifies only that the object with the leader key (the root object) is unchanged. The cache therefore cannot be used
+// verifies only that the leader object is unchanged. The cache therefore cannot be used
 // for conditions on anything that changes independently of that object: other objects, Pods, and other Stores'
 // sessions.
 func (s *Store) cachedViewFor(txn dcs.Txn) *clusterView {
@@ -97,7 +98,7 @@ func (s *Store) cachedViewFor(txn dcs.Txn) *clusterView {
 		return session == "" || ownSessions[session] != nil && ownSessions[session].isAlive()
 	}
 	for _, cond := range txn.If {
-		if p, ok := knownLocations[cond.Key]; ok && p.objectSuffix != rootSuffix || isMemberKey(cond.Key) || !isCertain(c.items[cond.Key].Session) {
+		if p, ok := knownLocations[cond.Key]; ok && p.objectSuffix != leaderObjectSuffix || isMemberKey(cond.Key) || !isCertain(c.items[cond.Key].Session) {
 			return nil
 		}
 	}
@@ -205,7 +206,7 @@ func (s *Store) applyTxn(ctx context.Context, c *clusterView, txn dcs.Txn) (map[
 	return versions, nil
 }
 
-// commitInLeaderObject commits ops with one write of the object that holds the leader key (the root object), provided
+// commitInLeaderObject commits ops with one write of the leader object, provided
 // that this object is still as in the view c. No key of ops may be stored in a Pod. commitInLeaderObject adds the new
 // versions to versions and returns the resulting view.
 func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []dcs.Op, versions map[string]uint64) (*clusterView, error) {
@@ -216,7 +217,7 @@ func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []
 		return nil, err
 	}
 	change[txnLogAnnotation] = new(next.encode())
-	o, err := s.writeObject(ctx, rootSuffix, c.objects[rootSuffix], change, s.endpointSubsets(c, next, ops))
+	o, err := s.writeObject(ctx, leaderObjectSuffix, c.objects[leaderObjectSuffix], change, s.endpointSubsets(c, next, ops))
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +225,7 @@ func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []
 		s.recordHeartbeat(next.Keys[annotationLeader].Session, sent)
 	}
 	s.updateEndpointSlice(next)
-	after := c.withObject(rootSuffix, o)
+	after := c.withObject(leaderObjectSuffix, o)
 	after.txnLog = next
 	if after, err = s.propagateCommittedChanges(ctx, after); err != nil {
 		return nil, err
@@ -266,7 +267,7 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 		e := txnLogEntry{Version: next.Last, Session: o.Session, Value: &value}
 		if p, ok := knownLocations[o.Key]; ok {
 			set := change
-			if p.objectSuffix != rootSuffix {
+			if p.objectSuffix != leaderObjectSuffix {
 				if next.Ahead[p.objectSuffix] == nil {
 					next.Ahead[p.objectSuffix] = make(map[string]*string)
 				}
@@ -302,7 +303,7 @@ func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*s
 	}
 	maps.Copy(set, p.encode(o.Value))
 	if o.Key == annotationLeader {
-		setLeaderAnnotations(c.objects[rootSuffix].Metadata.Annotations, o, ttl, set)
+		setLeaderAnnotations(c.objects[leaderObjectSuffix].Metadata.Annotations, o, ttl, set)
 	}
 	after := withAnnotationChanges(c.annotations(p.objectSuffix), set)
 	e.Sum = p.checksum(after)
@@ -341,10 +342,10 @@ func (s *Store) updateLeaderRenewTime(c *clusterView, next txnLog, change map[st
 		return
 	}
 	change[annotationRenewTime] = nowInPatroniFormat()
-	if *ttl != c.objects[rootSuffix].Metadata.Annotations[annotationTTL] {
+	if *ttl != c.objects[leaderObjectSuffix].Metadata.Annotations[annotationTTL] {
 		change[annotationTTL] = ttl
 	}
-	e.Sum = knownLocations[annotationLeader].checksum(withAnnotationChanges(c.objects[rootSuffix].Metadata.Annotations, change))
+	e.Sum = knownLocations[annotationLeader].checksum(withAnnotationChanges(c.objects[leaderObjectSuffix].Metadata.Annotations, change))
 	next.Keys[annotationLeader] = e
 }
 

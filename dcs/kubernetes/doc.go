@@ -3,17 +3,17 @@
 //	store, err := kubernetes.Open(ctx, kubernetes.Config{Prefix: "/default/orders"}) // in a Pod
 //
 // Keys are stored where Patroni stores them: in annotations of Endpoints or ConfigMaps, and member keys in their Pods.
-// The object that holds the leader key is called the root object. Its annotation named pgregent is a transaction log,
-// which holds versions, sessions and the keys that Patroni does not know. Writes by other programs are detected by
-// checksums and take effect.
+// The object that holds the leader key is called the leader object. Its annotation named pgregent is a
+// transaction log, which holds versions, sessions and the keys that Patroni does not know. Writes by other programs are
+// detected by checksums and take effect.
 //
 // # Transactions
 //
 // Kubernetes updates one object atomically, conditional on its resourceVersion. Every transaction is therefore one
-// write of the root. Changes to other objects are first recorded in the log, from which point they are in effect for
-// every reader, and any Store that finds them there writes them to their objects. Keys in Pods are written last and
-// separately. Creating one also writes the root if it exists, so a condition that a member is absent is atomic. A
-// condition on the version of a member's key is checked against the last list of Pods, and is not atomic.
+// write of the leader object. Changes to other objects are first recorded in the log, from which point they are in
+// effect for every reader, and any Store that finds them there writes them to their objects. Keys in Pods are written
+// last and separately. Creating one also writes the leader object if it exists, so a condition that a member is absent
+// is atomic. A condition on the version of a member's key is checked against the last list of Pods, and is not atomic.
 //
 // # Sessions
 //

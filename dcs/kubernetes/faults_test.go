@@ -258,7 +258,7 @@ func followed(f *apiProxy) {
 	}
 	c, err := f.store.listObjectsAndPods(f.Context())
 	f.must(err)
-	if n := c.objects[rootSuffix].Metadata.Managed; len(n) > 0 {
+	if n := c.objects[leaderObjectSuffix].Metadata.Managed; len(n) > 0 {
 		f.Errorf("the server records managed fields: %v", n)
 	}
 }

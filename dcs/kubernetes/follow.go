@@ -129,7 +129,7 @@ func mergeViews(shown, other *clusterView) (*clusterView, error) {
 		}
 	}
 	var err error
-	next.txnLog, err = decodeTxnLog(next.objects[rootSuffix].Metadata.Annotations[txnLogAnnotation])
+	next.txnLog, err = decodeTxnLog(next.objects[leaderObjectSuffix].Metadata.Annotations[txnLogAnnotation])
 	return &next, err
 }
 

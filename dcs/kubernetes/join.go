@@ -10,14 +10,16 @@ import (
 )
 
 // A member's key is stored in its Pod, but a transaction is a compare-and-swap on the object that holds the leader key,
-// the root object. Two rules ensure that a condition that a member's key is absent still holds when the root object is
-// written:
+// the leader object. Two rules ensure that a condition that a member's key is absent still holds when the leader
+// object is written:
 //
-//   - A Commit that creates the key writes the Pod, and then the root, before it returns.
-//   - A Commit with the condition reads the root, and then the Pods, and writes the root at the version that it read.
+//   - A Commit that creates the key writes the Pod, and then the leader object, before it returns.
+//   - A Commit with the condition reads the leader object, and then the Pods, and writes the leader object at the
+//     version that it read.
 //
-// If the second does not see the key, it has read the root before the first wrote the Pod. Its write then either fails,
-// or precedes the first one's write of the root, and so the return of the Commit that creates the key.
+// If the second does not see the key, it has read the leader object before the first wrote the Pod. Its write then
+// either fails, or precedes the first one's write of the leader object, and so the return of the Commit that creates
+// the key.
 
 // viewForTxn returns a view in which the conditions of txn can be checked.
 func (s *Store) viewForTxn(ctx context.Context, txn dcs.Txn) (*clusterView, error) {
@@ -26,9 +28,9 @@ func (s *Store) viewForTxn(ctx context.Context, txn dcs.Txn) (*clusterView, erro
 	// The condition that a member's key is absent needs a list of Pods that is newer than the object with the leader
 	// key. refreshView lists both concurrently, so repeat it until that object has the same version twice in a row.
 	for needsAbsent && err == nil {
-		version := c.objects[rootSuffix].Metadata.Version
+		version := c.objects[leaderObjectSuffix].Metadata.Version
 		c, err = s.refreshView(ctx)
-		if err == nil && c.objects[rootSuffix].Metadata.Version == version {
+		if err == nil && c.objects[leaderObjectSuffix].Metadata.Version == version {
 			break
 		}
 	}
@@ -65,14 +67,14 @@ func (s *Store) finishMemberKeyCreation(ctx context.Context, c *clusterView, key
 // does not, there is no leader lease either, and so no previous leader whose absence a transaction could rely on.
 func (s *Store) touchLeaderObject(ctx context.Context, c *clusterView) (*clusterView, error) {
 	for {
-		if c.objects[rootSuffix].Metadata.Version != "" {
+		if c.objects[leaderObjectSuffix].Metadata.Version != "" {
 			after, err := s.commitInLeaderObject(ctx, c, nil, map[string]uint64{})
 			if !errors.Is(err, errObjectModified) {
 				return after, err
 			}
 		}
 		var err error
-		if c, err = s.refreshView(ctx); err != nil || c.objects[rootSuffix].Metadata.Version == "" {
+		if c, err = s.refreshView(ctx); err != nil || c.objects[leaderObjectSuffix].Metadata.Version == "" {
 			return c, err
 		}
 	}

@@ -11,19 +11,19 @@ import (
 	"unicode/utf8"
 )
 
-// The name suffixes of a cluster's objects. The root object holds the leader key and the transaction log; as a
+// The name suffixes of a cluster's objects. The leader object holds the leader key and the transaction log; as a
 // ConfigMap it is named <scope>-leader.
 const (
-	rootSuffix     = ""
-	configSuffix   = "-config"
-	failoverSuffix = "-failover"
-	syncSuffix     = "-sync"
-	sessionsSuffix = "-sessions"
+	leaderObjectSuffix = ""
+	configSuffix       = "-config"
+	failoverSuffix     = "-failover"
+	syncSuffix         = "-sync"
+	sessionsSuffix     = "-sessions"
 )
 
 // objectSuffixes returns all name suffixes.
 func objectSuffixes() []string {
-	return []string{rootSuffix, configSuffix, failoverSuffix, syncSuffix, sessionsSuffix}
+	return []string{leaderObjectSuffix, configSuffix, failoverSuffix, syncSuffix, sessionsSuffix}
 }
 
 const membersPrefix = "members/"
@@ -65,10 +65,10 @@ func keyLocations() map[string]keyLocation {
 		return keyLocation{objectSuffix: object, fields: []annotationField{{name, true}}, relatedAnnotations: related}
 	}
 	return map[string]keyLocation{
-		"leader":     one(rootSuffix, annotationLeader, annotationAcquireTime, annotationRenewTime, annotationTTL, annotationTransitions),
-		"lease":      one(rootSuffix, "lease"),
-		"failsafe":   one(rootSuffix, "failsafe"),
-		"status":     {objectSuffix: rootSuffix, fields: []annotationField{{"optime", false}, {"slots", false}, {"retain_slots", false}, {"current_site", true}}},
+		"leader":     one(leaderObjectSuffix, annotationLeader, annotationAcquireTime, annotationRenewTime, annotationTTL, annotationTransitions),
+		"lease":      one(leaderObjectSuffix, "lease"),
+		"failsafe":   one(leaderObjectSuffix, "failsafe"),
+		"status":     {objectSuffix: leaderObjectSuffix, fields: []annotationField{{"optime", false}, {"slots", false}, {"retain_slots", false}, {"current_site", true}}},
 		"config":     one(configSuffix, "config"),
 		"initialize": one(configSuffix, "initialize"),
 		"history":    one(configSuffix, "history"),

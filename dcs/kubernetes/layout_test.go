@@ -342,7 +342,7 @@ func halfWritten(w *world) {
 		dcs.Put("config", []byte("{}"))}
 	next, change := w.store.planLeaderObjectUpdate(c, ops, make(map[string]uint64))
 	change[txnLogAnnotation] = new(next.encode())
-	if _, err := w.store.writeObject(w.Context(), rootSuffix, c.objects[rootSuffix], change, nil); err != nil {
+	if _, err := w.store.writeObject(w.Context(), leaderObjectSuffix, c.objects[leaderObjectSuffix], change, nil); err != nil {
 		w.Fatal(err)
 	}
 	w.wantAnnotations("endpoints/demo-sync", map[string]string{"leader": "demo-0"})

@@ -5,14 +5,14 @@ import "context"
 // newestSeenTxn is the newest transaction that this process has seen, with the resourceVersion of the object that holds
 // the transaction log. It is used to detect that this object was replaced by an older copy.
 type newestSeenTxn struct {
-	lastTxn     uint64
-	rootVersion int64
+	lastTxn             uint64
+	leaderObjectVersion int64
 }
 
 // recordNewestSeenTxn records the view's last transaction if it is the newest seen so far. s.mu must be held.
 func (s *Store) recordNewestSeenTxn(c *clusterView) {
 	if c.txnLog.Last > s.highWater.lastTxn {
-		s.highWater = newestSeenTxn{c.txnLog.Last, c.objects[rootSuffix].resourceVersion()}
+		s.highWater = newestSeenTxn{c.txnLog.Last, c.objects[leaderObjectSuffix].resourceVersion()}
 	}
 }
 
@@ -40,7 +40,7 @@ func (s *Store) dropCacheAfterEtcdRestore(ctx context.Context) {
 func (s *Store) isLeaderObjectRolledBack(c *clusterView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[rootSuffix].resourceVersion() > s.highWater.rootVersion
+	return c.txnLog.Last != 0 && c.txnLog.Last < s.highWater.lastTxn && c.objects[leaderObjectSuffix].resourceVersion() > s.highWater.leaderObjectVersion
 }
 
 // clearRolledBackLeaderObject clears the object that holds the leader key after it was replaced by an older copy. The leader
@@ -51,7 +51,7 @@ func (s *Store) clearRolledBackLeaderObject(ctx context.Context, c *clusterView)
 	s.mu.Lock()
 	next := txnLog{Last: s.highWater.lastTxn + 1} // never reuse a version
 	s.mu.Unlock()
-	was, change := c.objects[rootSuffix], make(map[string]*string)
+	was, change := c.objects[leaderObjectSuffix], make(map[string]*string)
 	for name := range was.Metadata.Annotations {
 		change[name] = nil
 	}
@@ -60,11 +60,11 @@ func (s *Store) clearRolledBackLeaderObject(ctx context.Context, c *clusterView)
 	if s.config.UseEndpoints {
 		subsets = []any{}
 	}
-	_, err := s.writeObject(ctx, rootSuffix, was, change, subsets)
+	_, err := s.writeObject(ctx, leaderObjectSuffix, was, change, subsets)
 	if err == nil {
 		s.config.Logger.WarnContext(ctx, "kubernetes: the leader object was replaced by an older copy; "+
 			"cleared it so that the members elect a leader",
-			"object", s.objectKind+"/"+s.objectName(rootSuffix))
+			"object", s.objectKind+"/"+s.objectName(leaderObjectSuffix))
 		err = errObjectModified
 	}
 	return err

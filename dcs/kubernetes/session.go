@@ -213,8 +213,8 @@ func (c *clusterView) implicitHeartbeats() map[string]string {
 	all := make(map[string]string)
 	// A Patroni member that takes over as the leader leaves the previous leader's entry in the transaction log. Verify
 	// the entry's checksum, so that Patroni's renewals do not keep the previous leader's session alive.
-	if e := c.txnLog.Keys[annotationLeader]; e.Session != "" && e.Sum == knownLocations[annotationLeader].checksum(c.annotations(rootSuffix)) {
-		all[e.Session] = c.objects[rootSuffix].Metadata.Annotations[annotationRenewTime]
+	if e := c.txnLog.Keys[annotationLeader]; e.Session != "" && e.Sum == knownLocations[annotationLeader].checksum(c.annotations(leaderObjectSuffix)) {
+		all[e.Session] = c.objects[leaderObjectSuffix].Metadata.Annotations[annotationRenewTime]
 	}
 	for name, pod := range c.pods {
 		text := pod.Metadata.Annotations[txnLogAnnotation]
@@ -239,13 +239,13 @@ func (s *Store) unchangedFor(what, value string) time.Duration {
 
 // sinceHeartbeat returns the time since a session's last renewal or heartbeat. An empty heartbeat is ignored, because
 // the view may lack the objects that hold it.
-func (s *Store) sinceHeartbeat(id, value, sign string) time.Duration {
+func (s *Store) sinceHeartbeat(id, value, heartbeat string) time.Duration {
 	unchangedFor := s.unchangedFor(id, value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, was := s.clock.Now(), s.observedValues[id]
-	if sign != "" && sign != was.heartbeat {
-		was.heartbeat, was.heartbeatAt = sign, now
+	if heartbeat != "" && heartbeat != was.heartbeat {
+		was.heartbeat, was.heartbeatAt = heartbeat, now
 		s.observedValues[id] = was
 	}
 	return min(unchangedFor, now-was.heartbeatAt)

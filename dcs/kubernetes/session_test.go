@@ -22,7 +22,7 @@ func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 			var leaderObject, all object
 			leaderObject.Metadata.Annotations = map[string]string{annotationLeader: "patroni-1", annotationRenewTime: time.Now().String()}
 			all.Metadata.Annotations = map[string]string{"dead": "600000 1"}
-			c.objects[rootSuffix], c.objects[sessionsSuffix] = leaderObject, all
+			c.objects[leaderObjectSuffix], c.objects[sessionsSuffix] = leaderObject, all
 			expired, _ = s.expiredSessions(c)
 		}
 	})

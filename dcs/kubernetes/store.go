@@ -54,7 +54,7 @@ const (
 	maxValue = 128 << 10
 	minTTL   = time.Second
 
-	sessionSlack = 2 * time.Second
+	maxExpiryDelay = 2 * time.Second
 
 	// preferredTTL is long because each session renewal costs an API request, and a watch event for each member.
 	preferredTTL = 10 * time.Minute
@@ -96,7 +96,7 @@ func (s *Store) Close() error {
 
 // Limits implements dcs.Store. In addition, a cluster's keys share about 256 KiB, after compression.
 func (s *Store) Limits() dcs.Limits {
-	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: sessionSlack, PreferredTTL: preferredTTL}
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: maxExpiryDelay, PreferredTTL: preferredTTL}
 }
 
 // Read implements dcs.Store. The keys in Endpoints or ConfigMaps form a consistent snapshot. Those in Pods come from a
@@ -122,9 +122,9 @@ func (s *Store) snapshot(c *clusterView) (snap dcs.Snapshot) {
 	return snap
 }
 
-// objectName returns the name of an object. The root's name depends on the kind.
+// objectName returns the name of an object. The leader object's name depends on the kind.
 func (s *Store) objectName(object string) string {
-	if object == rootSuffix && !s.config.UseEndpoints {
+	if object == leaderObjectSuffix && !s.config.UseEndpoints {
 		return s.config.scope() + "-leader"
 	}
 	return s.config.scope() + object
@@ -238,9 +238,9 @@ func (s *Store) buildView(objects, pods []object) (c *clusterView, err error) {
 	for _, p := range pods {
 		c.pods[p.Metadata.Name] = p
 	}
-	if c.txnLog, err = decodeTxnLog(c.objects[rootSuffix].Metadata.Annotations[txnLogAnnotation]); err != nil {
+	if c.txnLog, err = decodeTxnLog(c.objects[leaderObjectSuffix].Metadata.Annotations[txnLogAnnotation]); err != nil {
 		err = fmt.Errorf("%s/%s is corrupt: %w; delete this annotation, and the members will elect a leader",
-			s.objectKind, s.objectName(rootSuffix), err)
+			s.objectKind, s.objectName(leaderObjectSuffix), err)
 	}
 	return c, err
 }
@@ -257,7 +257,7 @@ func (s *Store) writeObject(ctx context.Context, name string, was object, change
 	next.Metadata.Name = s.objectName(name)
 	if was.Metadata.Version == "" {
 		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), withAnnotationChanges(nil, change)
-		if name != rootSuffix && s.config.UseEndpoints {
+		if name != leaderObjectSuffix && s.config.UseEndpoints {
 			// Without this, the Kubernetes controllers delete Endpoints that have no Service when they start.
 			next.Metadata.Annotations["control-plane.alpha.kubernetes.io/leader"] = ""
 		}

@@ -63,7 +63,7 @@ func (c *clusterView) keysOfSession(session string) (keys []string) {
 // leaderTTLAnnotation returns the ttl annotation for Patroni members, in seconds, after ops are applied. It is the TTL
 // of the lease record or, without one, of the leader's session.
 func (c *clusterView) leaderTTLAnnotation(ops []dcs.Op) *string {
-	text, ttl := []byte(c.objects[rootSuffix].Metadata.Annotations["lease"]), defaultPatroniTTL.Seconds()
+	text, ttl := []byte(c.objects[leaderObjectSuffix].Metadata.Annotations["lease"]), defaultPatroniTTL.Seconds()
 	for _, o := range ops {
 		switch o.Key {
 		case "lease":
@@ -126,7 +126,7 @@ func (c *clusterView) buildItemsFromObjects(gone func(annotations map[string]str
 // renewTime, because a renewal is not a new leader. For other keys, any write to the object counts as a new value.
 func (c *clusterView) externallyWrittenKeyVersion(p keyLocation, annotations map[string]string) uint64 {
 	h := fnv.New64a()
-	if p.fields[0].name == annotationLeader && p.objectSuffix == rootSuffix {
+	if p.fields[0].name == annotationLeader && p.objectSuffix == leaderObjectSuffix {
 		for _, name := range []string{annotationLeader, annotationAcquireTime, annotationTransitions} {
 			hashAnnotation(h, annotations, name)
 		}

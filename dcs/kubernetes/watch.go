@@ -21,8 +21,9 @@ const (
 	streamDuration      = 20 * time.Second
 	http2StreamDuration = 30 * time.Minute
 	streamGrace         = 4 * time.Second // additional time for a stream to end
-	// recheckDelay is slightly longer than the lag that hedged.Watches tolerates.
-	recheckDelay       = 2100 * time.Millisecond
+	// lagRecheckDelay is the time until lagging watches are checked again. It is slightly longer than the lag that
+	// hedged.Watches tolerates.
+	lagRecheckDelay    = 2100 * time.Millisecond
 	leaderPollInterval = time.Second // for a Patroni leader, whose expiry causes no event
 )
 
@@ -42,13 +43,16 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	return t.ch, nil
 }
 
-// detectLaggingWatches detects watches that lag behind a Read, now and again after recheckDelay. It sends no request.
+// detectLaggingWatches detects watches that lag behind a Read, now and again after lagRecheckDelay. It sends no
+// request.
 func (s *Store) detectLaggingWatches(read *clusterView) {
 	if s.restartWatchesBehind(read.newestVersion) {
-		time.AfterFunc(recheckDelay, func() { s.restartWatchesBehind(read.newestVersion) })
+		time.AfterFunc(lagRecheckDelay, func() { s.restartWatchesBehind(read.newestVersion) })
 	}
 }
 
+// restartWatchesBehind restarts the watches that keep lagging behind the resourceVersion newest, and reports whether
+// any is behind now.
 func (s *Store) restartWatchesBehind(newest int64) (lagging bool) {
 	s.watches.RestartLagging(func(f *informer) (seen int64, behind bool) {
 		f.mu.Lock()

@@ -96,8 +96,8 @@ func (s *Store) prepareCommit(txn dcs.Txn) (*pendingCommit, error) {
 		w.session = n
 	}
 	w.skipRead = onlyCreatesKeys(txn)
-	if bytes > maxBytes {
-		return nil, fmt.Errorf("%w: the values total %d bytes, the limit is %d", dcs.ErrTooLarge, bytes, maxBytes)
+	if bytes > maxTxnBytes {
+		return nil, fmt.Errorf("%w: the values total %d bytes, the limit is %d", dcs.ErrTooLarge, bytes, maxTxnBytes)
 	}
 	return w, nil
 }

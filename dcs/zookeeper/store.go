@@ -44,15 +44,16 @@ var _ dcs.Store = (*Store)(nil)
 
 const (
 	// The default jute.maxbuffer limits a request to 0xfffff bytes. The remainder is left for paths.
-	maxValue = 1_000_000
-	maxBytes = 1_040_000 // of all values of a transaction
-	maxOps   = 128
+	maxValue    = 1_000_000
+	maxTxnBytes = 1_040_000 // of all values of a transaction
+	maxOps      = 128
 
 	// minTTL is the lowest TTL requested. A server's minimum is two ticks, of 2 s each by default; Open detects it.
 	minTTL = time.Second
 
-	// Expiry is rounded up to a tick, and followers report active sessions to the leader every half tick.
-	sessionSlack = 2 * time.Second
+	// maxExpiryDelay is how long a session may outlive its TTL. Expiry is rounded up to a tick, and followers report
+	// active sessions to the leader every half tick.
+	maxExpiryDelay = 2 * time.Second
 
 	// sharedSessionTTL is the session timeout of the shared connection, which is dropped after two thirds of it without
 	// a response.
@@ -150,7 +151,7 @@ func (s *Store) hostsConnectedFirst() []string {
 func (s *Store) Limits() dcs.Limits {
 	shortest := time.Duration(s.minTTL.Load())
 	return dcs.Limits{MinTTL: shortest, MaxTTL: time.Duration(s.maxTTL.Load()), MaxValue: maxValue, MaxOps: maxOps,
-		MaxExpiryDelay: max(sessionSlack, shortest)}
+		MaxExpiryDelay: max(maxExpiryDelay, shortest)}
 }
 
 // Cached implements dcs.Store. This backend keeps no cache.

@@ -17,8 +17,8 @@ import (
 const (
 	maxWatchedKeys = 128         // keys per Watch
 	watchBackoff   = time.Second // after a server rejected a watch
-	watchedData    = 1           // a node's value, creation and deletion
-	watchedChild   = 2           // its children
+	dataWatchBit   = 1           // a node's value, creation and deletion
+	childWatchBit  = 2           // its children
 )
 
 // watch is the state of one call of Watch.
@@ -86,7 +86,7 @@ func (h *watchHub) wake() {
 	}
 }
 
-// switchClient switches to a new connection.
+// switchClient makes the hub set all its watches again, through l.
 func (h *watchHub) switchClient(l *zkClient) {
 	h.mu.Lock()
 	h.client, h.registeredWatches, h.children = l, make(map[string]int), make(map[string][]string)
@@ -100,12 +100,12 @@ func (h *watchHub) switchClient(l *zkClient) {
 // onEvent handles a fired watch and must not block. Events from an old connection are harmless: at worst a watch is set
 // twice and fires twice.
 func (h *watchHub) onEvent(e zk.Event) {
-	fired := watchedData
+	fired := dataWatchBit
 	switch e.Type {
 	case zk.EventNodeChildrenChanged:
-		fired = watchedChild
+		fired = childWatchBit
 	case zk.EventNodeDeleted:
-		fired = watchedData | watchedChild
+		fired = dataWatchBit | childWatchBit
 	case zk.EventNodeCreated, zk.EventNodeDataChanged:
 	default:
 		return
@@ -180,7 +180,7 @@ func (h *watchHub) registerWatchesAndNotify() error {
 	return err
 }
 
-// registerMissingWatches sets the missing watches.
+// registerMissingWatches sets the one-shot watches that have fired or were never set on this connection.
 func (h *watchHub) registerMissingWatches(l *zkClient, all bool, paths map[string]bool) error {
 	if l == nil || l.ctx.Err() != nil {
 		return errConnClosed
@@ -217,10 +217,10 @@ func (h *watchHub) registerNodeAndChildWatches(l *zkClient, path string) ([]stri
 		}
 	}
 	h.mu.Lock()
-	set := h.registeredWatches[path]&watchedChild != 0
+	set := h.registeredWatches[path]&childWatchBit != 0
 	known := h.children[path]
 	if !set {
-		h.registeredWatches[path] |= watchedChild // before the request, because the watch may fire before the response is processed
+		h.registeredWatches[path] |= childWatchBit // before the request, because the watch may fire before the response is processed
 	}
 	h.mu.Unlock()
 	if set {
@@ -231,14 +231,14 @@ func (h *watchHub) registerNodeAndChildWatches(l *zkClient, path string) ([]stri
 		return names, err
 	})
 	if errors.Is(err, zk.ErrNoNode) {
-		h.markUnregistered(path, watchedChild)
+		h.markUnregistered(path, childWatchBit)
 		if path != h.store.prefix {
 			return nil, nil // the data watch reports the deletion
 		}
 		return nil, h.registerDataWatch(l, path)
 	}
 	if err != nil {
-		h.markUnregistered(path, watchedChild)
+		h.markUnregistered(path, childWatchBit)
 		return nil, err
 	}
 	for i := range names {
@@ -259,8 +259,8 @@ func (h *watchHub) markUnregistered(path string, what int) {
 // registerDataWatch watches the value, creation and deletion of a node.
 func (h *watchHub) registerDataWatch(l *zkClient, path string) error {
 	h.mu.Lock()
-	set := h.registeredWatches[path]&watchedData != 0
-	h.registeredWatches[path] |= watchedData // before the request, because the watch may fire before the response is processed
+	set := h.registeredWatches[path]&dataWatchBit != 0
+	h.registeredWatches[path] |= dataWatchBit // before the request, because the watch may fire before the response is processed
 	h.mu.Unlock()
 	if set {
 		return nil
@@ -270,13 +270,13 @@ func (h *watchHub) registerDataWatch(l *zkClient, path string) error {
 		return stat, err
 	})
 	if err != nil {
-		h.markUnregistered(path, watchedData)
+		h.markUnregistered(path, dataWatchBit)
 		return err
 	}
 	if stat != nil && stat.EphemeralOwner != 0 { // an ephemeral node has no children
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.registeredWatches[path] |= watchedChild
+		h.registeredWatches[path] |= childWatchBit
 	}
 	return nil
 }

@@ -30,8 +30,8 @@ func (p *pool) checkOpen() error {
 	return nil
 }
 
-// withConn calls f with a connection and returns it to the pool if it is still open. If do fails before calling f,
-// nothing was sent.
+// withConn calls f with a connection and returns it to the pool if it is still open. If withConn fails before calling
+// f, nothing was sent.
 func (p *pool) withConn(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -55,8 +55,8 @@ func (s *scrubber) addSecret(secret string) {
 	s.secretsPattern = nil
 }
 
-// minWordLength is the length from which a word of a redacted value counts as a secret of its own.
-const minWordLength = 8
+// minSecretWordLength is the length from which a word of a redacted value counts as a secret of its own.
+const minSecretWordLength = 8
 
 // addSecretsFromRedaction registers the values that redaction has removed from a configuration.
 func (s *scrubber) addSecretsFromRedaction(original, redacted any) {
@@ -92,7 +92,7 @@ func (s *scrubber) addSecretAndItsWords(value string) {
 		s.addSecret(decoded)
 	}
 	for _, word := range wordPattern.FindAllString(assignedNamePattern.ReplaceAllString(value, " "), -1) {
-		if len(word) >= minWordLength && word[0] != '/' && !strings.HasPrefix(word, "--") {
+		if len(word) >= minSecretWordLength && word[0] != '/' && !strings.HasPrefix(word, "--") {
 			s.addSecret(word)
 		}
 	}

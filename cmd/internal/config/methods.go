@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// copyTimeout is the default time that a program copying data may run with almost no progress.
-const copyTimeout = 30 * time.Minute
+// copyStallTimeout is the default time that a program copying data may run with almost no progress.
+const copyStallTimeout = 30 * time.Minute
 
 // bootstrapMethod returns the method that creates a new cluster. A missing section is an error. Patroni runs initdb in
 // that case, which creates an empty cluster where a restore was intended.

@@ -43,7 +43,7 @@ func buildPostgreSQL(r *configfile.Reader) local.Config {
 		PostBootstrap:     r.Text("bootstrap.post_bootstrap"),
 		BasebackupOptions: postgresProgramArgs(r, "postgresql.basebackup", "pg_basebackup"),
 		RewindOptions:     postgresProgramArgs(r, "postgresql.rewind", "pg_rewind"),
-		Bootstrap:         bootstrapMethod(r), CopyIdle: r.Seconds("pgregent.timeouts.copy", copyTimeout),
+		Bootstrap:         bootstrapMethod(r), CopyIdle: r.Seconds("pgregent.timeouts.copy", copyStallTimeout),
 		Superuser: buildCredentials(r, "superuser"), Replication: buildCredentials(r, "replication"),
 		Rewind: buildCredentials(r, "rewind"),
 	}

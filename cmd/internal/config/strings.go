@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 )
 
-// stringMappings lists the mappings whose values are strings.
-var stringMappings = []string{"kubernetes.bootstrap_labels", "kubernetes.labels", "postgresql.bin_name",
+// stringValuedSections lists the mappings whose values are strings.
+var stringValuedSections = []string{"kubernetes.bootstrap_labels", "kubernetes.labels", "postgresql.bin_name",
 	"restapi.http_extra_headers", "restapi.https_extra_headers", "zookeeper.auth_data"}
 
 // checkStringTypes reports the parts of a setting that should be strings, but that YAML has read as something else.
@@ -26,7 +26,7 @@ func checkStringTypes(r *configfile.Reader, s configfile.Setting) {
 			}
 		}
 	case map[string]any:
-		if slices.Contains(stringMappings, s.Path) {
+		if slices.Contains(stringValuedSections, s.Path) {
 			for _, key := range slices.Sorted(maps.Keys(value)) {
 				checkStringType(r, s.Path+"."+key, value[key])
 			}

@@ -88,8 +88,8 @@ func isRefusal(err error) bool {
 	return errors.Is(err, admin.ErrRejected) || errors.Is(err, admin.ErrInvalid)
 }
 
-// printRequestProgress prints the progress of a switchover, failover, restart or cancellation. Classic mode prints only
-// the warnings, as patronictl does.
+// printRequestProgress prints the progress of a switchover, failover, restart or cancellation. patronictl mode prints
+// only the warnings, as patronictl does.
 func (a *app) printRequestProgress(p admin.Progress) {
 	var response *admin.ResponseError
 	switch {

@@ -14,7 +14,7 @@ type caRotationStep struct {
 	short, next string
 }
 
-var caSteps = []caRotationStep{
+var caRotationSteps = []caRotationStep{
 	{embeddeddcs.CATrust, "Step 1: make the member on this machine trust the new CA as well",
 		"when all members and clients do, run pgregent ca switch"},
 	{embeddeddcs.CASwitch, "Step 2: give the member on this machine its new key and certificate",
@@ -38,7 +38,7 @@ running. Each step can be repeated, and refuses to run before all members have c
 			return a.forEachCluster(c.Context(), nil, func(*session) error { return a.createCA(c.Context(), args[0]) })
 		},
 	})}
-	for _, step := range caSteps {
+	for _, step := range caRotationSteps {
 		commands = append(commands, a.withOutcomeReporting(&cobra.Command{
 			Use: string(step.step) + " FILE", Short: step.short, Args: cobra.ExactArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
@@ -53,7 +53,7 @@ running. Each step can be repeated, and refuses to run before all members have c
 
 func (a *app) createCA(ctx context.Context, dir string) error {
 	if a.dcsURL != "" {
-		return errNotLocal
+		return errNeedsLocalConfig
 	}
 	m, err := a.openConfiguredMember()
 	if err != nil {

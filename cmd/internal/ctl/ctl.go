@@ -58,10 +58,10 @@ type app struct {
 	outcome    *commandOutcome // see withOutcomeReporting
 }
 
-// Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
-// argument rules.
-func Commands(env Env, classic bool) []*cobra.Command {
-	a := newApp(env, classic)
+// Commands returns the operator commands, to be added to a root command. If patronictlMode is set, they follow
+// patronictl's argument rules.
+func Commands(env Env, patronictlMode bool) []*cobra.Command {
+	a := newApp(env, patronictlMode)
 	cmds := a.commands()
 	for _, c := range cmds {
 		a.addGlobalFlags(c)
@@ -97,8 +97,8 @@ func Patronictl(env Env) *cobra.Command {
 	return root
 }
 
-func newApp(env Env, classic bool) *app {
-	return &app{Env: env, patronictlMode: classic, input: bufio.NewReader(env.In), outcome: &commandOutcome{}}
+func newApp(env Env, patronictlMode bool) *app {
+	return &app{Env: env, patronictlMode: patronictlMode, input: bufio.NewReader(env.In), outcome: &commandOutcome{}}
 }
 
 func (a *app) addGlobalFlags(c *cobra.Command) {

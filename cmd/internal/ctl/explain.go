@@ -97,7 +97,7 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 		a.printMember(m)
 	}
 	a.printOutages(o, how)
-	a.printOtherIncidents(o, how.showAll)
+	a.printNonOutageIncidents(o, how.showAll)
 	return nil
 }
 
@@ -176,8 +176,8 @@ func (a *app) printDistinctProblems(members []health.MemberOverview) {
 // maxPrintedEvents is the number of events printed without --all.
 const maxPrintedEvents = 5
 
-// printOtherIncidents prints past incidents other than outages.
-func (a *app) printOtherIncidents(o health.Overview, all bool) {
+// printNonOutageIncidents prints past incidents other than outages.
+func (a *app) printNonOutageIncidents(o health.Overview, all bool) {
 	if len(o.Incidents) > 0 {
 		a.printHeading("Other events")
 	}

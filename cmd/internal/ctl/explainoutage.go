@@ -61,7 +61,7 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 func (a *app) printOutageDecisions(o events.Outage) {
 	for _, n := range o.Decisions {
 		prefix := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
-		a.printWrapped(prefix, factIndent, n.Detail)
+		a.printWrapped(prefix, labeledTextIndent, n.Detail)
 	}
 }
 

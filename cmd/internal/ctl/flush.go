@@ -12,11 +12,11 @@ func (a *app) flushCommand() *cobra.Command {
 	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a restart or switchover that is scheduled or being prepared",
 		Args: cobra.MinimumNArgs(1)}
 	if !a.patronictlMode {
-		c.Use = "flush [CLUSTER] [MEMBER...] {restart|switchover|" + flushRollingRestart + "}"
+		c.Use = "flush [CLUSTER] [MEMBER...] {restart|switchover|" + rollingRestartFlushArg + "}"
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		target := args[len(args)-1]
-		if target == flushRollingRestart && !a.patronictlMode {
+		if target == rollingRestartFlushArg && !a.patronictlMode {
 			name, names := a.splitClusterArg(args[:len(args)-1])
 			if len(names) > 0 {
 				return usageError{fmt.Errorf("flush %s applies to the whole cluster and takes no member names", target)}

@@ -13,7 +13,7 @@ import (
 
 // This file supports the commands that act on the member on this machine.
 
-var errNotLocal = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
+var errNeedsLocalConfig = errors.New("this command acts on the member on this machine; name its configuration file with -c, and do not use --dcs-url")
 
 // openConfiguredMember returns the member that the configuration describes.
 func (a *app) openConfiguredMember() (m *embeddeddcs.Member, err error) {
@@ -41,11 +41,11 @@ func (a *app) openDCS(ctx context.Context, c *config.Config) (dcs.Store, error) 
 // openLocalMember is like openConfiguredMember, but requires the member's own configuration file.
 func (a *app) openLocalMember() (*embeddeddcs.Member, error) {
 	if a.configFile() == "" || a.dcsURL != "" {
-		return nil, errNotLocal
+		return nil, errNeedsLocalConfig
 	}
 	m, err := a.openConfiguredMember()
 	if err == nil && m.Name() == "" {
-		return nil, errNotLocal
+		return nil, errNeedsLocalConfig
 	}
 	return m, err
 }

@@ -100,7 +100,7 @@ func (a *app) listCommand() *cobra.Command {
 				s.printMemberWarnings(o)
 				a.printHealthFindings(o)
 				if verbose {
-					a.printGuarantees(o)
+					a.printFencingAndGuarantees(o)
 				} else if o.Survival != "" {
 					a.printTableFootnote(" ", o.Survival)
 				}

@@ -48,8 +48,8 @@ func WriteJSON(out io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// withJSONFormatFlag adds --format to a read-only command, which must set a.result. With --format json, the result is
-// printed instead of the command's text. The commands that patronictl has keep its options in classic mode.
+// withJSONFormatFlag adds --format to a read-only command, which must set a.jsonResult. With --format json, the result
+// is printed instead of the command's text. The commands that patronictl has keep its options in patronictl mode.
 func (a *app) withJSONFormatFlag(c *cobra.Command) *cobra.Command {
 	if a.patronictlMode && !c.Hidden {
 		return c
@@ -102,7 +102,7 @@ type memberOutcome struct {
 // withOutcomeReporting adds --format to a command that modifies the cluster, and makes it fail if a request to a member
 // failed. With --format json, the outcome is printed even after an error, and text and prompts go to standard error.
 //
-// patronictl exits with status 0 after a failed request, so classic mode is left as it is.
+// patronictl exits with status 0 after a failed request, so patronictl mode is left as it is.
 func (a *app) withOutcomeReporting(c *cobra.Command) *cobra.Command {
 	if a.patronictlMode {
 		return c
@@ -185,8 +185,8 @@ func (a *app) printPlanWarning(text string) {
 	a.printLine("%s %s", a.colorize(yellow, "Warning:"), text)
 }
 
-// suppressErrorInPatronictl returns err, or nil in classic mode. It is for failures after which patronictl exits with
-// status 0.
+// suppressErrorInPatronictl returns err, or nil in patronictl mode. It is for failures after which patronictl exits
+// with status 0.
 func (a *app) suppressErrorInPatronictl(err error) error {
 	if a.patronictlMode {
 		return nil

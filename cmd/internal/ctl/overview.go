@@ -43,8 +43,9 @@ func (s *session) leaderIsStarting() bool {
 	return leader.State == admin.StateStarting
 }
 
-// printGuarantees prints how each member is fenced, followed by the guarantees of the cluster's configuration.
-func (a *app) printGuarantees(o health.Overview) {
+// printFencingAndGuarantees prints how each member is fenced, followed by the guarantees of the cluster's
+// configuration.
+func (a *app) printFencingAndGuarantees(o health.Overview) {
 	t := table{title: " Fencing ", columns: []string{"Member", "Version", "Time-bounded", "Mechanisms"}}
 	var guarantees []string
 	members := map[string][]string{} // by guarantee

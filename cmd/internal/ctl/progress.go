@@ -95,7 +95,7 @@ func (t memberTask) timeLeftSuffix() string {
 }
 
 // progressDisplay shows the tasks that a command waits for. On a terminal it redraws one bar per member. Otherwise it
-// prints a line for each new task and for every ten percent. In classic mode it prints nothing.
+// prints a line for each new task and for every ten percent. In patronictl mode it prints nothing.
 type progressDisplay struct {
 	app          *app
 	drawnLines   int             // lines on the terminal

@@ -31,7 +31,7 @@ func TestUnusableSettings(t *testing.T) {
 	own, bad := file("own.yml", "scope: demo\nname: tool\netcd3: {host: nowhere}\n"),
 		file("bad.yml", "ttl: 20\npostgresql:\n  parameters:\n  - max_connections: 300\n")
 	editor := file("edit.sh", "#!/bin/sh\ncat "+bad+" > \"$1\"\n")
-	call := func(classic bool, now string, args ...string) (value, output string, err error) {
+	call := func(patronictlMode bool, now string, args ...string) (value, output string, err error) {
 		server := memory.NewServer(dcs.Boottime())
 		_, err = server.Open("/service/demo").Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte(now))}})
@@ -44,7 +44,7 @@ func TestUnusableSettings(t *testing.T) {
 			}),
 		}
 		root := ctl.Patronictl(env)
-		if !classic {
+		if !patronictlMode {
 			root = &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 			root.AddCommand(ctl.Commands(env, false)...)
 		}
@@ -72,8 +72,8 @@ func TestUnusableSettings(t *testing.T) {
 		{`synchronous_cross_site is "remote", expected any, local_only`,
 			[]string{"edit-config", "--force", "-s", "synchronous_mode=on", "-s", "synchronous_cross_site=remote"}},
 	} {
-		for _, classic := range []bool{false, true} {
-			value, _, err := call(classic, stored, c.args...)
+		for _, patronictlMode := range []bool{false, true} {
+			value, _, err := call(patronictlMode, stored, c.args...)
 			require.ErrorContains(t, err, c.want, "%q", c.args)
 			require.Equal(t, stored, value)
 			if kept := regexp.MustCompile(`kept in (\S+);`).FindStringSubmatch(err.Error()); len(c.args) == 2 {

@@ -15,7 +15,7 @@ func (a *app) reinitCommand() *cobra.Command {
 	var fromLeader, wait bool
 	c := a.newCommandWithMemberArgs("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, "replica", !o.mayPrompt(), "reinitialize")
+			members, err := s.showAndSelectMembers(names, "replica", !o.mayPrompt(), "reinitialize")
 			if err != nil {
 				return err
 			}

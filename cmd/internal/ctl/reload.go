@@ -11,7 +11,7 @@ func (a *app) reloadCommand() *cobra.Command {
 	r := roleFlag("any")
 	c := a.newCommandWithMemberArgs("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.selectMembers(names, r, !o.mayPrompt(), "reload")
+			members, err := s.showAndSelectMembers(names, r, !o.mayPrompt(), "reload")
 			if err != nil {
 				return err
 			}

@@ -31,7 +31,7 @@ func (a *app) restartCommand() *cobra.Command {
 			if rolling.enabled {
 				return s.rollingRestart(ctx, q, rolling, o)
 			}
-			members, err := s.selectMembers(names, r, !o.mayPrompt(), "restart")
+			members, err := s.showAndSelectMembers(names, r, !o.mayPrompt(), "restart")
 			if err != nil {
 				return err
 			}
@@ -155,7 +155,7 @@ func (s *session) restartMember(ctx context.Context, m admin.Member, o admin.Res
 
 func (s *session) cancelScheduledRestarts(ctx context.Context, names []string, r roleFlag, o actionOptions) error {
 	a := s.app
-	members, err := s.selectMembers(names, r, !o.mayPrompt(), "flush")
+	members, err := s.showAndSelectMembers(names, r, !o.mayPrompt(), "flush")
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
-// flushRollingRestart is the argument of flush that cancels a rolling restart.
-const flushRollingRestart = "rolling-restart"
+// rollingRestartFlushArg is the argument of flush that cancels a rolling restart.
+const rollingRestartFlushArg = "rolling-restart"
 
 // rollingRestartOptions are the options of restart that apply only to a rolling restart.
 type rollingRestartOptions struct{ enabled, allowDegraded, noWait bool }
@@ -56,7 +56,7 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	}
 	plan, err := s.admin.PlanRollingRestart(ctx, options)
 	if err != nil {
-		return describeRefusedRequest(err)
+		return rewordResponseError(err)
 	}
 	a.printRollingPlan(plan.Plan, options.At, o.isDryRun)
 	if o.isDryRun {
@@ -70,7 +70,7 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	started, err := s.admin.StartRollingRestart(ctx, options)
 	switch {
 	case err != nil:
-		return describeRefusedRequest(err)
+		return rewordResponseError(err)
 	case !options.At.IsZero():
 		a.printAndRecordOutcome("Success: rolling restart scheduled for %s", cluster.ISOFormat(options.At))
 		return nil
@@ -78,7 +78,7 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 		a.printAndRecordOutcome("Success: rolling restart started; `pgregent list` shows its progress")
 		return nil
 	}
-	a.printLine("The rolling restart continues if this command is interrupted; `pgregent flush %s` cancels it.", flushRollingRestart)
+	a.printLine("The rolling restart continues if this command is interrupted; `pgregent flush %s` cancels it.", rollingRestartFlushArg)
 	ended, err := s.admin.WaitForRollingRestart(ctx, started, a.printRequestProgress)
 	_ = s.readCluster(ctx) // The outcome of the command names the new leader.
 	switch {
@@ -91,8 +91,8 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 	return err
 }
 
-// describeRefusedRequest rewords an error that is a member's response.
-func describeRefusedRequest(err error) error {
+// rewordResponseError rewords an error that is a member's response.
+func rewordResponseError(err error) error {
 	var r *admin.ResponseError
 	if errors.As(err, &r) {
 		return fmt.Errorf("%s refused the request with status code %d: %s", r.Member, r.StatusCode, r.Message)
@@ -143,7 +143,7 @@ func (s *session) printRestartStatusNotes() {
 		a.printTableFootnote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
 	case admin.RollingRestartFailed:
 		a.printTableFootnote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Error, r.DescribeRestarted()))
-		a.printTableFootnote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+flushRollingRestart+"`")
+		a.printTableFootnote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+rollingRestartFlushArg+"`")
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *session) cancelRollingRestart(ctx context.Context, o actionOptions) err
 		return nil
 	}
 	if err := s.admin.CancelRollingRestart(ctx, admin.CancelOptions{Progress: a.printRequestProgress}); err != nil {
-		return describeRefusedRequest(err)
+		return rewordResponseError(err)
 	}
 	a.printAndRecordOutcome("Success: rolling restart canceled")
 	return nil

@@ -81,9 +81,9 @@ func (s *session) pickMember(r roleFlag, name string) (admin.Member, bool, error
 	return admin.Member{}, false, nil
 }
 
-// selectMembers prints the cluster and returns the members that a command applies to: the named ones, or all with role
-// r. A reinitialization never defaults to all members; without force, it prompts for one.
-func (s *session) selectMembers(names []string, r roleFlag, force bool, action string) ([]admin.Member, error) {
+// showAndSelectMembers prints the cluster and returns the members that a command applies to: the named ones, or all
+// with role r. A reinitialization never defaults to all members; without force, it prompts for one.
+func (s *session) showAndSelectMembers(names []string, r roleFlag, force bool, action string) ([]admin.Member, error) {
 	candidates := s.membersWithRole(r)
 	var known []string
 	for _, m := range candidates {

@@ -74,7 +74,7 @@ func (a *app) forEachSession(names []string, open, f func(*session) error) error
 }
 
 // openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
-// of the member that the configuration file describes. Classic mode waits for the DCS, as patronictl does.
+// of the member that the configuration file describes. patronictl mode waits for the DCS, as patronictl does.
 func (s *session) openReadOnly(ctx context.Context) error {
 	err := s.refresh(ctx)
 	if err != nil {

@@ -37,8 +37,8 @@ func displayWidth(text string) int {
 }
 
 const (
-	pageWidth  = 120 // the column at which text is wrapped
-	factIndent = 18  // the column at which the text of a labeled fact begins
+	pageWidth         = 120 // the column at which text is wrapped
+	labeledTextIndent = 18  // the column at which the text of a labeled fact begins
 )
 
 // printWrapped prints prefix followed by text, wrapped at pageWidth. Continuation lines are indented by indent. Words
@@ -67,7 +67,7 @@ func (a *app) printHeading(text string) { a.printLine("\n%s", a.colorize(bold, t
 // printLabeledLine prints a labeled fact, unless text is empty.
 func (a *app) printLabeledLine(label, text string) {
 	if text != "" {
-		a.printWrapped(fmt.Sprintf("  %-*s ", factIndent-3, label+":"), factIndent, text)
+		a.printWrapped(fmt.Sprintf("  %-*s ", labeledTextIndent-3, label+":"), labeledTextIndent, text)
 	}
 }
 

@@ -20,19 +20,19 @@ import (
 // yamlWidth is the column after which lines are folded.
 const yamlWidth = 200
 
-const yamlBreaks = "\n\u0085\u2028\u2029"
+const yamlLineBreaks = "\n\u0085\u2028\u2029"
 
 //nolint:gochecknoglobals // compiled once
 var (
-	yamlChunkPattern = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
+	yamlChunkPattern = regexp.MustCompile(` +|[` + yamlLineBreaks + `]+|[^ ` + yamlLineBreaks + `]+`)
 	// yamlNeedsDoubleQuotes matches strings that need double quotes: unprintable characters, or spaces next to line
 	// breaks.
 	yamlNeedsDoubleQuotes = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
-		yamlBreaks + `]|[` + yamlBreaks + `] `)
+		yamlLineBreaks + `]|[` + yamlLineBreaks + `] `)
 	// yamlNeedsQuotes matches strings that need quotes. yamlNeedsQuotesInFlow matches those that need them only in flow
 	// style.
 	yamlNeedsQuotes = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
-		yamlBreaks + `]`)
+		yamlLineBreaks + `]`)
 	yamlNeedsQuotesInFlow = regexp.MustCompile(`[,?\[\]{}:]`)
 )
 
@@ -61,7 +61,7 @@ type yamlWriter struct {
 
 func (w *yamlWriter) write(text string) {
 	w.WriteString(text)
-	if i := strings.LastIndexAny(text, yamlBreaks); i >= 0 {
+	if i := strings.LastIndexAny(text, yamlLineBreaks); i >= 0 {
 		w.column, text = -1, text[i:]
 	}
 	w.column += utf8.RuneCountInString(text)
@@ -160,7 +160,7 @@ func (w *yamlWriter) writeSpaceOrFold(space string, indent int) {
 
 // writeKey writes a mapping key and reports whether it is a simple key, which needs no "?" indicator.
 func (w *yamlWriter) writeKey(k string, indent int) bool {
-	simple := k != "" && utf8.RuneCountInString(k) <= 122 && !strings.ContainsAny(k, yamlBreaks)
+	simple := k != "" && utf8.RuneCountInString(k) <= 122 && !strings.ContainsAny(k, yamlLineBreaks)
 	if !simple {
 		w.write("? ")
 	}
@@ -185,7 +185,7 @@ func (w *yamlWriter) writeText(text string, indent int, fold bool) {
 		switch {
 		case fold && p == " " && i > 0 && i < len(pieces)-1 && w.column > yamlWidth:
 			p = newLine(indent)
-		case strings.ContainsAny(p, yamlBreaks):
+		case strings.ContainsAny(p, yamlLineBreaks):
 			if p[0] == '\n' {
 				p = "\n" + p
 			}
@@ -223,7 +223,7 @@ func (w *yamlWriter) writeDoubleQuoted(text []rune, indent int, fold bool) {
 
 // yamlEscape returns the escape sequence for r, or "" if it needs none.
 func yamlEscape(r rune) string {
-	i := slices.Index([]rune("\x00\a\b\t\n\v\f\r\x1b\"\\"+yamlBreaks[1:]), r)
+	i := slices.Index([]rune("\x00\a\b\t\n\v\f\r\x1b\"\\"+yamlLineBreaks[1:]), r)
 	switch {
 	case i >= 0:
 		return `\` + `0abtnvfre"\NLP`[i:i+1]

@@ -76,7 +76,7 @@ func (c *cluster) create(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := c.awaitHealthy(ctx); err != nil {
+	if err := c.awaitFaultTolerant(ctx); err != nil {
 		return err
 	}
 	c.printStep("ready", "three members with TLS, quorum commit and an embedded etcd after %v", roundDuration(time.Since(began)))
@@ -179,8 +179,8 @@ func (c *cluster) leader(ctx context.Context) *member {
 	return nil
 }
 
-// awaitHealthy waits until the cluster would survive the loss of any member.
-func (c *cluster) awaitHealthy(ctx context.Context) error {
+// awaitFaultTolerant waits until the cluster would survive the loss of any member.
+func (c *cluster) awaitFaultTolerant(ctx context.Context) error {
 	return await(ctx, "a leader with two synchronous standbys", func() (bool, error) {
 		if i := slices.IndexFunc(c.members, func(m *member) bool { return !m.isRunning() }); i >= 0 {
 			return false, fmt.Errorf("%s has exited", c.members[i].name)

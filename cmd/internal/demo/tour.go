@@ -62,7 +62,7 @@ func (c *cluster) runFailureScenario(ctx context.Context, step failureScenario) 
 			return err
 		}
 	}
-	return c.awaitHealthy(ctx)
+	return c.awaitFaultTolerant(ctx)
 }
 
 // awaitSteadyWrites waits until writes succeed steadily, and returns the leader.

@@ -92,11 +92,11 @@ func openAPIDocument(root string) (string, error) {
 	encoder.SetEscapeHTML(false)
 	encoder.SetIndent("", "  ")
 	err := encoder.Encode(document)
-	return innermostValue.ReplaceAllStringFunc(text.String(), jsonOnOneLine), err
+	return flatJSONPattern.ReplaceAllStringFunc(text.String(), jsonOnOneLine), err
 }
 
-// innermostValue matches an indented object or array whose elements take one line each.
-var innermostValue = regexp.MustCompile(`[{\[]\n(?:.*[^{\[\n]\n)+? *[}\]]`)
+// flatJSONPattern matches an indented object or array whose elements take one line each.
+var flatJSONPattern = regexp.MustCompile(`[{\[]\n(?:.*[^{\[\n]\n)+? *[}\]]`)
 
 // jsonOnOneLine puts a JSON value on one line, which halves the length of the file.
 func jsonOnOneLine(value string) string {

@@ -38,8 +38,8 @@ var schemaNames = map[string]string{
 	"failsaferpc.Response":    "FailsafeResponse",
 }
 
-// alternatives holds values of the types that a field of type any can have, by type and field.
-var alternatives = map[string][]any{
+// anyFieldTypes holds values of the types that a field of type any can have, by type and field.
+var anyFieldTypes = map[string][]any{
 	"rest.statusJSON.XLog":       {rest.PrimaryXLog{}, rest.ReplicaXLog{}},
 	"rest.MemberView.Lag":        {uint64(0), ""},
 	"rest.MemberView.ReceiveLag": {uint64(0), ""},
@@ -172,7 +172,7 @@ func (b *schemaBuilder) structSchema(t reflect.Type) object {
 func (b *schemaBuilder) fieldSchema(f jsonField, siblings []jsonField) object {
 	schema := b.schemaOf(f.Type)
 	var anyOf []object
-	for _, value := range alternatives[qualifiedName(f.owner)+"."+f.Name] {
+	for _, value := range anyFieldTypes[qualifiedName(f.owner)+"."+f.Name] {
 		anyOf = append(anyOf, b.schemaOf(reflect.TypeOf(value)))
 	}
 	if anyOf != nil {

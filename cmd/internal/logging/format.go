@@ -74,7 +74,7 @@ func ParseFormat(setting any) (Format, error) {
 	return f, nil
 }
 
-// record is the input of an attribute.
+// record is the log record from which the pythonAttributes are computed.
 type record struct {
 	slog.Record
 	dateFormat string

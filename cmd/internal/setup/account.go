@@ -58,7 +58,7 @@ func findAccount(name string) (account, error) {
 
 // runAs calls f with the account's privileges. Root writes into the account's directories only this way,
 // because the account could otherwise redirect the writes with symbolic links. The switch applies to the whole process,
-// so do must not be nested or called concurrently, and f must not start programs.
+// so runAs must not be nested or called concurrently, and f must not start programs.
 func (a account) runAs(f func() error) (err error) {
 	if !a.switches {
 		return f()

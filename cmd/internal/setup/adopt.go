@@ -35,8 +35,8 @@ const (
 	roleComment = "created by pgregent init"
 )
 
-// flattenedHeader begins a postgresql.conf that init wrote into an adopted data directory.
-const flattenedHeader = "# Written by pgregent init --adopt from "
+// adoptedConfHeader begins a postgresql.conf that init wrote into an adopted data directory.
+const adoptedConfHeader = "# Written by pgregent init --adopt from "
 
 const (
 	queryTimeout = 30 * time.Second
@@ -163,8 +163,8 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	return s.readAuthAndConfigFiles(ctx, settings)
 }
 
-// unadoptableSettings are queries for settings that would be lost or would break the cluster, each with its remedy.
-var unadoptableSettings = []struct{ query, problem string }{
+// adoptionChecks are queries for settings that would be lost or would break the cluster, each with its remedy.
+var adoptionChecks = []struct{ query, problem string }{
 	{`SELECT name FROM pg_settings WHERE name = 'synchronous_standby_names' AND setting <> ''`,
 		"%s is set, but pgregent would replace it with the cluster's members; clear it, and add the standbys with pgregent join"},
 	{`SELECT name FROM pg_settings WHERE source = 'command line' AND name NOT IN ('port', 'listen_addresses', 'config_file')`,
@@ -184,7 +184,7 @@ var unadoptableSettings = []struct{ query, problem string }{
 }
 
 func (s *standaloneServer) checkSettings(ctx context.Context) error {
-	for _, check := range unadoptableSettings {
+	for _, check := range adoptionChecks {
 		rows, err := s.query(ctx, check.query)
 		if err != nil {
 			return err
@@ -239,7 +239,7 @@ func (s *standaloneServer) readAuthAndConfigFiles(ctx context.Context, settings 
 	if settings["config_file"] == inside {
 		return nil
 	}
-	if old, err := os.ReadFile(inside); err == nil && !bytes.HasPrefix(old, []byte(flattenedHeader)) {
+	if old, err := os.ReadFile(inside); err == nil && !bytes.HasPrefix(old, []byte(adoptedConfHeader)) {
 		return fmt.Errorf("the server uses %s, which must be copied to %s, but that file exists; move it away",
 			settings["config_file"], inside)
 	}
@@ -249,7 +249,7 @@ func (s *standaloneServer) readAuthAndConfigFiles(ctx context.Context, settings 
 	if err != nil {
 		return err
 	}
-	conf := []byte(flattenedHeader + settings["config_file"] + " and the files that it includes.\n")
+	conf := []byte(adoptedConfHeader + settings["config_file"] + " and the files that it includes.\n")
 	escape := strings.NewReplacer(`\`, `\\`, `'`, `''`, "\n", `\n`)
 	for _, row := range rows {
 		conf = fmt.Appendf(conf, "%s = '%s'\n", row[0], escape.Replace(row[1]))
@@ -262,8 +262,8 @@ func (s *standaloneServer) readAuthAndConfigFiles(ctx context.Context, settings 
 	return nil
 }
 
-// hbaFileReference matches a rule that refers to another file, which the other members would lack.
-var hbaFileReference = regexp.MustCompile(`^include|^[^#"]*[\s,]@`)
+// hbaFileReferencePattern matches a rule that refers to another file, which the other members would lack.
+var hbaFileReferencePattern = regexp.MustCompile(`^include|^[^#"]*[\s,]@`)
 
 // parseHBA returns the rules in the contents of pg_hba.conf.
 func parseHBA(text string) (rules []string, err error) {
@@ -272,7 +272,7 @@ func parseHBA(text string) (rules []string, err error) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		if hbaFileReference.MatchString(line) {
+		if hbaFileReferencePattern.MatchString(line) {
 			return nil, errors.New("a rule refers to another file with include or @; put its contents into this file")
 		}
 		rules = append(rules, line)
@@ -343,8 +343,8 @@ func (s *standaloneServer) prepareForAdoption(ctx context.Context, secrets pki.S
 	return nil
 }
 
-// distributionUnit matches the systemd unit of a distribution's PostgreSQL in /proc/PID/cgroup.
-var distributionUnit = regexp.MustCompile(`(?m)/(postgresql[^/]*\.service)$`)
+// distributionUnitPattern matches the systemd unit of a distribution's PostgreSQL in /proc/PID/cgroup.
+var distributionUnitPattern = regexp.MustCompile(`(?m)/(postgresql[^/]*\.service)$`)
 
 // stopStandaloneServer stops the adopted server, unless the agent has taken it over already.
 func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) error {
@@ -364,7 +364,7 @@ func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) er
 	pidFile, _ := os.ReadFile(filepath.Join(c.PostgreSQL.DataDir, "postmaster.pid"))
 	pid, _, _ := strings.Cut(string(pidFile), "\n")
 	groups, _ := os.ReadFile(filepath.Join("/proc", filepath.Base(pid), "cgroup"))
-	if match := distributionUnit.FindSubmatch(groups); match != nil && isSystemdRunning() {
+	if match := distributionUnitPattern.FindSubmatch(groups); match != nil && isSystemdRunning() {
 		m.printf("Stopping and masking %s. Clients are disconnected until pgregent has started PostgreSQL.", match[1])
 		// A masked unit has lost its ExecStop, so it is stopped first.
 		for _, verb := range []string{"stop", "mask"} {

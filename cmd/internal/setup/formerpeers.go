@@ -13,21 +13,21 @@ import (
 	"github.com/pgregent/pgregent/internal/join"
 )
 
-// formerPeerTimeout is how long init listens for the members of an existing cluster. etcd dials a missing peer ten times
-// per second, and an attempt that began while the machine was down is retransmitted after a second.
-const formerPeerTimeout = 1500 * time.Millisecond
+// peerListenDuration is how long init listens for the members of an existing cluster. etcd dials a missing peer ten
+// times per second, and an attempt that began while the machine was down is retransmitted after a second.
+const peerListenDuration = 1500 * time.Millisecond
 
-// staleConnectionTimeout is how long after this machine has started its peers may fail to dial it. If it was replaced within
+// peerRedialWindow is how long after this machine has started its peers may fail to dial it. If it was replaced within
 // seconds, they still wait on their old connections, and only etcd's health probe dials, every few seconds.
-const staleConnectionTimeout = 7 * time.Second
+const peerRedialWindow = 7 * time.Second
 
 // peerDetectionDuration returns how long init must listen on a machine with the given /proc and advertised address.
 func peerDetectionDuration(proc fs.FS, advertise string) time.Duration {
 	age, known := uptime(proc)
 	if !known || net.ParseIP(advertise).IsLoopback() {
-		return formerPeerTimeout
+		return peerListenDuration
 	}
-	return max(formerPeerTimeout, staleConnectionTimeout-age)
+	return max(peerListenDuration, peerRedialWindow-age)
 }
 
 // checkAddressNotInOtherCluster returns an error if the embedded DCS of an existing cluster expects a member at this
@@ -51,7 +51,7 @@ func checkAddressNotInOtherCluster(ctx context.Context, self join.Candidate) err
 		if err != nil {
 			return err
 		}
-		if startsTLSHandshake(conn) {
+		if peerSendsTLSHandshake(conn) {
 			peer, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 			return fmt.Errorf("this machine appears to belong to an existing cluster: %s is connecting to its etcd peer "+
 				"address %s; to return it to that cluster, run `pgregent member remove %s` and `pgregent token create` on "+
@@ -61,12 +61,12 @@ func checkAddressNotInOtherCluster(ctx context.Context, self join.Candidate) err
 	}
 }
 
-// startsTLSHandshake distinguishes a peer from a monitor that only tests the port. It closes conn.
-func startsTLSHandshake(conn net.Conn) bool {
+// peerSendsTLSHandshake distinguishes a peer from a monitor that only tests the port. It closes conn.
+func peerSendsTLSHandshake(conn net.Conn) bool {
 	defer func() { _ = conn.Close() }()
 	const handshakeRecord = 22 // RFC 8446, 5.1
 	var first [1]byte
-	_ = conn.SetReadDeadline(time.Now().Add(formerPeerTimeout / 3))
+	_ = conn.SetReadDeadline(time.Now().Add(peerListenDuration / 3))
 	_, err := io.ReadFull(conn, first[:])
 	return err == nil && first[0] == handshakeRecord
 }

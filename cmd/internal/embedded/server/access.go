@@ -180,11 +180,11 @@ func (a *accessControl) isAllowedForWitness(witness pki.Identity, request any) b
 	case *pb.RangeRequest, *pb.WatchRequest, *pb.SnapshotRequest, *pb.LeaseTimeToLiveRequest:
 		return true
 	case *pb.LeaseGrantRequest:
-		return r.ID == joinLock && r.TTL == joinLockTTLSeconds
+		return r.ID == joinLockLeaseID && r.TTL == joinLockTTLSeconds
 	case *pb.LeaseKeepAliveRequest:
-		return r.ID == joinLock
+		return r.ID == joinLockLeaseID
 	case *pb.LeaseRevokeRequest:
-		return r.ID == joinLock
+		return r.ID == joinLockLeaseID
 	case *pb.PutRequest:
 		joining := embedded.Admission{Credential: witness.ID}
 		return string(r.Key) == embedded.AdmissionPrefix+witness.Name && bytes.Equal(r.Value, joining.Encode())

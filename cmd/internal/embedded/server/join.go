@@ -24,10 +24,10 @@ const (
 	// joinTimeout limits one attempt to be added. The supervisor starts the next.
 	joinTimeout = 30 * time.Second
 	joinBackoff = 200 * time.Millisecond
-	// joinLock lets one member join at a time. etcd refuses to start if the membership changes meanwhile, and two
-	// starting members wait for each other's version until a timeout. The lock is the etcd lease with this ID, so
+	// joinLockLeaseID lets one member join at a time. etcd refuses to start if the membership changes meanwhile, and
+	// two starting members wait for each other's version until a timeout. The lock is the etcd lease with this ID, so
 	// that a witness can take it without the permission to write keys.
-	joinLock           = 1
+	joinLockLeaseID    = 1
 	joinLockTTLSeconds = 5
 )
 
@@ -92,13 +92,14 @@ func joinAsLearner(ctx context.Context, c embedded.Config, log *zap.Logger) (ini
 	return initialCluster, release, nil
 }
 
-// acquireJoinLock waits until it has created the lease joinLock, and keeps that alive until the session is closed.
+// acquireJoinLock waits until it has created the lease joinLockLeaseID, and keeps that alive until the session is
+// closed.
 func acquireJoinLock(ctx context.Context, client *embedded.Client) (*concurrency.Session, error) {
 	leases := pb.NewLeaseClient(client.ActiveConnection())
 	for {
-		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: joinLock, TTL: joinLockTTLSeconds})
+		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: joinLockLeaseID, TTL: joinLockTTLSeconds})
 		if err == nil {
-			return concurrency.NewSession(client.Client, concurrency.WithLease(joinLock), concurrency.WithTTL(joinLockTTLSeconds))
+			return concurrency.NewSession(client.Client, concurrency.WithLease(joinLockLeaseID), concurrency.WithTTL(joinLockTTLSeconds))
 		}
 		if !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
 			return nil, err

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// leaderMoveDelay lets a failover or switchover finish first. raft drops proposals during a transfer.
-	leaderMoveDelay   = 2 * time.Second
-	leaderMoveTimeout = 2 * time.Second
-	leaderMoveBackoff = 5 * time.Second
+	// raftTransferDelay lets a failover or switchover finish first. raft drops proposals during a transfer.
+	raftTransferDelay   = 2 * time.Second
+	raftTransferTimeout = 2 * time.Second
+	raftTransferBackoff = 5 * time.Second
 	// maxTransfereeLag is the number of raft entries by which the next raft leader may be behind.
 	maxTransfereeLag = 100
 )
@@ -30,14 +30,14 @@ func (m *member) transferRaftLeadershipOffPrimary(ctx context.Context) error {
 	if m.colocatedSince.IsZero() {
 		m.colocatedSince = time.Now()
 	}
-	if time.Since(m.colocatedSince) < leaderMoveDelay || time.Now().Before(m.nextLeaderMove) {
+	if time.Since(m.colocatedSince) < raftTransferDelay || time.Now().Before(m.nextLeaderMove) {
 		return nil
 	}
 	// With fewer than three voters, the quorum does not survive this machine anyway.
 	if members, err := m.members(ctx); err != nil || len(members.Voters()) < 3 {
 		return err
 	}
-	m.nextLeaderMove = time.Now().Add(leaderMoveBackoff)
+	m.nextLeaderMove = time.Now().Add(raftTransferBackoff)
 	committed := m.etcd.CommittedIndex()
 	members, err := embedded.ListMembers(ctx, m.config)
 	if err != nil {
@@ -47,7 +47,7 @@ func (m *member) transferRaftLeadershipOffPrimary(ctx context.Context) error {
 	if !ok || !m.isRaftLeader() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaderMoveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, raftTransferTimeout)
 	defer cancel()
 	if err := m.etcd.MoveLeader(ctx, uint64(m.etcd.MemberID()), next.ID); err != nil {
 		return err

@@ -15,10 +15,11 @@ import (
 
 const (
 	maintenanceInterval = time.Second
-	// learnerInterval is shorter, so that a join completes quickly.
-	learnerInterval = 200 * time.Millisecond
-	taskTimeout     = 10 * time.Second
-	releaseInterval = 20 * time.Second
+	// learnerMaintenanceInterval replaces maintenanceInterval while the member is a learner. It is shorter, so that a
+	// join completes quickly.
+	learnerMaintenanceInterval = 200 * time.Millisecond
+	taskTimeout                = 10 * time.Second
+	memoryReleaseInterval      = 20 * time.Second
 )
 
 // maintain runs the maintenance tasks until ctx is done. Each compares the local state with the desired one, and sends
@@ -56,7 +57,7 @@ func (m *member) maintain(ctx context.Context) {
 		}
 		interval := maintenanceInterval
 		if m.isLearner() || time.Since(m.servingSince) < maintenanceInterval {
-			interval = learnerInterval
+			interval = learnerMaintenanceInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -68,7 +69,7 @@ func (m *member) maintain(ctx context.Context) {
 
 // releaseMemory returns free memory to the operating system, which the runtime does only slowly in an idle process.
 func (m *member) releaseMemory(context.Context) error {
-	if time.Since(m.lastRelease) > releaseInterval {
+	if time.Since(m.lastRelease) > memoryReleaseInterval {
 		m.lastRelease = time.Now()
 		debug.FreeOSMemory()
 	}

@@ -105,15 +105,15 @@ func (m *member) saveSnapshotIfDue(ctx context.Context) error {
 	})
 }
 
-// snapshotName is the time layout of a snapshot's file name.
-const snapshotName = "20060102T150405Z.db"
+// snapshotNameLayout is the time layout of a snapshot's file name.
+const snapshotNameLayout = "20060102T150405Z.db"
 
 // rotateSnapshots calls save if dir has no recent snapshot, and then deletes all but the newest retainedSnapshots.
 func rotateSnapshots(dir string, now time.Time, save func(path string) error) error {
 	entries, _ := os.ReadDir(dir) // save creates it
 	var older []string
 	for _, e := range entries {
-		taken, err := time.Parse(snapshotName, e.Name())
+		taken, err := time.Parse(snapshotNameLayout, e.Name())
 		switch {
 		case atomicfile.IsTemporary(e.Name()): // left by a crash
 			_ = os.Remove(filepath.Join(dir, e.Name()))
@@ -124,7 +124,7 @@ func rotateSnapshots(dir string, now time.Time, save func(path string) error) er
 			older = append(older, filepath.Join(dir, e.Name()))
 		}
 	}
-	if err := save(filepath.Join(dir, now.UTC().Format(snapshotName))); err != nil {
+	if err := save(filepath.Join(dir, now.UTC().Format(snapshotNameLayout))); err != nil {
 		return err
 	}
 	var errs []error
