@@ -107,8 +107,9 @@ func (b *decisionProblemReporter) update(p *component.Problems, v policy.View, c
 	b.reportCannotJoin(p, v, c, d)
 }
 
-// guardSilenceLimit is how long the guard may fail to respond before that is reported. A busy machine can delay one response.
-const guardSilenceLimit = 5 * time.Second
+// guardUnresponsiveAfter is how long the guard may fail to respond before that is reported. A busy machine can delay
+// one response.
+const guardUnresponsiveAfter = 5 * time.Second
 
 // reportUnresponsiveGuard reports a guard that does not respond. The standby under that guard keeps streaming, so the fault
 // would otherwise go unnoticed until the standby has to be promoted.
@@ -118,7 +119,7 @@ func (b *decisionProblemReporter) reportUnresponsiveGuard(p *component.Problems,
 		b.guardFailingSince = 0
 	} else if b.guardFailingSince == 0 {
 		b.guardFailingSince = max(now, 1)
-	} else if now-b.guardFailingSince >= guardSilenceLimit && guard.PID > 0 {
+	} else if now-b.guardFailingSince >= guardUnresponsiveAfter && guard.PID > 0 {
 		found = append(found, problem.Problem{Code: problem.PromotionBlocked, Subject: "guard",
 			Cause:  "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
 			Remedy: guard.UnresponsiveRemedy()})

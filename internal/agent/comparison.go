@@ -28,8 +28,8 @@ const (
 	minComparisonInterval = 250 * time.Millisecond
 	// profileTimeout limits the wait for one profile, whether local or the leader's.
 	profileTimeout = 5 * time.Second
-	// refreshTimeout limits how long a switchover waits for new comparisons.
-	refreshTimeout = 2 * time.Second
+	// comparisonRefreshTimeout limits how long a switchover waits for new comparisons.
+	comparisonRefreshTimeout = 2 * time.Second
 )
 
 // comparisonClient is a peers.Client that can request comparisons.
@@ -190,6 +190,6 @@ func (n *Node) RefreshComparisons(ctx context.Context, candidate string) {
 				})
 			}
 		}
-		n.host.Await(ctx, refreshTimeout, func() bool { return pending == 0 })
+		n.host.Await(ctx, comparisonRefreshTimeout, func() bool { return pending == 0 })
 	})
 }

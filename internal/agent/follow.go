@@ -74,7 +74,7 @@ func (n *Node) upstreamFor(member string) postgres.Upstream {
 func (n *Node) runningRoleAndUpstream() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
 	if !p.Running || p.Adopted || s.Responding && s.Role == postgres.RolePrimary {
-		n.postgres.ForgetUpstream()
+		n.postgres.ForgetPendingUpstream()
 	}
 	switch {
 	case s.Responding && s.Role == postgres.RoleReplica && n.server.UpstreamMember() == policy.UnknownUpstream:

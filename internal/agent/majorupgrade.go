@@ -27,7 +27,7 @@ func (n *Node) isLastPrimaryOfPausedCluster() bool {
 	if !n.config.Pause || n.config.StandbyCluster || !n.postgres.CanSetStandbySignal() {
 		return false
 	}
-	isReplaced := n.lineage.Maintenance.Replaced || n.store.HasOtherPrimary(n.cfg.Name) // by a manual promotion
+	isReplaced := n.lineage.StandbySignalState.Replaced || n.store.HasOtherPrimary(n.cfg.Name) // by a manual promotion
 	return isLastLeader && n.hasPrimaryData() && !isReplaced
 }
 
@@ -43,7 +43,7 @@ func (n *Node) hasPrimaryData() bool {
 // of a paused cluster. The guard writes the file once for each run of a primary, and the agent removes it only once. An
 // operator who creates it again wants a standby.
 func (n *Node) mustRemoveStandbySignal() bool {
-	alreadyRemoved := n.lineage.Maintenance.SignalRemovedFor == n.lastPrimaryRunID()
+	alreadyRemoved := n.lineage.StandbySignalState.SignalRemovedFor == n.lastPrimaryRunID()
 	return n.server.Control.SignalStandby && !alreadyRemoved && n.isLastPrimaryOfPausedCluster()
 }
 
@@ -55,16 +55,16 @@ func (n *Node) lastPrimaryRunID() string {
 // trackOtherPrimaryWhileStopped remembers that another member has been a primary while the local one was stopped. That
 // member may have commits that this one lacks, even after it has stopped too.
 func (n *Node) trackOtherPrimaryWhileStopped() {
-	m := n.lineage.Maintenance
+	m := n.lineage.StandbySignalState
 	switch {
 	case !n.config.Pause:
-		m = lineage.Maintenance{}
+		m = lineage.StandbySignalState{}
 	case n.lease.HoldsLease() && n.server.RunsAsPrimary():
 		m.Replaced = false
 	case n.store.HasOtherPrimary(n.cfg.Name) && !n.server.RunsAsPrimary() && n.hasPrimaryData():
 		m.Replaced = true
 	}
-	n.lineage.SetMaintenance(m)
+	n.lineage.SetStandbySignalState(m)
 }
 
 // reconcileStandbySignal removes standby.signal from the last primary while the cluster is paused, so that pg_upgrade
@@ -89,13 +89,13 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 		if err := n.postgres.SetStandbySignal(ctx, missing); err != nil {
 			return err
 		}
-		m := n.lineage.Maintenance
+		m := n.lineage.StandbySignalState
 		m.SignalRemovedFor = ""
 		if !missing {
 			m.SignalRemovedFor = run
 			n.log.Info("removed standby.signal for the duration of the pause; a manual start yields a primary")
 		}
-		n.lineage.SetMaintenance(m)
+		n.lineage.SetStandbySignalState(m)
 		n.inbox.WakeLoop()
 		return nil
 	})

@@ -94,7 +94,7 @@ func (n *Node) detectRestoredOrUpgradedData() {
 		n.dataReplaced = previous != 0 && control.CatalogMajor > previous
 	default:
 		recovered := n.lineage.WasRecoveredManually(string(known.Lease.Metadata))
-		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.ResumedPausedEpoch())
+		n.dataReplaced = recovered && (known.StoppedAsLastLeader() || n.lease.FoundEpochWithoutDeadline())
 		// Some tools remove the DCS keys of a stopped cluster and then start its primary first. With asynchronous
 		// replication, a leader that shut down last may do so without waiting for the other members.
 		mayStartAlone := n.config.SynchronousMode == "" && len(known.Lease.Members) <= 1 && !n.store.Initialize.Present
@@ -161,7 +161,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	}
 	record, _, _, _ := n.lease.Record()
 	confirmed := n.lease.ConfirmRecordByObservedWrite(snap)
-	n.server.RequireWALCheckAfterStall(sent, n.store.Tracker.WALMayBeReplaced(record))
+	n.server.RequireWALCheckAfterStall(sent, n.store.Tracker.LeaderMayHaveRewound(record))
 	if record.Epoch != 0 && record.RestoredAt != n.store.Tracker.Lease.RestoredAt {
 		n.publisher.forgetWrittenKeys() // The restore of the DCS has reverted the keys that this member had written.
 	}

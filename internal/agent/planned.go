@@ -8,11 +8,12 @@ import (
 )
 
 const (
-	// plannedTimeout is how long a planned operation may take, from the shutdown until the member is back in service.
-	plannedTimeout = 30 * time.Second
-	// settleTimeout is how long the standbys then have to reconnect and become synchronous. A WAL receiver retries every
-	// five seconds by default.
-	settleTimeout = 6 * time.Second
+	// plannedOperationTimeout is how long a planned operation may take, from the shutdown until the member is back in
+	// service.
+	plannedOperationTimeout = 30 * time.Second
+	// standbyReconnectTimeout is how long the standbys then have to reconnect and become synchronous. A WAL receiver
+	// retries every five seconds by default.
+	standbyReconnectTimeout = 6 * time.Second
 )
 
 // plannedOperationTracker follows a switchover, restart or upgrade, so that a health check can tell the interruption from a
@@ -30,14 +31,14 @@ func (t *plannedOperationTracker) update(r *api.Report) {
 	switch {
 	case kind != "" && !inProgress:
 		t.operation = api.PlannedOperation{Kind: kind, Began: r.LoopAt, OfLeader: t.wasLeader || r.IsLeader}
-		t.until = r.LoopAt.Add(plannedTimeout)
+		t.until = r.LoopAt.Add(plannedOperationTimeout)
 		if r.Cluster.Upgrade.Active() {
 			t.until = t.until.Add(2 * r.Cluster.Upgrade.PredictedOutage)
 		}
 	case kind == "" && inProgress:
 		if isWritableOrReplicating(r) {
 			t.operation.Settling = true
-			t.until = r.LoopAt.Add(settleTimeout)
+			t.until = r.LoopAt.Add(standbyReconnectTimeout)
 		}
 	}
 	t.wasLeader = r.IsLeader

@@ -22,7 +22,7 @@ func TestPlannedOperationBecomesOverdue(t *testing.T) {
 	require.Empty(t, kindAfter(0), "a preparation interrupts nothing")
 	r.Task = string(policy.TaskStop)
 	require.Equal(t, "switchover", kindAfter(time.Hour))
-	require.Equal(t, "switchover", kindAfter(plannedTimeout/2))
-	require.Empty(t, kindAfter(plannedTimeout/2))
+	require.Equal(t, "switchover", kindAfter(plannedOperationTimeout/2))
+	require.Empty(t, kindAfter(plannedOperationTimeout/2))
 	require.Empty(t, kindAfter(time.Second), "a retry gets no more time")
 }

@@ -114,17 +114,17 @@ func (n *Node) recheckPromotionDecision(ctx context.Context, t *task, from wal.P
 	})
 }
 
-// confirmationTimeout is how long the loop waits for a new promotion task to ask for confirmation.
-const confirmationTimeout = 20 * time.Millisecond
+// promotionRecheckTimeout is how long the loop waits for a new promotion task to ask for confirmation.
+const promotionRecheckTimeout = 20 * time.Millisecond
 
 // awaitPromotionRecheck lets a new promotion task get its confirmation before the loop reads the DCS again, which would
 // prolong the outage. A task that is delayed by pre_promote is waited for only once.
 func (n *Node) awaitPromotionRecheck(ctx context.Context) {
 	t := n.tasks.Current
-	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.askedToConfirm || n.host.Now()-t.startedAt >= confirmationTimeout {
+	if t == nil || t.kind != policy.TaskPromote || t.hasReturned || t.askedToConfirm || n.host.Now()-t.startedAt >= promotionRecheckTimeout {
 		return
 	}
-	for until := n.host.Now() + confirmationTimeout; n.tasks.Current == t && !t.askedToConfirm && !t.hasReturned; {
+	for until := n.host.Now() + promotionRecheckTimeout; n.tasks.Current == t && !t.askedToConfirm && !t.hasReturned; {
 		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.HasPending) {
 			return
 		}

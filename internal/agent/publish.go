@@ -53,7 +53,7 @@ func (t *publisher) differsFromLastWrite(op dcs.Op) bool {
 	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
 }
 
-// recordWrites records successful writes.
+// recordWrites remembers committed operations, so that a key is not written again with the same content.
 func (t *publisher) recordWrites(ops []dcs.Op) {
 	for _, op := range ops {
 		t.lastWriteByKey[op.Key] = op
@@ -240,7 +240,7 @@ func (n *Node) postgresHasLeaderRole() bool {
 // publishNewSlots writes the status key if the leader has a physical slot that the key does not list. The replicas take
 // the slot's position from that key, and the next renewal can be a whole loop_wait away.
 func (n *Node) publishNewSlots(ctx context.Context) {
-	if !n.slots.PublishesNewSlots() || !n.postgresHasLeaderRole() {
+	if !n.slots.PublishesSlotsOnCreation() || !n.postgresHasLeaderRole() {
 		return
 	}
 	status, hasNewSlot := n.slots.LeaderStatus(), false

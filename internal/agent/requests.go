@@ -136,7 +136,7 @@ func (w *requests) markRestartOfStoppedServer() {
 	}
 }
 
-// markServerResponding records that PostgreSQL responds again.
+// markServerResponding ends the start timeout, and completes a requested restart of a server that was down.
 func (w *requests) markServerResponding() {
 	w.StartTimeout = 0
 	if r := w.pendingRestart; r != nil && r.serverWasDown {
@@ -204,7 +204,7 @@ func (w *requests) setPendingReinit(r *api.ReinitializeRequest) {
 	}
 }
 
-// markCloneStarted records that the clone has started.
+// markCloneStarted records, for the policy, that the pending reinitialization has begun to clone.
 func (w *requests) markCloneStarted() {
 	if w.PendingReinit != nil {
 		w.PendingReinit.cloneStarted = true

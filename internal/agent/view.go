@@ -75,7 +75,7 @@ func (n *Node) buildPolicyView() policy.View {
 	v.Doubt = n.lease.ConfirmRecordWithPeers(&v, n.dataReplaced)
 	v.Lease = n.lease.View(now)
 	v.Failsafe = n.failsafe.View(now)
-	n.revocation.ApplyToView(&v, policy.Config{Dynamic: n.config.Dynamic})
+	n.revocation.ApplyRevocationToView(&v, policy.Config{Dynamic: n.config.Dynamic})
 	n.preferredSite.addToView(&v, policy.Config{Dynamic: n.config.Dynamic})
 	return v
 }

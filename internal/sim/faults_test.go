@@ -181,7 +181,7 @@ func codeBugs() []codeBug {
 		{"any surviving guard counts as a pause", "internal/agent/leaseholder/holder.go",
 			"l.resumedWithoutDeadline = l.guardHasNoDeadline()", "l.resumedWithoutDeadline = st.Epoch != 0",
 			scenario("dcs_emptied_promoted_after_pause.txt")},
-		{"a pause counts as a restore", "internal/agent/observe.go", "= recovered && (", "= n.lease.ResumedPausedEpoch() || recovered && (",
+		{"a pause counts as a restore", "internal/agent/observe.go", "= recovered && (", "= n.lease.FoundEpochWithoutDeadline() || recovered && (",
 			scenario("dcs_emptied_pause_without_restore.txt")},
 		{"a record that was written back needs no confirmation", "internal/policy/confirmation.go",
 			"case doubt.StateLost && !forced:", "case false:", scenario("dcs_emptied_successor_down.txt")},

@@ -148,10 +148,10 @@ func (t *KnownStateTracker) epochOrMetadataChanged(record lease.Record) bool {
 	return record.Epoch != 0 && (record.Epoch != t.Lease.Epoch || !bytes.Equal(record.Metadata, t.Lease.Metadata))
 }
 
-// WALMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline ID between the saved
+// LeaderMayHaveRewound reports whether a leader may have replaced its WAL under the same timeline ID between the saved
 // lease record and record. That requires a rewind, which happens only if the cluster has followed a remote cluster or
 // has had another leader in between.
-func (t *KnownStateTracker) WALMayBeReplaced(record lease.Record) bool {
+func (t *KnownStateTracker) LeaderMayHaveRewound(record lease.Record) bool {
 	if t.SystemID == "" || !t.epochOrMetadataChanged(record) {
 		return false
 	}

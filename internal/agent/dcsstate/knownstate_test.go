@@ -23,9 +23,9 @@ func TestWALMayBeReplaced(t *testing.T) {
 	tracker := KnownStateTracker{State: knownstate.State{SystemID: "1", Lease: known}}
 
 	sameTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 0x200, ID: "5-b/s1"}}
-	require.True(t, tracker.WALMayBeReplaced(record(5, sameTimeline)))
+	require.True(t, tracker.LeaderMayHaveRewound(record(5, sameTimeline)))
 
 	nextTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 4, LSN: 0x200, ID: "5-b/s1"},
 		Promotions: []cluster.Promotion{first}}
-	require.False(t, tracker.WALMayBeReplaced(record(5, nextTimeline)))
+	require.False(t, tracker.LeaderMayHaveRewound(record(5, nextTimeline)))
 }

@@ -136,7 +136,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		// A cycle that uses the cache does nothing but renew the lease; see agent.Node.runCycle. A cache that has not
 		// been updated recently is ignored, and the DCS is read.
 		shown, age, up := s.Client.Cached()
-		if isCurrent := up && age < fresh; isCurrent && s.isUsableAsIs(shown) {
+		if isCurrent := up && age < fresh; isCurrent && s.canUseCachedSnapshot(shown) {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}
@@ -170,9 +170,9 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	return snap, sent, true
 }
 
-// isUsableAsIs reports whether a snapshot from the watch cache can be used without further DCS requests: its format is
-// supported, and it needs neither a repair nor the list of data members.
-func (s *Store) isUsableAsIs(snap dcs.Snapshot) bool {
+// canUseCachedSnapshot reports whether a snapshot from the watch cache can be used without further DCS requests: its
+// format is supported, and it needs neither a repair nor the list of data members.
+func (s *Store) canUseCachedSnapshot(snap dcs.Snapshot) bool {
 	return checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
 

@@ -146,7 +146,7 @@ func (f *Mode) Open() {
 	f.voter.Store(v)
 }
 
-// Voter returns the voter, or nil before open.
+// Voter returns the voter, or nil before Open.
 func (f *Mode) Voter() *Voter { return f.voter.Load() }
 
 // requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.

@@ -122,17 +122,17 @@ func (f *requestFilter) update(state *filterState) {
 
 // checkGrant returns an error if the request cannot come from a lease holder.
 func (f *requestFilter) checkGrant(q lease.GrantRequest) error {
-	return f.applyRule("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
+	return f.checkAndLogRefusal("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
 }
 
 // checkVote returns an error if the request cannot come from a candidate that has waited for the lease to expire.
 func (f *requestFilter) checkVote(q lease.VoteRequest) error {
-	return f.applyRule("vote", q.Candidate, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
+	return f.checkAndLogRefusal("vote", q.Candidate, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
 }
 
 // checkPatroniLeader returns an error if the named member cannot have sent POST /failsafe.
 func (f *requestFilter) checkPatroniLeader(name string) error {
-	return f.applyRule("failsafe", name, func(s *filterState, _ time.Duration) error {
+	return f.checkAndLogRefusal("failsafe", name, func(s *filterState, _ time.Duration) error {
 		if s.peersLoaded && !slices.Contains(s.PatroniSenders, name) {
 			return errors.New("the sender is not a Patroni member of this cluster")
 		}
@@ -140,8 +140,8 @@ func (f *requestFilter) checkPatroniLeader(name string) error {
 	})
 }
 
-// applyRule applies a rule and logs a refusal, at most once per refusalLogInterval.
-func (f *requestFilter) applyRule(request, sender string, rule func(*filterState, time.Duration) error) error {
+// checkAndLogRefusal applies a rule and logs a refusal, at most once per refusalLogInterval.
+func (f *requestFilter) checkAndLogRefusal(request, sender string, rule func(*filterState, time.Duration) error) error {
 	now := f.host.Now()
 	err := rule(f.state.Load(), now)
 	if err == nil {

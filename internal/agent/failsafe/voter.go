@@ -270,7 +270,7 @@ func (v *Voter) BeginAcquire() error {
 	return nil
 }
 
-// EndAcquire marks the acquisition as ended.
+// EndAcquire undoes BeginAcquire, so that the voter may consent to a Patroni leader again.
 func (v *Voter) EndAcquire() { v.acquiring.Store(false) }
 
 // MarkEpochOpening must be called before the guard opens an epoch: when in doubt, the voter gives no vote or grant.

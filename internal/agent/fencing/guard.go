@@ -177,7 +177,7 @@ func (g *Guard) RefreshState(ctx context.Context, onEvent func(fence.Event)) (ot
 	return other
 }
 
-// MarkConnectionLost records that the connection is lost.
+// MarkConnectionLost sets Err, and logs whether the guard process is still alive and enforcing the deadline.
 func (g *Guard) MarkConnectionLost() {
 	g.Err = errors.New("lost connection to the guard")
 	if g.machine.GuardAlive(g.PID) {

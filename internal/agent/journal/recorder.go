@@ -318,7 +318,7 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 		e.At, e.Began = m.wallTimeOf(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
 			e.Unmonitored = m.hasObservationGap
-			e.Divergence = cmp.Or(r.Divergence, r.detectReplacedData(m), &events.Divergence{})
+			e.Divergence = cmp.Or(r.Divergence, r.detectExternalDataReplacement(m), &events.Divergence{})
 		}
 		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)
@@ -332,9 +332,9 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 	}
 }
 
-// detectReplacedData detects that another tool, such as Patroni, has replaced the data since this node was the leader.
-// It returns nil if there is no sign of that.
-func (r *recorder) detectReplacedData(m CycleSnapshot) *events.Divergence {
+// detectExternalDataReplacement detects that another tool, such as Patroni, has replaced the data since this node was
+// the leader. It returns nil if there is no sign of that.
+func (r *recorder) detectExternalDataReplacement(m CycleSnapshot) *events.Divergence {
 	if r.WritableWALEnd.LSN == 0 || m.Server.Branch.History.Contains(r.WritableWALEnd) || r.WritableWALEnd.Timeline == m.Server.Branch.End.Timeline {
 		return nil
 	}
@@ -348,7 +348,7 @@ func (r *recorder) recordPromotions(m CycleSnapshot) {
 		return
 	}
 	r.historyKeyVersion = key.Version
-	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
+	lines := key.Lines[max(0, len(key.Lines)-maxImportedPromotions):]
 	for i, l := range lines {
 		at, err := time.Parse(time.RFC3339Nano, l.At)
 		filled := i+1 < len(lines) && lines[i+1].At == l.At // the next leader added this entry later, with its own time
@@ -360,8 +360,8 @@ func (r *recorder) recordPromotions(m CycleSnapshot) {
 	}
 }
 
-// maxLearnedPromotions is how many promotions a joining member reads from the history key.
-const maxLearnedPromotions = 100
+// maxImportedPromotions is how many promotions a joining member reads from the history key.
+const maxImportedPromotions = 100
 
 // promotedAt returns when the leader in e was promoted according to the history key, or the zero time if it has no
 // entry.

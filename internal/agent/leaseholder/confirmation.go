@@ -9,10 +9,10 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// recordConfirmation tracks whether this process knows that the lease record in the DCS is the newest. After a restore
+// newestRecordEvidence tracks whether this process knows that the lease record in the DCS is the newest. After a restore
 // of the DCS, the record may be older than that of a leader that is still running, so an unconfirmed record is not
 // acquired at once (rule R17).
-type recordConfirmation struct {
+type newestRecordEvidence struct {
 	hasRead       bool
 	observed      bool          // this process has seen a member write the lease record
 	agreed        bool          // every member has confirmed this version of the lease record
@@ -40,11 +40,11 @@ func (l *Holder) ConfirmRecordByObservedWrite(snap dcs.Snapshot) bool {
 	isEmpty := !valid && !l.store.Initialize.Valid()
 	switch {
 	case l.HoldsLease() && !wasLost, l.store.HasPatroniLeader(): // A Patroni leader never writes the lease record.
-		*c = recordConfirmation{observed: true}
+		*c = newestRecordEvidence{observed: true}
 	case !c.hasRead, interrupted, changed && wasLost, c.observed && isEmpty:
-		*c = recordConfirmation{doubtSince: now}
+		*c = newestRecordEvidence{doubtSince: now}
 	case changed:
-		*c = recordConfirmation{observed: true}
+		*c = newestRecordEvidence{observed: true}
 	}
 	c.hasRead = true
 	c.lastReadAt = now

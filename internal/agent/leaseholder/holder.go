@@ -46,8 +46,8 @@ type Holder struct {
 	dcsWrites          dcsWriteHealth
 	resumedAPIURLs     map[string]string // the members' API addresses as the previous agent knew them; see MemberAPIURLs
 
-	confirmation           recordConfirmation
-	resumedWithoutDeadline bool // see ResumedPausedEpoch
+	confirmation           newestRecordEvidence
+	resumedWithoutDeadline bool // see FoundEpochWithoutDeadline
 }
 
 // New returns a Holder without a session. Call ResetFromGuard once the guard is connected.
@@ -80,11 +80,11 @@ func (l *Holder) ResetFromGuard() {
 	l.resumedWithoutDeadline = l.guardHasNoDeadline()
 }
 
-// ResumedPausedEpoch reports whether the guard had an open epoch without a deadline when this agent connected. This
-// member's last lease record was then marked as paused, so it cannot have expired. A saved file would not prove that,
-// because it can miss the end of a pause. The guard cannot: it receives a deadline before the mark is removed (rule
-// R10).
-func (l *Holder) ResumedPausedEpoch() bool { return l.resumedWithoutDeadline }
+// FoundEpochWithoutDeadline reports whether the guard had an open epoch without a deadline when this agent connected.
+// This member's last lease record was then marked as paused, so it cannot have expired. A saved file would not prove
+// that, because it can miss the end of a pause. The guard cannot: it receives a deadline before the mark is removed
+// (rule R10).
+func (l *Holder) FoundEpochWithoutDeadline() bool { return l.resumedWithoutDeadline }
 
 func (l *Holder) guardHasNoDeadline() bool {
 	return l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
@@ -101,7 +101,7 @@ func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion
 	l.SetLastSavedRevision(known)
 }
 
-// RecordAcquireResult records the result of an attempt to acquire the lease.
+// RecordAcquireResult updates the backoff between attempts to acquire the lease. A nil err resets it.
 func (l *Holder) RecordAcquireResult(err error) { l.acquireBackoff.recordResult(err, l.host.Now()) }
 
 // Epoch returns the open epoch or, if none is open, the last one.
@@ -287,7 +287,8 @@ func (l *Holder) sessionTTL() time.Duration {
 	return max(l.ttlCappedByDCS(), l.store.Limits().PreferredTTL)
 }
 
-// MarkExiting records that this node is no longer the leader and is about to exit.
+// MarkExiting records that this node is no longer the leader and is about to exit. Its session then gets a short ttl,
+// so that its keys expire soon.
 func (l *Holder) MarkExiting() { l.agentExiting = true }
 
 // SessionOutlivesLease reports whether the session, without a renewal, outlives a lease record written now (rule R1).

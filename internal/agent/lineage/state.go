@@ -46,12 +46,12 @@ type persistentState struct {
 	RejectClients bool `json:"reject_clients,omitempty"`
 	// Superseded reports whether the cluster has committed a major upgrade since this data was current.
 	Superseded bool `json:"superseded,omitempty"`
-	// Maintenance is zero unless the cluster is paused and this node was its last leader.
-	Maintenance Maintenance `json:"maintenance,omitzero"`
+	// StandbySignalState is zero unless the cluster is paused and this node was its last leader.
+	StandbySignalState StandbySignalState `json:"maintenance,omitzero"`
 }
 
-// Maintenance determines whether the last leader's agent may remove standby.signal during the current pause.
-type Maintenance struct {
+// StandbySignalState determines whether the last leader's agent may remove standby.signal during the current pause.
+type StandbySignalState struct {
 	// SignalRemovedFor identifies the run of the primary after which the file was removed.
 	SignalRemovedFor string `json:"signal_removed_for,omitempty"`
 	// Replaced reports whether another member has run as primary since the server here stopped.

@@ -49,14 +49,14 @@ func (p *Tracker) Open() (err error) {
 	return nil
 }
 
-// persist saves the state and logs a failure. reconcile retries it.
+// persist saves the state and logs a failure. RetryFailedSave repeats a save that has failed.
 func (p *Tracker) persist() {
 	if err := p.save(); err != nil {
 		p.log.Error("failed to save member state", "error", err)
 	}
 }
 
-// RetryFailedSave retries a failed save.
+// RetryFailedSave writes state.json to the state directory again if its last save failed. The HA loop calls it.
 func (p *Tracker) RetryFailedSave() {
 	if p.saveFailed {
 		p.persist()
@@ -148,10 +148,10 @@ func (p *Tracker) SetSupersededByUpgrade(yes bool) {
 	}
 }
 
-// SetMaintenance records m, so that it survives a restart of the agent.
-func (p *Tracker) SetMaintenance(m Maintenance) {
-	if p.Maintenance != m {
-		p.Maintenance = m
+// SetStandbySignalState records m, so that it survives a restart of the agent.
+func (p *Tracker) SetStandbySignalState(m StandbySignalState) {
+	if p.StandbySignalState != m {
+		p.StandbySignalState = m
 		p.persist()
 	}
 }

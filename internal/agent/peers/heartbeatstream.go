@@ -78,7 +78,7 @@ func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Du
 	r.agentHeartbeat.connectionRefused = false
 	r.agentHeartbeat.lastAnsweredSentAt = max(r.agentHeartbeat.lastAnsweredSentAt, now-silentFor)
 	if onTime {
-		r.publishReachability()
+		r.publishLeaderReachability()
 	}
 }
 

@@ -129,7 +129,7 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 			}
 			continue
 		}
-		r.requestEarlyCycle()
+		r.wakeOnOverdueHeartbeat()
 		if r.postgresHeartbeatInterval() == heartbeatPollInterval {
 			pause = overdueCheckInterval
 		}
@@ -139,16 +139,16 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 				return err
 			})
 		}
-		if r.publishReachability() && r.LeaderUnreachable() {
+		if r.publishLeaderReachability() && r.LeaderUnreachable() {
 			r.peers.pollLeaderSite(ctx, leader) // The loop may be waiting for the DCS.
 		}
 	}
 }
 
-// requestEarlyCycle starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost with
-// the leader, and the cycle's read then moves to another one before the leader counts as failed. It does so once per
-// interruption, and at most once per loop_wait.
-func (r *LeaseRevoker) requestEarlyCycle() {
+// wakeOnOverdueHeartbeat starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost
+// with the leader, and the cycle's read then moves to another one before the leader counts as failed. It does so once
+// per interruption, and at most once per loop_wait.
+func (r *LeaseRevoker) wakeOnOverdueHeartbeat() {
 	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
 		r.nextEarlyCycleAt = r.host.Now() + r.config.LoopWait
 		r.inbox.WakeLoop()
@@ -169,7 +169,7 @@ func (r *LeaseRevoker) sendHeartbeat(ctx context.Context, leader string, of *hea
 		}
 		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
 		r.slowestResponse = max(time.Duration(float64(r.slowestResponse)*slowestResponseDecay), r.host.Now()-sent)
-		r.publishReachability()
+		r.publishLeaderReachability()
 	})
 }
 
@@ -189,9 +189,9 @@ func (r *LeaseRevoker) postgresHeartbeatInterval() time.Duration {
 	return heartbeatPollInterval
 }
 
-// publishReachability updates the report as soon as the leader's reachability changes, because the other members wait
-// for that. It reports whether there was a change.
-func (r *LeaseRevoker) publishReachability() (changed bool) {
+// publishLeaderReachability updates the report as soon as the leader's reachability changes, because the other members
+// wait for that. It reports whether there was a change.
+func (r *LeaseRevoker) publishLeaderReachability() (changed bool) {
 	changed = r.reportUnreachable(r.leaderUnreachableFor() > 0)
 	if changed {
 		r.inbox.WakeLoop()
@@ -218,8 +218,9 @@ func (r *LeaseRevoker) leaderUnreachableFor() time.Duration {
 	return 0
 }
 
-// ApplyToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
-func (r *LeaseRevoker) ApplyToView(v *policy.View, c policy.Config) {
+// ApplyRevocationToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy
+// allows it.
+func (r *LeaseRevoker) ApplyRevocationToView(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// The lease of a paused cluster never expires, and its holder may never renew it. A standby that disconnected from
 	// that holder could stay disconnected forever.

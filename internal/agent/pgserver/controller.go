@@ -60,7 +60,7 @@ func NewController(env component.Env, pg postgres.Controller) *Controller {
 	}
 }
 
-// ApplySettings passes settings to the Controller and reports the rejected ones as a problem.
+// ApplySettings passes settings to the postgres.Controller and reports the rejected ones as a problem.
 func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	done, err := p.Configure(ctx, s, role, up)
@@ -152,8 +152,8 @@ func (p *Controller) ExpectedUpstream(observed policy.Upstream) string {
 // done neither. It is all that is known about a replica that does not respond.
 func (p *Controller) LastUpstream() policy.Upstream { return p.lastUpstream }
 
-// ForgetUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
-func (p *Controller) ForgetUpstream() { p.pendingUpstream = nil }
+// ForgetPendingUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
+func (p *Controller) ForgetPendingUpstream() { p.pendingUpstream = nil }
 
 // MarkSettingsDue makes the next cycle apply the settings again.
 func (p *Controller) MarkSettingsDue() { p.applyDue = true }

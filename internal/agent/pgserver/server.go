@@ -387,7 +387,8 @@ func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
 // SetStatus makes a task's observation the current Status.
 func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.host.Now() }
 
-// OnLeaseAcquired records that this node has just acquired the lease.
+// OnLeaseAcquired starts a new term as leader: the checkpoint after the promotion is due again, and the state of the
+// previous primary is forgotten.
 func (s *Server) OnLeaseAcquired() {
 	s.PromotionCheckpointDone = false
 	s.leaderSince = s.host.Now()

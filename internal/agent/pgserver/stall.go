@@ -21,9 +21,9 @@ type loopStall struct {
 	endedAt         time.Duration // when the stall ended
 }
 
-// maxReactionTime is how long the loop may take to notice a disconnected WAL receiver. A later cycle may find that it has
-// already reconnected.
-const maxReactionTime = time.Second
+// loopStallThreshold is how long the loop may take to notice a disconnected WAL receiver. A later cycle may find that
+// it has already reconnected.
+const loopStallThreshold = time.Second
 
 // recordObservation takes in a status that the observer has obtained, whether or not an HA cycle will see it.
 func (st *loopStall) recordObservation(now time.Duration, seen postgres.Status) {
@@ -37,7 +37,7 @@ func (st *loopStall) recordObservation(now time.Duration, seen postgres.Status) 
 func (s *Server) TrackLoopStall() {
 	now := s.host.Now()
 	st := &s.loopStall
-	missedDisconnect := st.receiverDownAt != 0 && now-st.receiverDownAt > maxReactionTime
+	missedDisconnect := st.receiverDownAt != 0 && now-st.receiverDownAt > loopStallThreshold
 	if !st.loopHasRun || now-st.lastCycleAt > s.config.LoopWait+time.Second || missedDisconnect {
 		st.awaitingDCSRead = true
 		st.endedAt = now

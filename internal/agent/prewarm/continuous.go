@@ -98,7 +98,7 @@ func (s *Sender) promotableStandbys() (members []cluster.Member) {
 	return members
 }
 
-// runRound lists the hot pages once and has all successors load them concurrently.
+// runRound lists the hot pages once and has all promotable standbys load them concurrently.
 func (s *Sender) runRound(ctx context.Context) {
 	began := s.host.Now()
 	pages, listErr := s.postgres.HotPages(ctx)

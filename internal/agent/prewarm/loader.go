@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// loadingShare is the part of a request's time that is spent on loading. The rest is for counting the pages.
-	loadingShare = 0.85
+	// loadTimeFraction is the part of a request's time that is spent on loading. The rest is for counting the pages.
+	loadTimeFraction = 0.85
 	// maxRequestDuration limits a request whose sender has disappeared.
 	maxRequestDuration = time.Hour
-	// warmthLifetime is how long the count of resident hot pages is reported after it was measured.
-	warmthLifetime = 5 * time.Minute
+	// residencyMaxAge is how long the count of resident hot pages is reported after it was measured.
+	residencyMaxAge = 5 * time.Minute
 )
 
 // Loader loads the leader's hot pages on a standby.
@@ -81,7 +81,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	l.cancel = cancel
 	postmasterStart := l.server.PostmasterStart
 	warmth, err := l.postgres.LoadPages(ctx, q.Pages, postgres.LoadOptions{
-		Duration:  time.Duration(loadingShare * seconds * float64(time.Second)),
+		Duration:  time.Duration(loadTimeFraction * seconds * float64(time.Second)),
 		Throttled: q.Throttled,
 	})
 	if err != nil {
@@ -111,7 +111,7 @@ func (l *Loader) Cancel() {
 // if it was made for another leader or before a restart of PostgreSQL.
 func (l *Loader) LatestResidency() *health.Warmth {
 	m := l.last
-	if m == nil || l.host.Now()-m.at > warmthLifetime {
+	if m == nil || l.host.Now()-m.at > residencyMaxAge {
 		return nil
 	}
 	if !l.isStandbyOf(m.leader) || !l.server.PostmasterStart.Equal(m.postmasterStart) {

@@ -55,8 +55,9 @@ func (c *Sync) reconcileStandbyNamesOnReplica(ctx context.Context) {
 // OnLeaseAcquired records the member that has handed the lease over in a switchover, or "" if there is none.
 func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switchoverFrom }
 
-// keepsWaitingForStandby reports whether commits keep waiting although no standby streams, even if the mode is not strict.
-func (c *Sync) keepsWaitingForStandby() bool {
+// shouldAwaitFirstStandby reports whether commits keep waiting although no standby streams, even if the mode is not
+// strict.
+func (c *Sync) shouldAwaitFirstStandby() bool {
 	absentFor := c.host.Now() - c.standbyLastSeenAt
 	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isExpectedToStream)
 	return absentFor < c.config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout

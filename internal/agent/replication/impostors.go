@@ -93,7 +93,7 @@ func (c *Sync) verifySenderIdentities() (needWAL bool) {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check := c.senderChecks[name]
-		if check.observe(byName[name], c.server.Current, c.lsnConfirmedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
+		if check.observe(byName[name], c.server.Current, c.lsnPublishedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
 			needWAL = true
 		}
 		if check.suspectedImpostor {
@@ -118,8 +118,8 @@ func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
 	return "", false
 }
 
-// lsnConfirmedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
-func (c *Sync) lsnConfirmedBy(name string) wal.LSN {
+// lsnPublishedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
+func (c *Sync) lsnPublishedBy(name string) wal.LSN {
 	m, _ := c.store.Member(name)
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported

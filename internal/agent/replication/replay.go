@@ -23,12 +23,12 @@ const (
 	unblockReplayInterval = time.Second
 	// replayStalledAfter is how long replay must stay at one position before that is reported.
 	replayStalledAfter = 10 * time.Second
-	// maxOwnPause exceeds the time for which the agent itself pauses replay when it stops the WAL receiver.
-	maxOwnPause = 3 * time.Second
-	// onlyStandbyGrace is how long a standby that was not synchronous waits, once it is the only standby, before it
+	// maxAgentReplayPause exceeds the time for which the agent itself pauses replay when it stops the WAL receiver.
+	maxAgentReplayPause = 3 * time.Second
+	// soleStandbyQueryGrace is how long a standby that was not synchronous waits, once it is the only standby, before it
 	// terminates the queries that block its replay. After a switchover, the former leader usually returns as a standby
 	// within that time.
-	onlyStandbyGrace = 2 * time.Second
+	soleStandbyQueryGrace = 2 * time.Second
 )
 
 // ReplayMonitor detects a standby whose WAL replay is paused or blocked.
@@ -84,7 +84,7 @@ func (r *ReplayMonitor) ReportPausedReplay() {
 // IsPausedByOperator reports whether an operator has paused replay. A new leader does not wait for such a standby, so
 // the agent's own brief pause during a failover must not count.
 func (r *ReplayMonitor) IsPausedByOperator() bool {
-	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxOwnPause
+	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxAgentReplayPause
 }
 
 // UnblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for
@@ -123,7 +123,7 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	if r.config.SynchronousMode == "" || r.config.Pause {
 		return
 	}
-	if !r.commitsMayWait() || now < r.nextUnblockAt {
+	if !r.commitsMayWaitForSelf() || now < r.nextUnblockAt {
 		return
 	}
 	r.nextUnblockAt = now + unblockReplayInterval
@@ -134,9 +134,9 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	})
 }
 
-// commitsMayWait reports whether the leader's commits may be waiting for this standby. Even if the mode is not strict, a new
-// primary waits for its first standby, whether or not that was synchronous before.
-func (r *ReplayMonitor) commitsMayWait() bool {
+// commitsMayWaitForSelf reports whether the leader's commits may be waiting for this standby. Even if the mode is not
+// strict, a new primary waits for its first standby, whether or not that was synchronous before.
+func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
 	switch tags := r.config.Tags(); {
 	case r.store.Sync.IsVoter(r.self.Name):
 		return true
@@ -147,7 +147,7 @@ func (r *ReplayMonitor) commitsMayWait() bool {
 	case tags.NoStream() || r.config.StandbyCluster:
 		return false
 	}
-	return r.host.Now()-r.dispensableAt >= onlyStandbyGrace
+	return r.host.Now()-r.dispensableAt >= soleStandbyQueryGrace
 }
 
 // canReplaceAsSyncStandby reports whether another member can be the leader's synchronous standby.

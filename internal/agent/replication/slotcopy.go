@@ -33,7 +33,7 @@ const (
 	slotsCatchUpInterval   = 200 * time.Millisecond // between polls of the candidate's slots
 )
 
-// recordMissingSlots records which slots are missing.
+// recordMissingSlots stores the slots that this replica lacks, and since when it has lacked any.
 func (s *Slots) recordMissingSlots(missing []string) {
 	if len(missing) == 0 {
 		s.missingSince = 0

@@ -87,7 +87,7 @@ const (
 	slotSyncMaxTimeout = time.Minute
 )
 
-// localPlanner returns this member as a slotPlanner.
+// localPlanner returns the slotPlanner for this member's slots.
 func (s *Slots) localPlanner() slotPlanner {
 	_, isLeader := s.lease.LatestEpoch()
 	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
@@ -298,7 +298,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.host.Now(), false
 	s.lastObserved = s.server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
-	mustPublish := s.PublishesNewSlots() && s.lacksPhysicalSlot(w)
+	mustPublish := s.PublishesSlotsOnCreation() && s.lacksPhysicalSlot(w)
 	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
 			s.pollLeaderSlotPositions(ctx)
@@ -324,9 +324,12 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	}
 }
 
-// PublishesNewSlots reports whether this member publishes the position of a physical slot as soon as it has created it.
-// Only the leader does, and only with permanent slots: without them, replicas apply positions once per slotSyncInterval.
-func (s *Slots) PublishesNewSlots() bool { return len(s.config.Slots) > 0 && s.lease.HoldsLease() }
+// PublishesSlotsOnCreation reports whether this member publishes the position of a physical slot as soon as it has
+// created it. Only the leader does, and only with permanent slots: without them, replicas apply positions once per
+// slotSyncInterval.
+func (s *Slots) PublishesSlotsOnCreation() bool {
+	return len(s.config.Slots) > 0 && s.lease.HoldsLease()
+}
 
 // lacksPhysicalSlot reports whether a physical slot of w does not exist on the server.
 func (s *Slots) lacksPhysicalSlot(w postgres.DesiredSlots) bool {

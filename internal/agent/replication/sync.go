@@ -205,7 +205,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		// suspected impostor could keep acknowledging commits.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.keepsWaitingForStandby() {
+	if len(wanted.Active) == 0 && !wanted.Strict && c.shouldAwaitFirstStandby() {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
@@ -265,7 +265,7 @@ func (c *Sync) CommitsAreBlocked() bool {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
-	standbysAbsent := len(w.Active) == 0 && !c.keepsWaitingForStandby()
+	standbysAbsent := len(w.Active) == 0 && !c.shouldAwaitFirstStandby()
 	level := c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):

@@ -174,7 +174,8 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 	}
 }
 
-// ResetAfterClone resets the state after a clone.
+// ResetAfterClone forgets the missing WAL. If WAL was missing, it also doubles the delay before the next automatic
+// clone.
 func (s *WALRemovalDetector) ResetAfterClone() {
 	s.clonedAt = s.host.Now()
 	now, after := s.host.Now(), walGap{checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}

@@ -19,8 +19,8 @@ import (
 const ProbeFileName = "disk-probe"
 
 const (
-	// loopPatience is how long the HA loop waits for a write before it continues without the result.
-	loopPatience = 100 * time.Millisecond
+	// loopWriteTimeout is how long the HA loop waits for a write before it continues without the result.
+	loopWriteTimeout = 100 * time.Millisecond
 	// maxWait bounds the wait for a single file that hangs while others are written.
 	maxWait = 3 * diskwait.Timeout
 )
@@ -67,8 +67,8 @@ func (d *Dir) Save(ctx context.Context, name string, b []byte) error {
 	return f.err
 }
 
-// LoopDisk returns the directory as a Disk for the HA loop. If a write takes longer than loopPatience, its Save returns
-// nil before the file is durable. A step that relies on the file must therefore call Flush first.
+// LoopDisk returns the directory as a Disk for the HA loop. If a write takes longer than loopWriteTimeout, its Save
+// returns nil before the file is durable. A step that relies on the file must therefore call Flush first.
 func (d *Dir) LoopDisk() component.Disk { return loopDisk{d} }
 
 type loopDisk struct{ *Dir }
@@ -76,7 +76,7 @@ type loopDisk struct{ *Dir }
 func (d loopDisk) Save(ctx context.Context, name string, b []byte) error {
 	f := d.enqueue(name, b)
 	f.deferred = true
-	if patience := loopPatience - d.stalledFor(); patience > 0 {
+	if patience := loopWriteTimeout - d.stalledFor(); patience > 0 {
 		f.deferred = !d.host.Await(ctx, patience, func() bool { return !f.isPending() })
 	}
 	if f.deferred {

@@ -44,7 +44,7 @@ func TestFlush(t *testing.T) {
 			for _, content := range []string{"1", "2", "3"} {
 				require.NoError(t, d.LoopDisk().Save(ctx, "state", []byte(content)))
 			}
-			require.Equal(t, loopPatience, host.Now()-began)
+			require.Equal(t, loopWriteTimeout, host.Now()-began)
 			require.ErrorIs(t, d.Flush(ctx), diskwait.ErrFailed)
 			require.Equal(t, diskwait.Timeout, host.Now()-began)
 

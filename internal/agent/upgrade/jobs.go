@@ -50,7 +50,7 @@ func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, check
 		case policy.JobPreflight:
 			check, err = m.runPreflight(ctx, u)
 		case policy.JobCheckpoint:
-			err = m.shortenShutdown(ctx, u, checkpointLimit)
+			err = m.checkpointBeforeCutover(ctx, u, checkpointLimit)
 		case policy.JobFinish:
 			check.Warnings, err = m.postgres.FinishUpgrade(ctx)
 		case policy.JobDiscard:
@@ -70,15 +70,15 @@ func (m *Member) CancelJob() {
 }
 
 func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
-	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), truncateSentences(check.Warnings)
+	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), truncateMessages(check.Warnings)
 	if err != nil {
-		j.Failed = truncateSentence(err.Error())
+		j.Failed = truncateMessage(err.Error())
 		j.Failures++
 		check.Blockers = append(check.Blockers, j.Failed)
 		m.log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
 	}
 	if j.Kind == policy.JobPreflight && j.ID == m.preflight.ID {
-		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: truncateSentences(check.Blockers),
+		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: truncateMessages(check.Blockers),
 			Warnings: j.Warnings, PredictedOutage: check.Outage, DataChecksums: check.DataChecksums}
 		if len(check.Blockers) > 0 {
 			m.preflight.State = cluster.MemberBlocked
@@ -92,20 +92,20 @@ func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
 
 // Limits of the texts that a member writes to the DCS. Its log has the blockers in full.
 const (
-	maxSentences      = 10
-	maxSentenceLength = 1000
+	maxMessages      = 10
+	maxMessageLength = 1000
 )
 
-func truncateSentence(sentence string) string {
-	return fmt.Sprintf("%.*s", maxSentenceLength, component.OneLine(sentence))
+func truncateMessage(sentence string) string {
+	return fmt.Sprintf("%.*s", maxMessageLength, component.OneLine(sentence))
 }
 
-func truncateSentences(sentences []string) (short []string) {
+func truncateMessages(sentences []string) (short []string) {
 	for i, s := range sentences {
-		if i == maxSentences {
+		if i == maxMessages {
 			return append(short, fmt.Sprintf("%d more are not shown", len(sentences)-i))
 		}
-		short = append(short, truncateSentence(s))
+		short = append(short, truncateMessage(s))
 	}
 	return short
 }
@@ -170,9 +170,9 @@ func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade
 	})
 }
 
-// shortenShutdown runs a restartpoint on a standby. On the primary it waits for the replay of the standbys, which can be
-// relinked only at the shutdown checkpoint, and repeats a checkpoint until it is short.
-func (m *Member) shortenShutdown(ctx context.Context, u cluster.Upgrade, limit time.Duration) error {
+// checkpointBeforeCutover runs a restartpoint on a standby. On the primary it waits for the replay of the standbys,
+// which can be relinked only at the shutdown checkpoint, and repeats a checkpoint until it is short.
+func (m *Member) checkpointBeforeCutover(ctx context.Context, u cluster.Upgrade, limit time.Duration) error {
 	if u.Leader != m.self.Name {
 		return m.postgres.Checkpoint(ctx)
 	}
