@@ -84,7 +84,7 @@ func loadConfig(path string, o LoadOptions) (Config, error) {
 		return Config{}, err
 	}
 	section := f.DCSSectionName()
-	if err := f.CheckOneDCS(); err != nil && section != "" {
+	if err := f.CheckExactlyOneDCS(); err != nil && section != "" {
 		return Config{}, err
 	}
 
@@ -109,7 +109,7 @@ func loadConfig(path string, o LoadOptions) (Config, error) {
 	case c.Members != nil || c.OpenDCS != nil:
 		return c, nil
 	case section == "":
-		return Config{}, fmt.Errorf("%s, and %w", noMember, f.CheckOneDCS())
+		return Config{}, fmt.Errorf("%s, and %w", noMember, f.CheckExactlyOneDCS())
 	}
 	return Config{}, fmt.Errorf("%s, and LoadOptions.Backends has no backend for its %s section; add either", noMember, section)
 }

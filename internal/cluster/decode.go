@@ -175,7 +175,7 @@ func decodeEmbeddedJSON(v any) any {
 	if !ok {
 		return v
 	}
-	out, err := pyvalue.ParseJSON[any]([]byte(s))
+	out, err := pyvalue.DecodeJSONUseNumber[any]([]byte(s))
 	if err != nil {
 		return nil
 	}
@@ -183,7 +183,7 @@ func decodeEmbeddedJSON(v any) any {
 }
 
 func decodeHistory(k Key, value []byte) History {
-	lines, err := pyvalue.ParseJSON[[][]any](value)
+	lines, err := pyvalue.DecodeJSONUseNumber[[][]any](value)
 	if err == nil && lines == nil {
 		err = errors.New("expected a list, got null")
 	}

@@ -40,8 +40,8 @@ func (f *File) configuredDCSSections() []string {
 	return append(builtIn, custom...)
 }
 
-// CheckOneDCS requires exactly one DCS section. With more, it would be unclear which one is authoritative.
-func (f *File) CheckOneDCS() error {
+// CheckExactlyOneDCS requires exactly one DCS section. With more, it would be unclear which one is authoritative.
+func (f *File) CheckExactlyOneDCS() error {
 	switch found := f.configuredDCSSections(); len(found) {
 	case 0:
 		if f.Settings["etcd"] != nil {

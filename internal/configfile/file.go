@@ -28,7 +28,7 @@ type File struct {
 	stateDir string // empty for the default
 }
 
-// DecodeFile interprets the settings in r, and records their errors there.
+// DecodeFile builds a File from the settings in r. It records invalid and missing settings as errors in r.
 func DecodeFile(r *Reader, custom []CustomSection) File {
 	f := File{
 		Name:           r.RequiredString("name"),

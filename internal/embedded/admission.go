@@ -34,7 +34,7 @@ type Admission struct {
 	MemberID uint64 `json:"member_id,omitempty"`
 }
 
-// Encode returns the value of the key.
+// Encode returns the Admission as it is stored in etcd.
 func (a Admission) Encode() []byte {
 	text, _ := json.Marshal(a) // cannot fail for these types
 	return text

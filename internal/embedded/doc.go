@@ -5,7 +5,7 @@
 //
 // # Starting a member
 //
-// Files determine how a member starts. [PrepareBootstrap], [PrepareJoin], [RestartAsNewCluster] and [PrepareRestore]
+// Files determine how a member starts. [PrepareBootstrap], [PrepareJoin], [RestartAsOnlyVoter] and [PrepareRestore]
 // record a [StartRequest] in the data directory, and the next start carries it out once. Without a request, a member
 // that has data restarts from it. A member that has neither never creates a cluster: it rejoins if the cluster still
 // lists it.

@@ -87,8 +87,8 @@ func KnownMembers(c Config) (ms Members, err error) {
 	return ms, err
 }
 
-// SaveMembers records the result of KnownMembers.
-func SaveMembers(c Config, ms Members) error { return writeJSON(c.membersFile(), ms) }
+// SaveKnownMembers replaces the list in the state directory that KnownMembers returns.
+func SaveKnownMembers(c Config, ms Members) error { return writeJSON(c.membersFile(), ms) }
 
 // Endpoints returns the client URLs at which the cluster may be reached: those of the known voters with the local one
 // first, or Config.Hosts and the local one if no member is known. The list is never empty.

@@ -39,9 +39,9 @@ func AcquireServerLock(c Config) (*os.File, error) {
 	return nil, fmt.Errorf("lock %s: %w", c.lockFile(), err)
 }
 
-// HoldsLock reports whether f, the result of AcquireServerLock, is still the lock file. It is not after the state
-// directory was deleted.
-func HoldsLock(c Config, f *os.File) bool {
+// IsCurrentLockFile reports whether f, the result of AcquireServerLock, is still the lock file. It is not after the
+// state directory was deleted.
+func IsCurrentLockFile(c Config, f *os.File) bool {
 	held, heldErr := f.Stat()
 	current, err := os.Stat(c.lockFile())
 	return heldErr == nil && err == nil && os.SameFile(held, current)

@@ -36,7 +36,7 @@ func IsMarkedRemoved(c Config) bool {
 	return err == nil
 }
 
-// MarkRemoved makes IsMarkedRemoved return true.
+// MarkRemoved records in the state directory that the member was removed from the cluster; see IsMarkedRemoved.
 func MarkRemoved(c Config) error { return writeFile(c.removedFile(), strings.NewReader("")) }
 
 // ForgetOwnID removes this member's ID from KnownMembers. A member that replaces itself calls it first, so that the
@@ -46,7 +46,7 @@ func ForgetOwnID(c Config) error {
 	if err != nil {
 		return err
 	}
-	return SaveMembers(c, slices.DeleteFunc(known, func(m Member) bool { return m.Name == c.Name }))
+	return SaveKnownMembers(c, slices.DeleteFunc(known, func(m Member) bool { return m.Name == c.Name }))
 }
 
 // savedLocalMember returns this member as it was last saved. Its ID is 0 while it joins.

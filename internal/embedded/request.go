@@ -84,12 +84,12 @@ func PrepareJoin(c Config, clientURLs []string) error {
 	return submitStartRequest(c, StartRequest{Action: ActionJoin}, Members{{ClientURLs: clientURLs}})
 }
 
-// RestartAsNewCluster makes a member whose agent is running remove all other members and keep its data. It stops the
+// RestartAsOnlyVoter makes a member whose agent is running remove all other members and keep its data. It stops the
 // server, which the agent then restarts. The request lapses after validity and at a reboot, so that it cannot take effect
 // long after the caller has failed. A removed member that reaches this one later stops for good; see IsMarkedRemoved.
 //
 // The caller must ensure that the other members are not running, or else there will be two clusters.
-func RestartAsNewCluster(ctx context.Context, c Config, validity time.Duration) error {
+func RestartAsOnlyVoter(ctx context.Context, c Config, validity time.Duration) error {
 	if err := checkCanForceNewCluster(c); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func submitStartRequest(c Config, r StartRequest, members Members) error {
 	if IsServerRunning(c) {
 		return ErrRunning
 	}
-	if err := SaveMembers(c, members); err != nil {
+	if err := SaveKnownMembers(c, members); err != nil {
 		return err
 	}
 	if err := WriteStartRequest(c, r); err != nil {

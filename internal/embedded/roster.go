@@ -27,7 +27,7 @@ func DataMemberNames(ctx context.Context, c Config) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	names, err := client.joiningNames(ctx)
+	names, err := client.admittedNotJoinedNames(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +44,8 @@ func DataMemberNames(ctx context.Context, c Config) ([]string, error) {
 	return slices.Compact(names), nil
 }
 
-// joiningNames returns the names whose Admission is not tied to an etcd member yet.
-func (c *Client) joiningNames(ctx context.Context) (names []string, err error) {
+// admittedNotJoinedNames returns the names whose Admission is not tied to an etcd member yet.
+func (c *Client) admittedNotJoinedNames(ctx context.Context) (names []string, err error) {
 	r, err := c.Get(ctx, AdmissionPrefix, clientv3.WithPrefix())
 	if err != nil {
 		return nil, fmt.Errorf("list the members admitted to the embedded etcd: %w", err)

@@ -124,7 +124,7 @@ func (q *queue) markSlow() {
 	q.handlerSlow = q.draining
 }
 
-// drain drains the queue.
+// drain passes the queued records to their handlers until none is left, and then logs how many were dropped.
 func (q *queue) drain() {
 	for l, ok := q.next(); ok; l, ok = q.next() {
 		written := l.write()

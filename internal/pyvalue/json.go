@@ -7,8 +7,9 @@ import (
 	"fmt"
 )
 
-// ParseJSON decodes a single JSON value, keeping numbers exact.
-func ParseJSON[T any](value []byte) (v T, err error) {
+// DecodeJSONUseNumber decodes a single JSON value with encoding/json. A number in an interface value becomes a
+// json.Number, so that it stays exact. Python's extensions, such as NaN, are errors.
+func DecodeJSONUseNumber[T any](value []byte) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(value))
 	d.UseNumber()
 	if err = d.Decode(&v); err == nil && d.More() {
@@ -17,9 +18,9 @@ func ParseJSON[T any](value []byte) (v T, err error) {
 	return v, err
 }
 
-// ParseJSONObject is like [ParseJSON] for an object. A null is an error.
+// ParseJSONObject is like [DecodeJSONUseNumber] for an object. A null is an error.
 func ParseJSONObject(value []byte) (map[string]any, error) {
-	m, err := ParseJSON[map[string]any](value)
+	m, err := DecodeJSONUseNumber[map[string]any](value)
 	if err == nil && m == nil {
 		err = errors.New("the value is null")
 	}

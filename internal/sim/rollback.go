@@ -19,7 +19,7 @@ func (g *generator) rollBackDisk(n *simcluster.Node) {
 	case how == 1:
 		g.runCommand("kill-agent %s", host)
 		g.runCommand("roll-back %s", host)
-	case how == 2 && n.CanRollBackRunning():
+	case how == 2 && n.CanRollBackWhileRunning():
 		g.runCommand("roll-back %s running", host)
 	default:
 		g.runCommand("roll-back %s", host)

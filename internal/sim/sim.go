@@ -200,7 +200,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	}
 }
 
-// runOperatorAction performs an operator action.
+// runOperatorAction issues an administrative command of the given kind, such as a switchover, on the hosts a and b.
 func (g *generator) runOperatorAction(kind, a, b string) {
 	r := g.rng
 	switch kind {
@@ -275,6 +275,8 @@ func (g *generator) runOperatorAction(kind, a, b string) {
 	}
 }
 
+// loseTTLChangeReply lowers the ttl, drops a DCS response to the primary, and then cuts the primary off from the DCS,
+// so that it may not know which ttl its record has.
 func (g *generator) loseTTLChangeReply() {
 	g.runCommand("set ttl=20")
 	g.runCommand("run %v", randomDuration(g.rng, 3*time.Second, 6*time.Second))

@@ -21,11 +21,11 @@ func checkTagsAndAnchors(doc *yaml.Node) (warnings []string, err error) {
 	}
 	for _, n := range nodes {
 		if n.Style&yaml.TaggedStyle != 0 && !hasSupportedTag(n) {
-			return nil, needsQuotes(n.Line, '!', "a tag")
+			return nil, needsQuotesError(n.Line, '!', "a tag")
 		}
 		unusedAnchor := n.Anchor != "" && !aliased[n]
 		if unusedAnchor && n.Kind == yaml.ScalarNode {
-			err := needsQuotes(n.Line, '&', "an anchor")
+			err := needsQuotesError(n.Line, '&', "an anchor")
 			if n.Value == "" {
 				return nil, err
 			}
@@ -56,9 +56,9 @@ func explainUnknownAlias(err error, document []byte) error {
 		return err
 	}
 	before, _, _ := bytes.Cut(document, []byte("*"+found[1]))
-	return needsQuotes(bytes.Count(before, []byte("\n"))+1, '*', "an alias")
+	return needsQuotesError(bytes.Count(before, []byte("\n"))+1, '*', "an alias")
 }
 
-func needsQuotes(line int, indicator rune, meaning string) error {
+func needsQuotesError(line int, indicator rune, meaning string) error {
 	return fmt.Errorf("line %d: YAML reads a word that begins with %c as %s; put the value in quotes", line, indicator, meaning)
 }

@@ -84,7 +84,7 @@ func readFile(path string, text []byte, environ []string, all bool,
 		errs = append(errs, rejectUnsupported(tree)...)
 		if c.DCSSectionName() == "" {
 			errs = append(errs, rejectEtcdV2Variables(environ))
-		} else if tree["etcd"] != nil { // without another DCS, CheckOneDCS has reported it
+		} else if tree["etcd"] != nil { // without another DCS, CheckExactlyOneDCS has reported it
 			errs = append(errs, configfile.ErrEtcdV2Section)
 		}
 		warnings = slices.Concat(warnings, c.peerAccessWarnings(), tagWarnings(c.Tags), c.warnings)
@@ -142,7 +142,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.PostgreSQL.PostBootstrapTimeout = r.Seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
 	warnIneffectiveSettings(r)
 	c.warnings = r.Warnings
-	return c, append(r.Errs, c.CheckOneDCS())
+	return c, append(r.Errs, c.CheckExactlyOneDCS())
 }
 
 // rejectUnsupported returns an error for each unsupported setting that affects safety. Ignoring one would be dangerous,

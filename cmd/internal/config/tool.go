@@ -8,7 +8,7 @@ func LoadForCLI(path string, o configfile.ClientOptions) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.CheckOneDCS(); err != nil {
+	if err := f.CheckExactlyOneDCS(); err != nil {
 		return nil, err
 	}
 	return FromClientSettings(f.Settings, o.CustomSections), nil

@@ -39,7 +39,7 @@ func Open(path string, o admin.LoadOptions) (*Member, error) {
 	f, err := configfile.LoadForClient(path, configfile.ClientOptions{Environ: o.Environ, Scope: o.Cluster, DCSURL: o.DCSURL,
 		CustomSections: configfile.CustomDCSSections(sections), WithoutSecrets: true})
 	if err == nil {
-		err = f.CheckOneDCS()
+		err = f.CheckExactlyOneDCS()
 	}
 	if err != nil {
 		return nil, withErrorClass(admin.ErrInvalid, err)

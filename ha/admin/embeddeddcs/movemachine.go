@@ -88,7 +88,7 @@ func (m *movingMachine) LeaveEtcd(ctx context.Context) error {
 			return err
 		}
 		_, err := embedded.MoveDataAside(e)
-		return errors.Join(err, embedded.SaveMembers(e, nil))
+		return errors.Join(err, embedded.SaveKnownMembers(e, nil))
 	})
 }
 

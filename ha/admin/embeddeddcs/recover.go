@@ -130,7 +130,9 @@ func (l localEtcd) LastKnownKeys(ctx context.Context) dcs.Snapshot {
 // RestartAsOnlyVoter implements ops.SurvivingMachine.
 func (l localEtcd) RestartAsOnlyVoter(ctx context.Context) error {
 	e := *l.member.etcd
-	return withEtcdLogHint(e, fileowner.RunAsOwner(e.DataDir, func() error { return embedded.RestartAsNewCluster(ctx, e, ops.EtcdRestartTimeout) }))
+	return withEtcdLogHint(e, fileowner.RunAsOwner(e.DataDir, func() error {
+		return embedded.RestartAsOnlyVoter(ctx, e, ops.EtcdRestartTimeout)
+	}))
 }
 
 // CheckOnlyVoter implements ops.SurvivingMachine.

@@ -85,7 +85,7 @@ func (a *arguments) restAsNodes() []*Node {
 	return named
 }
 
-// nextClockRate consumes a clock rate.
+// nextClockRate consumes the speed of a clock relative to simulated time, which must be positive.
 func (a *arguments) nextClockRate() float64 {
 	rate := must(strconv.ParseFloat(a.next(), 64))
 	abortUnlessValidUsage(rate > 0)

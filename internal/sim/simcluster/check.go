@@ -94,8 +94,8 @@ type recordID struct {
 
 func recordIDOf(r lease.Record) recordID { return recordID{r.Stamp(), r.Nonce, r.State} }
 
-// isOlder reports whether a belongs to an earlier acquisition than b, or is an earlier write of the same one.
-func (t *oracle) isOlder(a, b lease.Record) bool {
+// isOlderRecord reports whether a belongs to an earlier acquisition than b, or is an earlier write of the same one.
+func (t *oracle) isOlderRecord(a, b lease.Record) bool {
 	acquired := func(r lease.Record) int {
 		return t.writeOrder[recordID{lease.Stamp{Epoch: r.Epoch, Counter: 1}, r.Nonce, lease.StateHeld}]
 	}
@@ -108,8 +108,8 @@ type epochHolder struct {
 	since time.Duration
 }
 
-// precedes reports whether the DCS applied a before b.
-func (t *oracle) precedes(a, b acquisition) bool {
+// wasAcquiredBefore reports whether the DCS applied a before b.
+func (t *oracle) wasAcquiredBefore(a, b acquisition) bool {
 	return t.acquisitionOrder[a] < t.acquisitionOrder[b]
 }
 
@@ -193,7 +193,7 @@ func (w *World) onWriteAcknowledged(n *Node, epoch uint64) {
 	t, this := &w.oracle, acquisition{n, epoch}
 	switch {
 	case n.isPatroni: // It has no epoch.
-	case !t.precedes(this, t.lastAcked):
+	case !t.wasAcquiredBefore(this, t.lastAcked):
 		t.lastAcked = this
 	case !w.recordExemptionIf(exemptPause, n.isGuardInPauseMode()) && !n.isExemptFromFencing():
 		w.reportViolation("I1", "%s acknowledges a write of epoch %d after one of epoch %d was acknowledged", n.host, epoch,
@@ -287,9 +287,9 @@ type writePermission struct {
 	renewalSentAt   time.Duration // when the first request of its renewal was sent, on the node's clock
 }
 
-// describeLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease
+// newInFlightLeaseStep describes a transaction that is about to be sent, or returns nil if it does not write the lease
 // record. The write's validity counts from before the preceding session renewal.
-func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
+func (w *World) newInFlightLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 	for _, op := range txn.Then {
 		if op.Key == lease.KeyLease && !op.Delete {
 			r, _ := w.parseLeaseRecord(op.Value)
@@ -302,13 +302,14 @@ func (w *World) describeLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 	return nil
 }
 
-// checkDCSChange checks a change to the DCS.
+// checkDCSChange checks the invariants that a change of keys can violate, and updates the oracle. by is nil if no
+// member made the change.
 func (w *World) checkDCSChange(s *store, by *Node, before []dcs.Item) {
 	old := dcs.Snapshot{Items: before}
 	was, _ := old.Item(lease.KeyLease)
 	is := s.item(lease.KeyLease)
 	if was.Version != is.Version && by == nil {
-		w.onRecordOverwritten()
+		w.onOperatorOverwroteLease()
 	} else if was.Version != is.Version && is.Version != dcs.Absent {
 		w.checkLeaseRecord(old, was, is)
 	}
@@ -329,8 +330,8 @@ func (w *World) checkDCSChange(s *store, by *Node, before []dcs.Item) {
 	}
 }
 
-// onRecordOverwritten is called when an operator has changed the lease record, or has restored the DCS.
-func (w *World) onRecordOverwritten() {
+// onOperatorOverwroteLease is called when an operator has changed the lease record, or has restored the DCS.
+func (w *World) onOperatorOverwroteLease() {
 	t := &w.oracle
 	t.recordOverwrittenAt, t.isRecordByOperator, t.isLineageRecordLost = w.now, true, true
 }
@@ -357,7 +358,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
 	if s.isWriteBack {
-		if known && t.isOlder(rec, old) {
+		if known && t.isOlderRecord(rec, old) {
 			w.reportViolation("I4", "%s replaced the record %v with its older copy %v", s.sender.host, old.Stamp(), rec.Stamp())
 		}
 		return

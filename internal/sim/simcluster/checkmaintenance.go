@@ -46,7 +46,8 @@ func (w *World) checkAbandonedStore(s *store, by *Node, before dcs.Snapshot) {
 	}
 }
 
-// checkMemberRemoved checks L5 for the removal of a member.
+// checkMemberRemoved checks L5 after a member's removal: it has no vote, admission, retained slot or failsafe entry,
+// and the record of the removal is gone.
 func (w *World) checkMemberRemoved(s *store, n *Node) {
 	c := cluster.FromSnapshot(s.snapshot())
 	_, isListed := c.Failsafe.Members[n.name]
@@ -62,7 +63,8 @@ func (w *World) checkMemberRemoved(s *store, n *Node) {
 	}
 }
 
-// checkDCSRecovered checks L5 for the recovery of the embedded DCS on n.
+// checkDCSRecovered checks L5 after the recovery of the embedded DCS on n: n is the leader, failsafe_mode is unchanged,
+// and the record of the recovery is gone.
 func (w *World) checkDCSRecovered(s *store, n *Node) {
 	switch c := cluster.FromSnapshot(s.snapshot()); {
 	case w.soleLeader() != n:

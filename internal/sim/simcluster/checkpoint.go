@@ -13,7 +13,7 @@ func (n *Node) checkpointDelay() time.Duration {
 }
 
 func (c *controller) Checkpoint(ctx context.Context) error {
-	c.a.checkHasYielded("Controller.Checkpoint")
+	c.a.checkSchedulerYielded("Controller.Checkpoint")
 	n := c.n
 	gen := n.pg.generation
 	took := n.checkpointDelay() + n.w.randomDuration(20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond)
@@ -35,7 +35,7 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 // ExpediteShutdown reports the progress of a slow shutdown checkpoint. The model has no processes that could delay a
 // shutdown.
 func (c *controller) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
-	c.a.checkHasYielded("Controller.ExpediteShutdown")
+	c.a.checkSchedulerYielded("Controller.ExpediteShutdown")
 	n := c.n
 	if n.checkpointSlowdown == 0 {
 		return nil

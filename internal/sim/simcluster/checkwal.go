@@ -22,15 +22,16 @@ func (w *World) onPrimaryWritable(n *Node) {
 		w.standbyClusterSince = 0 // A restore of the DCS has removed the section, and no member has written it back.
 	}
 	this := acquisition{n, n.pg.epoch}
-	isOutdated := !n.isPatroni && (t.precedes(this, t.lastWritable) || t.lineageNode != nil && t.lineageNode.isPatroni)
+	followsPatroni := t.lineageNode != nil && t.lineageNode.isPatroni
+	isOutdated := !n.isPatroni && (t.wasAcquiredBefore(this, t.lastWritable) || followsPatroni)
 	switch {
 	case w.recordExemptionIf(exemptStandbyCluster, w.standbyClusterSince != 0): // The remote cluster's WAL is authoritative.
-	case isOutdated && w.opt.Unfenced: // recordDurable checks that it acknowledges nothing.
+	case isOutdated && w.opt.Unfenced: // recordMustSurviveFailover checks that it acknowledges nothing.
 	case isOutdated && n.isExemptFromFencing(): // No other node can know what it writes.
 	case w.recordExemptionIf(exemptRevoked, t.revoked[this]): // It has no standbys, so it acknowledges no commit.
 	default:
 		w.checkDurability(n)
-		if t.precedes(t.lastWritable, this) {
+		if t.wasAcquiredBefore(t.lastWritable, this) {
 			t.lastWritable = this
 		}
 		t.lineageTip, t.lineageTipAtOpen, t.lineageNode = n.disk.walTip, n.disk.walTip, n
@@ -48,11 +49,13 @@ func (w *World) onWALAdvanced(n *Node) {
 
 // checkPromote checks I12: the lease is held with time left, and the WAL is on the last primary's lineage.
 func (w *World) checkPromote(n *Node) {
-	w.checkEpoch(n, "promotes")
+	w.checkMayBecomePrimary(n, "promotes")
 	w.checkLineage(n)
 }
 
-func (w *World) checkEpoch(n *Node, action string) {
+// checkMayBecomePrimary checks that n has an open, unexpired epoch (I12) that is neither released (I13) nor superseded
+// (I4), and that a confirmed write of the lease covers (I18). action names the step in a violation.
+func (w *World) checkMayBecomePrimary(n *Node, action string) {
 	w.checkStandbyCluster(n, action)
 	g := n.guard
 	if g == nil || g.dead || !g.hasOpenEpoch() || n.clock() >= g.deadline() {
@@ -107,15 +110,15 @@ func (w *World) checkStartPrimary(n *Node, s startParams) {
 		w.reportViolation("I12", "%s starts a primary for epoch %d, which its guard does not have", n.host, s.epoch)
 		return
 	}
-	w.checkEpoch(n, "starts a primary")
+	w.checkMayBecomePrimary(n, "starts a primary")
 	w.checkTimelineContinuation(n)
 	w.checkLineage(n)
 }
 
-// checkStream checks I10: the WAL about to be streamed continues the local WAL by content. pgregent cannot control what
-// a Patroni member streams, nor tell afterwards that its data is damaged, so such a directory and its copies are only
-// marked.
-func (w *World) checkStream(n, up *Node) {
+// checkStreamContinuesWAL checks I10: the WAL about to be streamed continues the local WAL by content. pgregent cannot
+// control what a Patroni member streams, nor tell afterwards that its data is damaged, so such a directory and its
+// copies are only marked.
+func (w *World) checkStreamContinuesWAL(n, up *Node) {
 	n.disk.hasPatroniMixedWAL = n.disk.hasPatroniMixedWAL || up.disk.hasPatroniMixedWAL
 	if up.disk.walTip.contains(n.disk.walTip) && !up.disk.hasMixedWAL {
 		return
@@ -159,7 +162,7 @@ func (w *World) checkDataReplacement(n, src *Node) {
 		n.host, formatPosition(n.disk.walTip), src.host, formatPosition(src.disk.walTip), formatPosition(t.lineageTipAtOpen))
 }
 
-// onCloneFinished is called when n has finished copying from src.
+// onCloneFinished logs that n has copied src, and clears the fault that made the WAL that n needs unavailable.
 func (w *World) onCloneFinished(n, src *Node) {
 	n.walRemoved = false
 	w.logf(n, "  copy of %s is complete at %s", src.host, formatPosition(src.disk.walTip))

@@ -3,10 +3,10 @@ package simcluster
 // The checks in this file enforce the rules of package sched. A violation of them is harmless in the simulation, whose
 // dependencies yield on their own, but in production it would stall or crash the agent. Its ID is S1.
 
-// checkHasYielded is called on entry to every method of a simulated dependency that blocks in production. It checks that
-// the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler.
-// It also counts the call.
-func (a *agent) checkHasYielded(method string) {
+// checkSchedulerYielded is called on entry to every method of a simulated dependency that blocks in production. It
+// checks that the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no
+// scheduler. It also counts the call.
+func (a *agent) checkSchedulerYielded(method string) {
 	if a.w.callCounts == nil {
 		a.w.callCounts = map[string]int{}
 	}

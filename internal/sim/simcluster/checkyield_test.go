@@ -48,7 +48,7 @@ func TestBlockingCallWithoutYield(t *testing.T) {
 				}
 				method.Func.Call(args)
 			})
-			require.True(t, detected, "%v.%s does not call checkHasYielded", typ, method.Name)
+			require.True(t, detected, "%v.%s does not call checkSchedulerYielded", typ, method.Name)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"slow-wal":          durationCommand(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        nodesCommand(func(n *Node) { n.repliesToLose++ }),
 		"write":             s.writeCommand,
-		"busy":              durationCommand(s.busyCommand),
+		"busy":              durationCommand(s.slowStatementCommand),
 		"start-manually":    nodesCommand(s.startByHand),
 		"drift":             func(a *arguments) { a.nextNode().setClockRate(a.nextClockRate()) },
 		"cut":               partitionCommand,
@@ -159,7 +159,7 @@ func (s *Scenario) writeCommand(a *arguments) {
 	s.print("%s acknowledges %s", n.host, formatPosition(n.disk.walTip))
 }
 
-func (s *Scenario) busyCommand(n *Node, d time.Duration) {
+func (s *Scenario) slowStatementCommand(n *Node, d time.Duration) {
 	if !n.StartSlowStatement(d) {
 		s.print("%s refuses the statement", n.host)
 	}

@@ -41,7 +41,7 @@ const exitCheckInterval = 50 * time.Millisecond
 
 // AwaitExit implements postgres.ExitWatcher. The simulated server has no processes, so it compares their effects.
 func (c *controller) AwaitExit(ctx context.Context, seen postgres.Status) error {
-	c.a.checkHasYielded("Controller.AwaitExit")
+	c.a.checkSchedulerYielded("Controller.AwaitExit")
 	n := c.n
 	isGone := func(w postgres.Walsender) bool {
 		return !slices.ContainsFunc(n.w.nodes, func(o *Node) bool {
@@ -66,12 +66,12 @@ func (c *controller) AwaitExit(ctx context.Context, seen postgres.Status) error 
 }
 
 func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
-	c.a.checkHasYielded("Controller.ObserveCached")
+	c.a.checkSchedulerYielded("Controller.ObserveCached")
 	return c.Observe(ctx)
 }
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
-	c.a.checkHasYielded("Controller.Observe")
+	c.a.checkSchedulerYielded("Controller.Observe")
 	if d := c.n.statusDelay; d > 0 {
 		_ = c.a.host.sleep(ctx, d)
 	}
@@ -194,7 +194,7 @@ func (c *controller) sleepRandom(ctx context.Context, lo, nominal, hi time.Durat
 }
 
 func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
-	c.a.checkHasYielded("Controller.WALEnd")
+	c.a.checkSchedulerYielded("Controller.WALEnd")
 	if err := c.sleepRandom(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
 		return wal.Position{}, err
 	}
@@ -208,7 +208,7 @@ func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 }
 
 func (c *controller) FlushedWALEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
-	c.a.checkHasYielded("Controller.FlushedWALEnd")
+	c.a.checkSchedulerYielded("Controller.FlushedWALEnd")
 	return end.LSN, nil
 }
 
@@ -222,7 +222,7 @@ func (c *controller) reachableSource(from postgres.Source) (*Node, error) {
 }
 
 func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	c.a.checkHasYielded("Controller.Identify")
+	c.a.checkSchedulerYielded("Controller.Identify")
 	if err := c.a.host.sleep(ctx, 2*c.n.w.networkDelay()); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
@@ -238,7 +238,7 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 }
 
 func (c *controller) CheckWALAvailable(context.Context, postgres.Source, wal.Position) error {
-	c.a.checkHasYielded("Controller.CheckWALAvailable")
+	c.a.checkSchedulerYielded("Controller.CheckWALAvailable")
 	if c.n.walRemoved {
 		return postgres.ErrWALRemoved
 	}
@@ -246,19 +246,19 @@ func (c *controller) CheckWALAvailable(context.Context, postgres.Source, wal.Pos
 }
 
 func (c *controller) ArchiveInheritedWAL(context.Context, wal.LSN, wal.History) ([]string, error) {
-	c.a.checkHasYielded("Controller.ArchiveInheritedWAL")
+	c.a.checkSchedulerYielded("Controller.ArchiveInheritedWAL")
 	return nil, nil
 }
 
 func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
-	c.a.checkHasYielded("Controller.CheckClone")
+	c.a.checkSchedulerYielded("Controller.CheckClone")
 	_, err := c.reachableSource(from)
 	return err
 }
 
 func (c *controller) Configure(_ context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	c.a.checkHasYielded("Controller.Configure")
+	c.a.checkSchedulerYielded("Controller.Configure")
 	n := c.n
 	n.disk.syncCommit = s.Parameters["synchronous_commit"]
 	if n.disk.rejectsClients = s.RejectClients; !s.RejectClients {
@@ -282,7 +282,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 // StopReceiving waits for the WAL receiver, which Configure has already disconnected. Its last messages may still be in
 // flight.
 func (c *controller) StopReceiving(ctx context.Context) error {
-	c.a.checkHasYielded("Controller.StopReceiving")
+	c.a.checkSchedulerYielded("Controller.StopReceiving")
 	if err := c.sleepRandom(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 }
 
 func (c *controller) Reload(context.Context) error {
-	c.a.checkHasYielded("Controller.Reload")
+	c.a.checkSchedulerYielded("Controller.Reload")
 	if n := c.n; n.pg.state == pgRunning && !n.pg.isPrimary {
 		n.connectWALReceiver()
 	}
@@ -302,7 +302,7 @@ func (c *controller) Reload(context.Context) error {
 }
 
 func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
-	c.a.checkHasYielded("Controller.Command")
+	c.a.checkSchedulerYielded("Controller.Command")
 	if c.n.disk.dataState != postgres.DataReady {
 		return postgres.Command{}, errNoData
 	}
@@ -313,7 +313,7 @@ func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Co
 }
 
 func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
-	c.a.checkHasYielded("Controller.Initdb")
+	c.a.checkSchedulerYielded("Controller.Initdb")
 	n, w := c.n, c.n.w
 	if n.consumeInjectedFailure("initdb") {
 		return errInjected
@@ -331,19 +331,19 @@ func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) erro
 }
 
 func (c *controller) PrepareCluster(context.Context) error {
-	c.a.checkHasYielded("Controller.PrepareCluster")
+	c.a.checkSchedulerYielded("Controller.PrepareCluster")
 	return nil
 }
 
 func (c *controller) AbandonCluster(context.Context) (string, error) {
-	c.a.checkHasYielded("Controller.AbandonCluster")
+	c.a.checkSchedulerYielded("Controller.AbandonCluster")
 	c.n.disk = disk{dataState: postgres.DataEmpty}
 	return "aside", nil
 }
 
 // Clone replaces the data directory with a base backup.
 func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
-	c.a.checkHasYielded("Controller.Clone")
+	c.a.checkSchedulerYielded("Controller.Clone")
 	n, w := c.n, c.n.w
 	src, err := c.reachableSource(from)
 	switch {
@@ -387,13 +387,13 @@ func (c *controller) simulateCopy(ctx context.Context, src *Node, d time.Duratio
 }
 
 func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
-	c.a.checkHasYielded("Controller.PreserveDivergedWAL")
+	c.a.checkSchedulerYielded("Controller.PreserveDivergedWAL")
 	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "diverged-wal"}, nil
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.
 func (c *controller) Rewind(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
-	c.a.checkHasYielded("Controller.Rewind")
+	c.a.checkSchedulerYielded("Controller.Rewind")
 	n, w := c.n, c.n.w
 	src, err := c.reachableSource(from)
 	switch {
@@ -447,7 +447,7 @@ func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error
 func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
 func (c *controller) Promote(ctx context.Context, id string) error {
-	c.a.checkHasYielded("Controller.Promote")
+	c.a.checkSchedulerYielded("Controller.Promote")
 	if err := c.awaitPageLoads(ctx); err != nil {
 		return err
 	}
@@ -458,18 +458,18 @@ func (c *controller) Promote(ctx context.Context, id string) error {
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {
-	c.a.checkHasYielded("Controller.SyncSlots")
+	c.a.checkSchedulerYielded("Controller.SyncSlots")
 	return nil, nil
 }
 
 func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
-	c.a.checkHasYielded("Controller.CopySlots")
+	c.a.checkSchedulerYielded("Controller.CopySlots")
 	return nil
 }
 
 // WaitAccepting polls at the same interval as the real controller.
 func (c *controller) WaitAccepting(ctx context.Context) error {
-	c.a.checkHasYielded("Controller.WaitAccepting")
+	c.a.checkSchedulerYielded("Controller.WaitAccepting")
 	for {
 		switch n := c.n; {
 		case n.pg.state == pgRunning && n.acceptsConnections():

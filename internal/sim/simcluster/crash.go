@@ -26,7 +26,7 @@ func (d *disk) replayTime() time.Duration {
 
 // WALEndFromTail is WALEnd, because the model has no damaged WAL.
 func (c *controller) WALEndFromTail(ctx context.Context) (wal.Position, error) {
-	c.a.checkHasYielded("Controller.WALEndFromTail")
+	c.a.checkSchedulerYielded("Controller.WALEndFromTail")
 	return c.WALEnd(ctx)
 }
 

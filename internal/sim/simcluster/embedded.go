@@ -29,7 +29,7 @@ func (a *agent) roster() func(context.Context) ([]string, error) {
 		return nil
 	}
 	return func(context.Context) (names []string, _ error) {
-		a.checkHasYielded("Roster")
+		a.checkSchedulerYielded("Roster")
 		for _, n := range a.w.nodes {
 			if n.agentCount > 0 && !n.isWitness && !n.etcd.isRevoked {
 				names = append(names, n.name)

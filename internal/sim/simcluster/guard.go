@@ -191,7 +191,7 @@ func (g *guard) setKernelTimer(at time.Duration) {
 		}})
 }
 
-// scheduleStep schedules the next step.
+// scheduleStep arms the kernel timer, and sets the guard's own timer to when the fencing rules must run next.
 func (g *guard) scheduleStep() {
 	n := g.n
 	g.performEffects(g.rules.ArmKernelTimer(n.clock()))
@@ -226,7 +226,7 @@ func (g *guard) step() {
 	g.applyEffectsAndReportProcesses(effects)
 }
 
-// onPostmasterStarted is called when a postmaster has been started.
+// onPostmasterStarted makes the guard supervise the postmaster of generation gen, and reports it to the fencing rules.
 func (g *guard) onPostmasterStarted(gen int, s startParams) {
 	g.serverGeneration = gen
 	g.applyEffectsAndReportProcesses(g.rules.PostmasterStarted(gen, s.asPrimary, s.epoch))

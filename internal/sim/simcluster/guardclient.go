@@ -15,7 +15,7 @@ import (
 type hostProcesses struct{ a *agent }
 
 func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
-	m.a.checkHasYielded("Machine.OpenGuard")
+	m.a.checkSchedulerYielded("Machine.OpenGuard")
 	n := m.a.n
 	for {
 		if n.guard == nil || n.guard.dead {
@@ -42,12 +42,12 @@ func (m hostProcesses) Listen(_ context.Context, _ fence.Client, onEvent func(fe
 func (m hostProcesses) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
 
 func (m hostProcesses) FindPostmaster() (int, bool) {
-	m.a.checkHasYielded("Machine.FindPostmaster")
+	m.a.checkSchedulerYielded("Machine.FindPostmaster")
 	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
 }
 
 func (m hostProcesses) KillAll() error {
-	m.a.checkHasYielded("Machine.KillAll")
+	m.a.checkSchedulerYielded("Machine.KillAll")
 	m.a.n.pgKill("killed by the agent")
 	return nil
 }
@@ -97,7 +97,7 @@ func (c *guardClient) call(ctx context.Context, check func() error) (err error) 
 }
 
 func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
-	c.a.checkHasYielded("Guard.State")
+	c.a.checkSchedulerYielded("Guard.State")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
@@ -112,7 +112,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 }
 
 func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
-	c.a.checkHasYielded("Guard.Start")
+	c.a.checkSchedulerYielded("Guard.Start")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		if err := g.rules.CheckStart(); err != nil {
@@ -153,7 +153,7 @@ func (c *guardClient) callAsync(ctx context.Context,
 }
 
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
-	c.a.checkHasYielded("Guard.Stop")
+	c.a.checkSchedulerYielded("Guard.Stop")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		return c.g.rules.StopServer(now, 0, mode, requester)
 	})
@@ -161,7 +161,7 @@ func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 }
 
 func (c *guardClient) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	c.a.checkHasYielded("Guard.CloseEpochGracefully")
+	c.a.checkSchedulerYielded("Guard.CloseEpochGracefully")
 	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		c.a.n.pg.ignoresFastShutdown = c.a.n.consumeInjectedFailure("stop")
@@ -170,7 +170,7 @@ func (c *guardClient) CloseEpochGracefully(ctx context.Context, epoch uint64) (f
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
-	c.a.checkHasYielded("Guard.CloseEpoch")
+	c.a.checkSchedulerYielded("Guard.CloseEpoch")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		return c.g.rules.CloseEpoch(now, 0, epoch, requester)
 	})
@@ -178,7 +178,7 @@ func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 }
 
 func (c *guardClient) Adopt(ctx context.Context, pid int) error {
-	c.a.checkHasYielded("Guard.Adopt")
+	c.a.checkSchedulerYielded("Guard.Adopt")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if g.rules.HasLiveProcesses() || n.pg.state == pgStopped || n.pg.generation != pid {
@@ -191,7 +191,7 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 }
 
 func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
-	c.a.checkHasYielded("Guard.OpenEpoch")
+	c.a.checkSchedulerYielded("Guard.OpenEpoch")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		effects, err := g.rules.OpenEpoch(n.clock(), t)
@@ -204,7 +204,7 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 }
 
 func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
-	c.a.checkHasYielded("Guard.Extend")
+	c.a.checkSchedulerYielded("Guard.Extend")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		paused := g.isInPauseMode()
@@ -220,7 +220,7 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 }
 
 func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
-	c.a.checkHasYielded("Guard.AllowPromote")
+	c.a.checkSchedulerYielded("Guard.AllowPromote")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if err := g.applyEffectsAndReturnErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
@@ -235,7 +235,7 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 func (c *guardClient) Events() <-chan fence.Event { return nil }
 
 func (c *guardClient) Shutdown(ctx context.Context) error {
-	c.a.checkHasYielded("Guard.Shutdown")
+	c.a.checkSchedulerYielded("Guard.Shutdown")
 	return c.call(ctx, func() error {
 		if c.g.rules.HasLiveProcesses() {
 			return fence.ErrRunning

@@ -77,7 +77,8 @@ func (h *coroutineHost) Do(f func()) {
 	}
 }
 
-// Call runs f directly, because simulated dependencies yield on their own. It records the call for checkHasYielded.
+// Call runs f directly, because simulated dependencies yield on their own. It records the call for
+// checkSchedulerYielded.
 func (h *coroutineHost) Call(f func()) {
 	h.checkNotInCall("Call")
 	h.current.run(true, f)

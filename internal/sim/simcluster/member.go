@@ -279,7 +279,7 @@ func (p peers) call(ctx context.Context, url string, respond func(to *Node)) err
 
 // Status implements peers.Client.
 func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
-	p.a.checkHasYielded("Peers.Status")
+	p.a.checkSchedulerYielded("Peers.Status")
 	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
 	return s, err
 }
@@ -290,7 +290,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 	if !p.a.w.opt.HeartbeatStream {
 		return errors.ErrUnsupported
 	}
-	p.a.checkHasYielded("Peers.WatchHeartbeats")
+	p.a.checkSchedulerYielded("Peers.WatchHeartbeats")
 	host := p.a.host
 	onTime, receivedAt := false, time.Duration(0)
 	for ctx.Err() == nil {
@@ -311,7 +311,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 
 // Events returns a member's event log.
 func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
-	p.a.checkHasYielded("Peers.Events")
+	p.a.checkSchedulerYielded("Peers.Events")
 	err = p.call(ctx, url, func(to *Node) {
 		if to.agent.node != nil {
 			all = to.agent.node.Events(since, newest)
@@ -353,7 +353,7 @@ func postBlocking[Request any](ctx context.Context, p peers, url string, body []
 
 // Post implements peers.Client.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	p.a.checkHasYielded("Peers.Post")
+	p.a.checkSchedulerYielded("Peers.Post")
 	if strings.HasSuffix(url, api.PrewarmPath) {
 		return postBlocking(ctx, p, url, body, func(to *agent, q api.PrewarmRequest) (any, error) {
 			return to.node.Prewarm(context.Background(), q)

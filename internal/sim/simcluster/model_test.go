@@ -50,7 +50,7 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 		t.Fatalf("timelines %d and %d, want 2 and 2", a.disk.walTip.branch.tli, b.disk.walTip.branch.tli)
 	}
 	b.Write(100)
-	if !mayStream(a.disk.walTip, b.disk.walTip) {
+	if !timelinesAllowStreaming(a.disk.walTip, b.disk.walTip) {
 		t.Error("PostgreSQL compares numbers only, so it would stream")
 	}
 	if b.disk.walTip.contains(a.disk.walTip) {
@@ -60,7 +60,7 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 		t.Errorf("pg_rewind: needed %v, safe %v; want it to wrongly report that no rewind is required", needed, safe)
 	}
 	a.isPatroni = false
-	w.checkStream(a, b)
+	w.checkStreamContinuesWAL(a, b)
 	if v := w.Violations(); len(v) != 1 || v[0].ID != "I10" {
 		t.Errorf("violations %v, want one of I10", v)
 	}

@@ -16,9 +16,10 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
-// operator is the process of a maintenance command, which runs the production code of package ops on a node. It implements
-// ops.Host. Each write to a DCS and each action on the machine is a step, at which a scenario can kill the process.
-type operator struct {
+// operatorProcess is the process of a maintenance command, which runs the production code of package ops on a node. It
+// implements ops.Host. Each write to a DCS and each action on the machine is a step, at which a scenario can kill the
+// process.
+type operatorProcess struct {
 	*agent // for its scheduler and its clients; it has no ha.Node
 
 	killAt killPoint
@@ -37,10 +38,10 @@ type killPoint struct {
 const operatorTimeout = 10 * time.Minute
 
 // startOperator starts a maintenance command on n.
-func (n *Node) startOperator(command func(ctx context.Context, o *operator) error) {
+func (n *Node) startOperator(command func(ctx context.Context, o *operatorProcess) error) {
 	w := n.w
 	abortUnlessValidUsage(!n.poweredOff && (w.operator == nil || w.operator.dead))
-	o := &operator{agent: &agent{process: process{n: n}, w: w}, killAt: w.nextKill}
+	o := &operatorProcess{agent: &agent{process: process{n: n}, w: w}, killAt: w.nextKill}
 	o.host = &coroutineHost{p: &o.process}
 	w.operator = o
 	w.nextKill = killPoint{}
@@ -79,7 +80,7 @@ func awaitOperatorCommand(a *arguments) {
 }
 
 // step takes one step of the command, unless the process is to be killed there.
-func (o *operator) step(name string, do func() error) error {
+func (o *operatorProcess) step(name string, do func() error) error {
 	o.steps = append(o.steps, name)
 	o.dieAt(killPoint{step: len(o.steps)})
 	o.w.logf(o.n, "operator: %s", name)
@@ -88,7 +89,7 @@ func (o *operator) step(name string, do func() error) error {
 	return err
 }
 
-func (o *operator) dieAt(here killPoint) {
+func (o *operatorProcess) dieAt(here killPoint) {
 	if here == o.killAt {
 		o.w.logf(o.n, "operator: killed")
 		o.dead = true
@@ -98,18 +99,20 @@ func (o *operator) dieAt(here killPoint) {
 }
 
 // asOps returns the operator as package ops knows it.
-func (o *operator) asOps() ops.Operator {
+func (o *operatorProcess) asOps() ops.Operator {
 	return ops.Operator{Host: o, Author: "operator on " + o.n.host}
 }
 
 // Now implements ops.Host.
-func (o *operator) Now() time.Time { return o.host.Date() }
+func (o *operatorProcess) Now() time.Time { return o.host.Date() }
 
 // Sleep implements ops.Host.
-func (o *operator) Sleep(ctx context.Context, d time.Duration) error { return o.host.sleep(ctx, d) }
+func (o *operatorProcess) Sleep(ctx context.Context, d time.Duration) error {
+	return o.host.sleep(ctx, d)
+}
 
 // IsListening implements ops.Host.
-func (o *operator) IsListening(_ context.Context, address string) bool {
+func (o *operatorProcess) IsListening(_ context.Context, address string) bool {
 	u, err := url.Parse(address)
 	if err != nil {
 		return false
@@ -129,31 +132,31 @@ func (o *operator) IsListening(_ context.Context, address string) bool {
 
 func (n *Node) etcdPeerURL() string { return "https://" + n.host + ":2380" }
 
-// operatorAccess implements ops.Cluster for one DCS.
-type operatorAccess struct {
-	o      *operator
+// operatorClusterClient implements ops.Cluster for one DCS.
+type operatorClusterClient struct {
+	o      *operatorProcess
 	client *storeClient
 }
 
-func (o *operator) access(s *store) operatorAccess {
-	return operatorAccess{o: o, client: &storeClient{a: o.agent, dcs: s}}
+func (o *operatorProcess) access(s *store) operatorClusterClient {
+	return operatorClusterClient{o: o, client: &storeClient{a: o.agent, dcs: s}}
 }
 
 // request applies perform to the DCS, with the delays and losses of any other request.
-func (c operatorAccess) request(ctx context.Context, perform func() dcsReply) dcsReply {
+func (c operatorClusterClient) request(ctx context.Context, perform func() dcsReply) dcsReply {
 	ctx, cancel := c.o.host.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
 	return c.client.call(ctx, perform)
 }
 
 // ReadSnapshot implements ops.Cluster.
-func (c operatorAccess) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
+func (c operatorClusterClient) ReadSnapshot(ctx context.Context) (dcs.Snapshot, error) {
 	r := c.request(ctx, func() dcsReply { return dcsReply{snap: c.client.dcs.snapshot()} })
 	return r.snap, r.err
 }
 
 // Commit implements ops.Cluster.
-func (c operatorAccess) Commit(ctx context.Context, txn dcs.Txn) error {
+func (c operatorClusterClient) Commit(ctx context.Context, txn dcs.Txn) error {
 	n, oracle := c.o.n, &c.o.w.oracle
 	return c.o.step(describeTxn(txn), func() error {
 		return c.request(ctx, func() (r dcsReply) {
@@ -180,7 +183,7 @@ func describeTxn(txn dcs.Txn) string {
 }
 
 // Ask implements ops.Cluster.
-func (c operatorAccess) Ask(ctx context.Context, members []cluster.Member) (results []api.PollResult) {
+func (c operatorClusterClient) Ask(ctx context.Context, members []cluster.Member) (results []api.PollResult) {
 	const timeout = 2 * time.Second
 	for _, m := range members {
 		call, cancel := c.o.host.WithTimeout(ctx, timeout)
@@ -217,7 +220,7 @@ func (s *Scenario) maintenanceCommands() map[string]func(*arguments) {
 func removeMemberCommand(a *arguments) {
 	n, removed := a.nextNode(), a.nextNode()
 	s := n.configuredStore
-	n.startOperator(func(ctx context.Context, o *operator) error {
+	n.startOperator(func(ctx context.Context, o *operatorProcess) error {
 		removal := ops.MemberRemoval{Operator: o.asOps(), Cluster: o.access(s), Member: removed.name}
 		if s.isEmbedded {
 			removal.Etcd = &operatorMachine{o: o}
@@ -244,7 +247,7 @@ func moveDCSCommand(a *arguments) {
 	if from == nil {
 		panic(commandError{fmt.Errorf("%s already uses that DCS", n.host)})
 	}
-	n.startOperator(func(ctx context.Context, o *operator) error {
+	n.startOperator(func(ctx context.Context, o *operatorProcess) error {
 		return ops.DCSMove{
 			Operator: o.asOps(), Machine: &operatorMachine{o: o, destination: to}, Member: n.name, APIURL: n.apiURL(),
 			From: o.access(from), FromEmbedded: from.isEmbedded,
@@ -255,7 +258,7 @@ func moveDCSCommand(a *arguments) {
 
 func abortMoveCommand(a *arguments) {
 	n := a.nextNode()
-	n.startOperator(func(ctx context.Context, o *operator) error {
+	n.startOperator(func(ctx context.Context, o *operatorProcess) error {
 		return ops.DCSMoveAbort{Operator: o.asOps(), From: o.access(n.configuredStore)}.Run(ctx)
 	})
 }
@@ -266,7 +269,7 @@ func recoverDCSCommand(a *arguments) {
 	if !s.isEmbedded || n.isWitness {
 		panic(commandError{errors.New("only a data member of the embedded DCS can recover it")})
 	}
-	n.startOperator(func(ctx context.Context, o *operator) error {
+	n.startOperator(func(ctx context.Context, o *operatorProcess) error {
 		_, err := ops.DCSRecovery{Operator: o.asOps(), Cluster: o.access(s), Machine: &operatorMachine{o: o},
 			Member: n.name, APIURL: n.apiURL(), Lost: lost}.Run(ctx)
 		if err == nil {

@@ -16,7 +16,7 @@ const agentRestartDelay = time.Second
 // operatorMachine is the node on which a maintenance command runs. It implements ops.Membership, ops.MovingMachine and
 // ops.SurvivingMachine.
 type operatorMachine struct {
-	o           *operator
+	o           *operatorProcess
 	destination *store // of a move
 }
 

@@ -209,7 +209,8 @@ func (p *patroni) follow(leader string) {
 	case n.pg.state == pgRunning && !n.pg.promoting:
 		n.setUpstream(leader)
 		p.logStatus("following " + leader)
-		if src := p.cloneSource(leader); src != nil && !n.pg.streaming && !mayStream(n.disk.walTip, src.disk.walTip) {
+		src := p.cloneSource(leader)
+		if src != nil && !n.pg.streaming && !timelinesAllowStreaming(n.disk.walTip, src.disk.walTip) {
 			p.logStatus("running pg_rewind from " + leader)
 			p.startAction(func() { p.replaceDataDir(src) })
 		}

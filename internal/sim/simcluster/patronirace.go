@@ -26,7 +26,7 @@ func (p *patroni) runLeaderRace() {
 		}
 	}
 	if !healthiest || !p.passesSyncElectionCheck(votes, ahead) || p.isMissingFromFailsafeKey() || p.session == nil ||
-		p.isBehindHistory() {
+		p.isPrimaryBehindHistory() {
 		p.logStatus("following a different leader because I am not the healthiest node")
 		if n.pg.isPrimary && p.session != nil {
 			p.demote("")
@@ -62,9 +62,9 @@ func (p *patroni) memberAPIURLs() map[string]string {
 	return urls
 }
 
-// isBehindHistory reports whether this is a running primary and the history key has a later timeline. Such a member
-// does not acquire the leader key.
-func (p *patroni) isBehindHistory() bool {
+// isPrimaryBehindHistory reports whether this is a running primary and the history key has a later timeline. Such a
+// member does not acquire the leader key.
+func (p *patroni) isPrimaryBehindHistory() bool {
 	lines := p.clusterState.History.Lines
 	return p.n.pg.isPrimary && len(lines) > 0 && p.n.disk.walTip.branch.tli < lines[len(lines)-1].Timeline+1
 }

@@ -65,7 +65,7 @@ type disk struct {
 	upstreamPort       int
 	hasBackupLabel     bool                    // a base backup that has not been started yet
 	restore            postgres.PendingRestore // a backup was restored into it
-	hasPatroniMixedWAL bool                    // a Patroni member has mixed its WAL, or that of its source; see checkStream
+	hasPatroniMixedWAL bool                    // a Patroni member has mixed its WAL, or that of its source
 	hasMixedWAL        bool                    // it has WAL or blocks from two branches, which must never happen
 	branchBeforeMix    *walBranch              // the branch that it was on when it streamed from the other one
 }

@@ -16,7 +16,7 @@ func (n *Node) setPrewarmTime(d time.Duration) { n.prewarmTime = d }
 
 // HotPages returns no pages unless the scenario has set a prewarm time.
 func (c *controller) HotPages(context.Context) ([]byte, error) {
-	c.a.checkHasYielded("Controller.HotPages")
+	c.a.checkSchedulerYielded("Controller.HotPages")
 	if c.n.prewarmTime == 0 {
 		return nil, nil
 	}
@@ -25,7 +25,7 @@ func (c *controller) HotPages(context.Context) ([]byte, error) {
 
 // LoadPages ignores its time limit, as a server whose storage hangs would.
 func (c *controller) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
-	c.a.checkHasYielded("Controller.LoadPages")
+	c.a.checkSchedulerYielded("Controller.LoadPages")
 	n := c.n
 	n.w.logf(n, "postgres: loading the hot pages")
 	c.a.loadingPages = append(c.a.loadingPages, ctx)
@@ -38,7 +38,7 @@ func (c *controller) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOpt
 }
 
 func (c *controller) CleanUpPrewarm(context.Context) error {
-	c.a.checkHasYielded("Controller.CleanUpPrewarm")
+	c.a.checkSchedulerYielded("Controller.CleanUpPrewarm")
 	return nil
 }
 

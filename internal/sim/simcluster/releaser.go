@@ -10,7 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// onAgentConnected is called when an agent connects.
+// onAgentConnected tells the fencing rules that an agent has connected, and remembers its DCS for a later release of
+// the lease.
 func (g *guard) onAgentConnected(a *agent) {
 	g.agent = a
 	g.agentStore = a.store.dcs

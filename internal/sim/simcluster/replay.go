@@ -47,7 +47,7 @@ func (n *Node) replayLSN() wal.LSN {
 
 // UnblockReplay terminates the query that blocks replay, if there is one.
 func (c *controller) UnblockReplay(context.Context) {
-	c.a.checkHasYielded("Controller.UnblockReplay")
+	c.a.checkSchedulerYielded("Controller.UnblockReplay")
 	if n := c.n; n.isReplayHeld() && n.replayFault.cause == replayBlocked {
 		n.replayFault = replayFault{}
 		n.w.logf(n, "postgres: the query that blocks replay is terminated")

@@ -76,7 +76,7 @@ func (p *writeHistory) recordAck(n *Node, r *walRecord) {
 	}
 }
 
-func (p *writeHistory) recordDCSWrite(a *agent) {
+func (p *writeHistory) recordDeadAgentWrite(a *agent) {
 	if a.dead {
 		p.writesAfterAgentDeath = append(p.writesAfterAgentDeath, ack{at: a.w.now, n: a.n})
 	}

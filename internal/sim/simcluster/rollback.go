@@ -17,7 +17,8 @@ func (n *Node) takeDiskSnapshot() {
 	n.diskSnapshot = &diskSnapshot{disk: n.disk, files: maps.Clone(n.stateFiles)}
 }
 
-// rollBackCommand implements the roll-back command.
+// rollBackCommand reverts a node's data directory to its disk snapshot. With the argument "state", it also reverts the
+// state directory.
 func rollBackCommand(a *arguments) {
 	n := a.nextNode()
 	if n.diskSnapshot == nil {
@@ -33,7 +34,7 @@ func rollBackCommand(a *arguments) {
 		n.disk = n.diskSnapshot.disk
 		n.stateFiles = maps.Clone(n.diskSnapshot.files)
 	case "running":
-		abortUnlessValidUsage(n.CanRollBackRunning())
+		abortUnlessValidUsage(n.CanRollBackWhileRunning())
 		n.disk.walTip = n.diskSnapshot.disk.walTip
 		n.pg.waitingCommits = nil
 		n.rolledBackGeneration = n.pg.generation
@@ -58,8 +59,8 @@ func (n *Node) rememberSyncStandbyNames() {
 // HasDiskSnapshot reports whether a snapshot of the node's disk was taken.
 func (n *Node) HasDiskSnapshot() bool { return n.diskSnapshot != nil }
 
-// CanRollBackRunning reports whether the node is a running primary, and its snapshot is of the same timeline.
-func (n *Node) CanRollBackRunning() bool {
+// CanRollBackWhileRunning reports whether the node is a running primary, and its snapshot is of the same timeline.
+func (n *Node) CanRollBackWhileRunning() bool {
 	return n.Writable() && n.HasDiskSnapshot() && n.diskSnapshot.disk.walTip != nil &&
 		n.diskSnapshot.disk.walTip.branch == n.disk.walTip.branch
 }

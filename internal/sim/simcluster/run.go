@@ -31,7 +31,7 @@ func Run(t *testing.T, path string) {
 	}
 }
 
-func isRewriting() bool {
+func isRewriteFlagSet() bool {
 	f := flag.Lookup("rewrite")
 	return f != nil && f.Value.String() == "true"
 }
@@ -57,7 +57,7 @@ func RunForViolations(t *testing.T, path string) []Violation {
 	if got == string(text) {
 		return violations
 	}
-	if isRewriting() {
+	if isRewriteFlagSet() {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}

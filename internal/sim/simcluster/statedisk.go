@@ -32,7 +32,7 @@ func (f stateFiles) Save(ctx context.Context, name string, b []byte) error {
 type dataFiles struct{ stateFiles }
 
 func (f dataFiles) Save(_ context.Context, name string, b []byte) error {
-	f.n.agent.checkHasYielded("Disk.Save")
+	f.n.agent.checkSchedulerYielded("Disk.Save")
 	if f.n.stateFiles == nil {
 		f.n.stateFiles = map[string][]byte{}
 	}

@@ -71,7 +71,8 @@ func endStatements(list []*inFlightStatement) {
 	}
 }
 
-// killOrphanedBackends kills the orphaned backends.
+// killOrphanedBackends terminates the statements that have outlived their postmaster, so that they are never
+// acknowledged.
 func (n *Node) killOrphanedBackends() {
 	endStatements(n.orphanedBackends)
 	n.orphanedBackends = nil

@@ -248,7 +248,7 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 
 // Read implements ha.Store.
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
-	s.a.checkHasYielded("Store.Read")
+	s.a.checkSchedulerYielded("Store.Read")
 	r := s.call(ctx, func() dcsReply {
 		return dcsReply{stateAfter: s.dcs.currentState(),
 			snap: s.dcs.snapshot()}
@@ -266,11 +266,11 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 
 // Commit implements ha.Store.
 func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	s.a.checkHasYielded("Store.Commit")
-	on := s.a.w.describeLeaseStep(s.a, txn)
+	s.a.checkSchedulerYielded("Store.Commit")
+	on := s.a.w.newInFlightLeaseStep(s.a, txn)
 	r := s.call(ctx, func() (r dcsReply) {
 		s.a.w.oracle.applyingStep = on
-		s.a.w.writeHistory.recordDCSWrite(s.a)
+		s.a.w.writeHistory.recordDeadAgentWrite(s.a)
 		r.result, r.err = s.dcs.commit(s.a.n, txn)
 		s.a.w.oracle.applyingStep = nil
 		r.stateAfter = s.dcs.currentState()
@@ -288,7 +288,7 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 
 // OpenSession implements ha.Store.
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	s.a.checkHasYielded("Store.OpenSession")
+	s.a.checkSchedulerYielded("Store.OpenSession")
 	s.lastRenewalSentAt = s.a.n.clock()
 	r := s.call(ctx, func() dcsReply { return dcsReply{session: s.dcs.openSession(s.a.n, ttl, s.a.patroni != nil)} })
 	if r.err != nil {
@@ -325,7 +325,7 @@ func (s *storeSession) TTL() time.Duration { return s.session.ttl }
 
 // Renew implements dcs.Session.
 func (s *storeSession) Renew(ctx context.Context) error {
-	s.store.a.checkHasYielded("Session.Renew")
+	s.store.a.checkSchedulerYielded("Session.Renew")
 	s.store.lastRenewalSentAt = s.store.a.n.clock()
 	return s.store.call(ctx, func() dcsReply { return dcsReply{err: s.store.dcs.renewSessionByID(s.session.id)} }).err
 }
@@ -334,6 +334,6 @@ func (s *storeSession) SinceRenewal() (ago time.Duration, ok bool) { return 0, f
 
 // Close implements dcs.Session.
 func (s *storeSession) Close(context.Context) error {
-	s.store.a.checkHasYielded("Session.Close")
+	s.store.a.checkSchedulerYielded("Session.Close")
 	return nil
 }

@@ -38,11 +38,11 @@ func (n *Node) connectWALReceiver() {
 	if up.disk.walTip.branch.sysid == n.disk.walTip.branch.sysid && up.disk.walTip.branch.tli >= n.disk.walTip.branch.tli {
 		n.disk.newestTimeline = max(n.disk.newestTimeline, up.disk.walTip.branch.tli) // history files are fetched first
 	}
-	if !mayStream(n.disk.walTip, up.disk.walTip) {
+	if !timelinesAllowStreaming(n.disk.walTip, up.disk.walTip) {
 		n.scheduleReconnect()
 		return
 	}
-	w.checkStream(n, up)
+	w.checkStreamContinuesWAL(n, up)
 	n.pg.streaming, n.pg.streamSource = true, up
 	n.onWALReceived(n.pg.generation, up, up.pg.generation)
 }

@@ -26,7 +26,7 @@ type waitingCommit struct {
 // SetSyncStandbys sets synchronous_standby_names. The change takes effect for all sessions at once, at some time during
 // the call.
 func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	c.a.checkHasYielded("Controller.SetSyncStandbys")
+	c.a.checkSchedulerYielded("Controller.SetSyncStandbys")
 	n := c.n
 	acks, err := syncrep.ParseAcks(names)
 	if err != nil || n.disk.dataState == 0 {
@@ -85,7 +85,7 @@ func (n *Node) acknowledgeNext() {
 	n.w.onWriteAcknowledged(n, c.epoch)
 	n.w.checkCommitOnSecondSite(n, c.record)
 	n.w.writeHistory.recordAck(n, c.record)
-	n.w.recordDurable(n, c.record)
+	n.w.recordMustSurviveFailover(n, c.record)
 }
 
 func (n *Node) acknowledgeAll() {
@@ -102,13 +102,14 @@ func (n *Node) admitClients() {
 		if r.parent != nil && r.parent.branch != r.branch {
 			r = r.parent // the end-of-recovery record has no visible data
 		}
-		n.w.recordDurable(n, r)
+		n.w.recordMustSurviveFailover(n, r)
 	}
 }
 
-// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader, commits
-// wait for standbys, or strict mode has been applied, after which they must always wait. In a standby cluster only the remote cluster's commits count.
-func (w *World) recordDurable(n *Node, r *walRecord) {
+// recordMustSurviveFailover records the last commit that was acknowledged or became visible while the sync key names a
+// leader, commits wait for standbys, or strict mode has been applied, after which they must always wait. In a standby
+// cluster only the remote cluster's commits count.
+func (w *World) recordMustSurviveFailover(n *Node, r *walRecord) {
 	t := &w.oracle
 	c := w.decoder.Decode(n.currentStore().snapshot())
 	isNew := t.lastDurableCommit == nil || !t.lastDurableCommit.contains(r)
@@ -131,7 +132,8 @@ func (w *World) recordDurable(n *Node, r *walRecord) {
 }
 
 // checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients. Further
-// exemptions apply in recordDurable, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and recordUpgradeRevertLoss.
+// exemptions apply in recordMustSurviveFailover, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and
+// recordUpgradeRevertLoss.
 func (w *World) checkDurability(n *Node) {
 	t := &w.oracle
 	r := t.lastDurableCommit

@@ -82,12 +82,12 @@ func (c *controller) upgradeStep(ctx context.Context, name string, d time.Durati
 var errUpgradePhase = errors.New("the data directory is not in the required phase of the upgrade")
 
 func (c *controller) CheckUpgrade(ctx context.Context, _ postgres.UpgradeTarget) (postgres.UpgradeCheck, error) {
-	c.a.checkHasYielded("Controller.CheckUpgrade")
+	c.a.checkSchedulerYielded("Controller.CheckUpgrade")
 	return postgres.UpgradeCheck{Outage: 3 * time.Second}, c.upgradeStep(ctx, "upgrade-check", time.Second)
 }
 
 func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
-	c.a.checkHasYielded("Controller.PrepareUpgrade")
+	c.a.checkSchedulerYielded("Controller.PrepareUpgrade")
 	if err := c.upgradeStep(ctx, "upgrade-prepare", 200*time.Millisecond); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.U
 }
 
 func (c *controller) DrainSlots(ctx context.Context) error {
-	c.a.checkHasYielded("Controller.DrainSlots")
+	c.a.checkSchedulerYielded("Controller.DrainSlots")
 	return c.upgradeStep(ctx, "drain-slots", 10*time.Millisecond)
 }
 
@@ -110,7 +110,7 @@ func (n *Node) isPreparedFor(id string) bool {
 }
 
 func (c *controller) UpgradePrimary(ctx context.Context, id string) (postgres.UpgradeResult, error) {
-	c.a.checkHasYielded("Controller.UpgradePrimary")
+	c.a.checkSchedulerYielded("Controller.UpgradePrimary")
 	n, w := c.n, c.n.w
 	if !n.isPreparedFor(id) || !n.disk.cleanlyShutDown || !n.disk.wasPrimary {
 		return postgres.UpgradeResult{}, errUpgradePhase
@@ -136,7 +136,7 @@ type upgradeStream struct {
 }
 
 func (c *controller) OpenUpgradeStream(_ context.Context, id string) (io.ReadCloser, error) {
-	c.a.checkHasYielded("Controller.OpenUpgradeStream")
+	c.a.checkSchedulerYielded("Controller.OpenUpgradeStream")
 	if u := c.n.upgrade; u.ID == id && u.newDisk.wasPrimary {
 		return upgradeStream{io.NopCloser(strings.NewReader("")), u}, nil
 	}
@@ -145,7 +145,7 @@ func (c *controller) OpenUpgradeStream(_ context.Context, id string) (io.ReadClo
 
 // OpenUpgradeStream implements peers.UpgradeStreamer. The request blocks, so it runs as an activity of the receiver.
 func (p peers) OpenUpgradeStream(ctx context.Context, url, id string) (io.ReadCloser, error) {
-	p.a.checkHasYielded("Peers.OpenUpgradeStream")
+	p.a.checkSchedulerYielded("Peers.OpenUpgradeStream")
 	ctx, cancel := p.a.host.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	var stream io.ReadCloser
@@ -167,7 +167,7 @@ func (p peers) OpenUpgradeStream(ctx context.Context, url, id string) (io.ReadCl
 }
 
 func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Reader) error {
-	c.a.checkHasYielded("Controller.RelinkStandby")
+	c.a.checkSchedulerYielded("Controller.RelinkStandby")
 	n := c.n
 	s, ok := stream.(upgradeStream)
 	if !ok || !n.isPreparedFor(id) {
@@ -186,7 +186,7 @@ func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Rea
 }
 
 func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
-	c.a.checkHasYielded("Controller.CommitUpgrade")
+	c.a.checkSchedulerYielded("Controller.CommitUpgrade")
 	u := &c.n.upgrade
 	switch {
 	case u.ID == id && u.Phase == postgres.UpgradeCommitted:
@@ -203,7 +203,7 @@ func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
 }
 
 func (c *controller) UpgradeByClone(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
-	c.a.checkHasYielded("Controller.UpgradeByClone")
+	c.a.checkSchedulerYielded("Controller.UpgradeByClone")
 	n := c.n
 	if n.pg.state != pgStopped {
 		return errPortInUse
@@ -215,7 +215,7 @@ func (c *controller) UpgradeByClone(ctx context.Context, id string, _ postgres.U
 }
 
 func (c *controller) RollBackUpgrade(ctx context.Context) error {
-	c.a.checkHasYielded("Controller.RollBackUpgrade")
+	c.a.checkSchedulerYielded("Controller.RollBackUpgrade")
 	n := c.n
 	switch n.upgrade.Phase {
 	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
@@ -232,12 +232,12 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 }
 
 func (c *controller) FinishUpgrade(ctx context.Context) ([]string, error) {
-	c.a.checkHasYielded("Controller.FinishUpgrade")
+	c.a.checkSchedulerYielded("Controller.FinishUpgrade")
 	return nil, c.upgradeStep(ctx, "upgrade-finish", time.Second)
 }
 
 func (c *controller) RemoveOldVersion(context.Context) error {
-	c.a.checkHasYielded("Controller.RemoveOldVersion")
+	c.a.checkSchedulerYielded("Controller.RemoveOldVersion")
 	if p := c.n.upgrade.Phase; p != postgres.UpgradeNone && p != postgres.UpgradeCommitted {
 		return errUpgradePhase
 	}

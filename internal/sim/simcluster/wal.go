@@ -80,9 +80,9 @@ func (r *walRecord) commonAncestor(x *walRecord) *walRecord {
 	return r
 }
 
-// mayStream is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares only timeline
-// IDs and LSNs, never content.
-func mayStream(local, up *walRecord) bool {
+// timelinesAllowStreaming is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares
+// only timeline IDs and LSNs, never content.
+func timelinesAllowStreaming(local, up *walRecord) bool {
 	if local.branch.sysid != up.branch.sysid {
 		return false
 	}

@@ -11,7 +11,7 @@ import (
 
 // ReadWAL returns the index of the last record in World.transferredWAL.
 func (c *controller) ReadWAL(_ context.Context, _ wal.Position, to wal.LSN) ([]byte, error) {
-	c.a.checkHasYielded("Controller.ReadWAL")
+	c.a.checkSchedulerYielded("Controller.ReadWAL")
 	n, w := c.n, c.n.w
 	mayWrite := n.pg.state != pgStopped && n.pg.isPrimary
 	if mayWrite || n.disk.walTip == nil || n.disk.walTip.lsn != to {
@@ -23,7 +23,7 @@ func (c *controller) ReadWAL(_ context.Context, _ wal.Position, to wal.LSN) ([]b
 
 // AppendWAL refuses WAL of another lineage, as the comparison of the overlapping bytes does.
 func (c *controller) AppendWAL(ctx context.Context, from wal.Position, _ wal.LSN, data []byte) error {
-	c.a.checkHasYielded("Controller.AppendWAL")
+	c.a.checkSchedulerYielded("Controller.AppendWAL")
 	if err := c.sleepRandom(ctx, 10*time.Millisecond, 30*time.Millisecond, 300*time.Millisecond); err != nil {
 		return err
 	}

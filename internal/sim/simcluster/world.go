@@ -77,7 +77,7 @@ type World struct {
 	queue      eventQueue
 	store      *store            // the DCS that scenario commands address
 	stores     map[string]*store // by the names that the command move-dcs accepts
-	operator   *operator         // the current or last maintenance command
+	operator   *operatorProcess  // the current or last maintenance command
 	nextKill   killPoint         // where the next maintenance command is killed
 	raft       raftModel
 	nodeCount  int             // including retired nodes

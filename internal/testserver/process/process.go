@@ -127,7 +127,7 @@ func (m *Member) logFile() string { return filepath.Join(m.Dir, "log") }
 
 var errNotRunning = errors.New("the process is not running")
 
-// instance is one process of a server. A nil run is not running.
+// instance is one process of a server. A nil instance is not running.
 type instance struct {
 	process *os.Process
 	exited  chan struct{} // closed when the process has been reaped

@@ -157,7 +157,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 	// A forced recovery removes members too.
 	successor.kill()
 	witness.kill()
-	require.NoError(t, embedded.RestartAsNewCluster(ctx, a.Config, timeout))
+	require.NoError(t, embedded.RestartAsOnlyVoter(ctx, a.Config, timeout))
 	awaitVoters(t, a.node)
 	awaitRefused(witness, witness.dial(a))
 	awaitRefused(successor, successor.dial(a))

@@ -117,7 +117,7 @@ func (m *member) saveMemberListToDisk(ctx context.Context) error {
 	if _, ok := members.Find(m.config.Name); !ok {
 		return nil // it was removed; the saved ID lets the agent confirm that
 	}
-	return embedded.SaveMembers(m.config, members)
+	return embedded.SaveKnownMembers(m.config, members)
 }
 
 // publishMemberConfig updates what the cluster knows about this member's configuration. etcd itself publishes only the

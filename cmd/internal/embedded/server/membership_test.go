@@ -191,7 +191,7 @@ func TestForceNewCluster(t *testing.T) {
 	survivor.put("later", "v") // makes the commit of the previous write durable
 	all[0].kill()
 	all[2].kill()
-	require.NoError(t, embedded.RestartAsNewCluster(t.Context(), survivor.Config, timeout))
+	require.NoError(t, embedded.RestartAsOnlyVoter(t.Context(), survivor.Config, timeout))
 	awaitVoters(t, survivor)
 	survivor.requireValue("k", "v")
 
@@ -221,7 +221,7 @@ func TestLapsedRecoveryIsDiscarded(t *testing.T) {
 	require.NoError(t, embedded.WriteStartRequest(n.Config, beforeReboot))
 	require.NoError(t, embedded.StopServer(t.Context(), n.Config))
 	awaitVoters(t, all...)
-	require.NoError(t, embedded.RestartAsNewCluster(t.Context(), n.Config, -time.Second))
+	require.NoError(t, embedded.RestartAsOnlyVoter(t.Context(), n.Config, -time.Second))
 	awaitVoters(t, all...)
 	require.NoFileExists(t, filepath.Join(n.DataDir, "request.json"))
 }

@@ -121,7 +121,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 			return m.diagnoseUnexpectedStop()
 		case <-tick.C:
 			// etcd would continue on the deleted files, and acknowledge writes that a restart loses.
-			if !embedded.HasData(c) || !embedded.HoldsLock(c, lock) {
+			if !embedded.HasData(c) || !embedded.IsCurrentLockFile(c, lock) {
 				return errors.New("the data directory or the state directory was deleted")
 			}
 		}
