@@ -98,7 +98,7 @@ func standbyKeepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
 	if d.Plugin != "" {
 		slot.Type = "logical"
 	}
-	ignores := func(m dynconfig.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+	ignores := func(m dynconfig.IgnoredSlotPattern) bool { return slot.Matches(postgres.SlotMatch(m)) }
 	return !d.Active || slices.ContainsFunc(c.Config.IgnoreSlots, ignores)
 }
 

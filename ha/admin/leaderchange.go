@@ -168,7 +168,7 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 		isOtherMember := request.Candidate != "" && leader != request.Candidate
 		switch {
 		case s.Failover.Requested():
-			if m, _ := s.Member(previous); m.IsPreparingOrStopping() {
+			if m, _ := s.Member(previous); m.IsInPlannedShutdown() {
 				deadline = time.Now().Add(before.Config.TTL + leaderChangeTimeout)
 				preparation.report(m)
 			}

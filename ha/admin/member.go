@@ -135,7 +135,7 @@ func newMember(c *cluster.Cluster, m cluster.Member) Member {
 		member.NewBinaries = m.NewBinaries.String()
 	}
 	if !isLeader {
-		member.Upstream = cmp.Or(c.Upstream(m.Name, m.Tags), c.Leader.Name)
+		member.Upstream = cmp.Or(c.CascadingUpstream(m.Name, m.Tags), c.Leader.Name)
 	}
 	if len(m.PendingRestartReason) > 0 {
 		member.PendingParameters = map[string]ParameterChange{}

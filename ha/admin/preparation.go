@@ -48,7 +48,7 @@ func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member,
 		read, endRead := context.WithTimeout(ctx, preparationPollInterval)
 		s, _ := c.readState(read) // A failed read shows no progress.
 		endRead()
-		if now, _ := s.Member(m.Name); now.IsPreparingOrStopping() {
+		if now, _ := s.Member(m.Name); now.IsInPlannedShutdown() {
 			deadline.Stop() // A slow progress report must not use up the timeout.
 			accepted = accepted || s.Failover.Requested()
 			preparation.report(now)

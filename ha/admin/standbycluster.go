@@ -142,7 +142,7 @@ func (c *Client) checkDemotion(ctx context.Context, o DemoteOptions) (ops.State,
 	return s, change, err
 }
 
-func pointsToMember(c cluster.Cluster, to dynconfig.Remote) bool {
+func pointsToMember(c cluster.Cluster, to dynconfig.StandbyCluster) bool {
 	return slices.ContainsFunc(c.Members, func(m cluster.Member) bool {
 		host, port := m.HostPort()
 		return port == to.Port && slices.Contains(strings.Split(to.Host, ","), host)

@@ -29,8 +29,8 @@ func explainLeaderChoice(next term, decisions []Decision) (why string) {
 // reasonNotBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
 const reasonNotBest = "not-best"
 
-// formatCount formats a number of occurrences.
-func formatCount(n int) string {
+// formatOccurrences formats a number of occurrences.
+func formatOccurrences(n int) string {
 	if n == 1 {
 		return "once"
 	}
@@ -138,7 +138,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 // assessLoss describes the commits that the next leader lacked.
 func (h *history) assessLoss(last, next term) Loss {
 	if n := h.minUnrecordedLeaders(last, next); n > 0 {
-		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatCount(n))}
+		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatOccurrences(n))}
 	}
 	if loss, ok := rollbackLoss(last, next); ok {
 		return loss

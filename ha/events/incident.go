@@ -34,7 +34,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	}
 	h := newHistory(relevant, now)
 	for _, e := range h.logGaps {
-		when := "before " + formatDate(e.At)
+		when := "before " + formatDateTime(e.At)
 		if !e.Since.IsZero() {
 			when = formatInterval(e.Since, e.At)
 		}
@@ -52,7 +52,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	for _, p := range h.pauseIncidents {
 		p.Text = "the cluster was paused " + formatInterval(p.From, p.Until)
 		if p.Until.IsZero() {
-			p.Text = "the cluster has been paused since " + formatDate(p.From)
+			p.Text = "the cluster has been paused since " + formatDateTime(p.From)
 		}
 		incidents = append(incidents, p)
 	}
@@ -60,10 +60,10 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 	return incidents
 }
 
-func formatDate(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
+func formatDateTime(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") }
 
 func formatInterval(from, until time.Time) string {
-	return "from " + formatDate(from) + " to " + formatDate(until)
+	return "from " + formatDateTime(from) + " to " + formatDateTime(until)
 }
 
 func (r Incident) endTime(now time.Time) time.Time {

@@ -30,7 +30,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.Why = replaceThisNodeWithName(e.Member, e.Detail)
 	}
 	o.Loss, o.After = h.assessLoss(last, *next), h.describePreviousLeaderRejoin(last, *next)
-	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
+	if why := h.whyPreviousLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
 	}
@@ -86,9 +86,9 @@ func (h *history) extendBySyncStandbyWait(o *Outage, next term) {
 	}
 }
 
-// whyLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either term has no
-// epoch, the epochs cannot rule out another leader in between.
-func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
+// whyPreviousLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either
+// term has no epoch, the epochs cannot rule out another leader in between.
+func (h *history) whyPreviousLeaderUnknown(last, next term, o Outage) string {
 	switch {
 	case last.lastEpoch != 0 && next.firstEpoch != 0:
 	case h.findLogGap("", o.Began, o.Ended) != nil:
@@ -156,7 +156,7 @@ func patroniMayHaveBeenLeader(last, next term) bool {
 func describeUnrecordedLeaders(o Outage) string {
 	switch {
 	case o.UnrecordedLeaders > 0:
-		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatCount(o.UnrecordedLeaders))
+		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatOccurrences(o.UnrecordedLeaders))
 	case o.Patroni:
 		return "a Patroni member may have accepted writes briefly; Patroni members keep no event log"
 	}

@@ -32,7 +32,7 @@ func (u UnreachableLeader) AddPresumedOutage(leaderships []Leadership, outages [
 	}
 	o := Outage{Kind: KindVacancy, Began: u.LastSeen, AtMost: true, By: u.By, From: u.Leader, Caveat: u.describePossibleWriters(now),
 		Cause: fmt.Sprintf("unknown; %s is unreachable from %s and was last seen at %s; %s has not reached the DCS since %s",
-			u.Leader, u.By, formatDate(u.LastSeen), u.By, formatDate(u.Store)),
+			u.Leader, u.By, formatDateTime(u.LastSeen), u.By, formatDateTime(u.Store)),
 		Loss: Loss{Text: "unknown; " + u.By + " knows of no new leader"}}
 	return leaderships, append([]Outage{o}, outages...)
 }

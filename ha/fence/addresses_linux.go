@@ -69,7 +69,7 @@ func (a *addressRemoval) isDone() bool { return a.agentKeepsUntil == 0 && !a.inP
 func (g *guard) virtualIPRemovalDeadline() time.Duration {
 	s := g.rules.State()
 	switch {
-	case g.agent == nil, s.Postmaster.Running && !g.rules.ShuttingDown():
+	case g.agent == nil, s.Postmaster.Running && !g.rules.IsFencing():
 		return 0
 	case s.Open:
 		return s.Deadline

@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// watchWallClock reports forward jumps of CLOCK_REALTIME relative to CLOCK_BOOTTIME. A virtual machine whose clocks
+// watchWallClockJumps reports forward jumps of CLOCK_REALTIME relative to CLOCK_BOOTTIME. A virtual machine whose clocks
 // stopped while it was suspended (hazard A3) notices nothing until its wall clock is corrected, and the correction
 // shows how much time may have passed. The kernel reports it immediately (timerfd with TFD_TIMER_CANCEL_ON_SET).
 //
 // This is only a safety net for the assumption that CLOCK_BOOTTIME counts every suspension. Nothing is detected between
 // the resumption and the correction, or if the timer is unavailable.
-func watchWallClock(clock dcs.Clock, jumped func(by time.Duration)) {
+func watchWallClockJumps(clock dcs.Clock, jumped func(by time.Duration)) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_REALTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return

@@ -67,7 +67,7 @@ func (g *guard) armTimers() {
 	}
 	now := g.clock.Now()
 	at, ok := g.rules.NextStepAt(now)
-	ok = ok && (!unguarded || g.rules.ShuttingDown())
+	ok = ok && (!unguarded || g.rules.IsFencing())
 	if until := g.addressRemoval.agentKeepsUntil; until > 0 && (!ok || until < at) {
 		at, ok = until, true
 	}

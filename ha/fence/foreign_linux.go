@@ -36,7 +36,7 @@ func (g *guard) adoptPostmaster(pid int) error {
 	f := &adoptedPostmaster{pid: pid, pidfd: fd, executable: filepath.Base(executablePath(pid))}
 	g.adoptedPostmaster = f
 	g.serverCtx, g.cancelServerCtx = context.WithCancel(context.Background())
-	primary := isPrimary(g.dataDir, pid, nil)
+	primary := isReadyAsPrimary(g.dataDir, pid, nil)
 	g.applyEffects(g.rules.PostmasterAdopted(pid, primary))
 	g.previousPIDFile = nil
 	if !primary {

@@ -143,7 +143,7 @@ func runGuard(dir string) error {
 	dropAmbientCapabilities()
 	setCloseOnExecForInheritedFDs()
 	g.problems.kernelTimer = errorText(g.kernelTimer.create())
-	go watchWallClock(g.clock, func(by time.Duration) {
+	go watchWallClockJumps(g.clock, func(by time.Duration) {
 		g.completions <- func() { g.applyEffects(g.rules.ClockJumped(g.clock.Now(), by)) }
 	})
 	g.updateFencingStatus()
@@ -287,7 +287,7 @@ func (g *guard) loop() {
 			g.exitIfIdle()
 			g.addressRemoval.checkedSinceLastAdd = false
 		}
-		if iteration%collectEvery == 0 && g.rules.State().Postmaster.Running && !g.rules.ShuttingDown() {
+		if iteration%collectEvery == 0 && g.rules.State().Postmaster.Running && !g.rules.IsFencing() {
 			go runtime.GC()
 		}
 		g.reapServerProcesses()

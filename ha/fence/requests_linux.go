@@ -162,7 +162,7 @@ func (g *guard) extendDeadline(t Term) error {
 func (g *guard) stopServer(r request, requester deferredRequest) {
 	s := g.rules.State()
 	if p := s.Postmaster; s.Open && r.Epoch == s.Epoch && p.Running && !p.Primary &&
-		isPrimary(g.dataDir, p.PID, g.previousPIDFile) {
+		isReadyAsPrimary(g.dataDir, p.PID, g.previousPIDFile) {
 		g.onBecamePrimary() // just promoted without the guard's permission
 	}
 	now := g.clock.Now()

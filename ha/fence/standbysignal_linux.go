@@ -54,7 +54,7 @@ func (g *guard) writeStandbySignalAsync() {
 	g.writingStandbySignal = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
-		pollUntil(serverCtx, primaryUpPollInterval, func() bool { return isPrimary(dir, pid, old) })
+		pollUntil(serverCtx, primaryUpPollInterval, func() bool { return isReadyAsPrimary(dir, pid, old) })
 		err := writeStandbySignal(dir)
 		g.completions <- func() {
 			g.writingStandbySignal = false
@@ -84,11 +84,11 @@ func (g *guard) watchForCleanShutdown() {
 	}()
 }
 
-// isPrimary reports whether this postmaster is up as a primary: its lock file says "ready" and pg_control says "in
-// production". pg_control alone is not enough, because a crash leaves that state behind. The lock file would suffice
-// for the running server, but a later start depends on the state in pg_control. old is the lock file of the previous
-// server, which may have had the same process ID: both are 1 in a PID namespace, and IDs repeat in containers.
-func isPrimary(dir string, pid int, old os.FileInfo) bool {
+// isReadyAsPrimary reports whether this postmaster is up as a primary: its lock file says "ready" and pg_control says
+// "in production". pg_control alone is not enough, because a crash leaves that state behind. The lock file would
+// suffice for the running server, but a later start depends on the state in pg_control. old is the lock file of the
+// previous server, which may have had the same process ID: both are 1 in a PID namespace, and IDs repeat in containers.
+func isReadyAsPrimary(dir string, pid int, old os.FileInfo) bool {
 	path := filepath.Join(dir, "postmaster.pid")
 	// Stat before reading. In the other order, the old file's contents would be accepted if the new server replaced it
 	// in between, and the starting primary would find standby.signal.
@@ -146,7 +146,7 @@ func (g *guard) watchForPromotion() {
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
 	go func() {
 		dirs := []string{dir, filepath.Join(dir, "global")} // the directories of postmaster.pid and pg_control
-		if pollOnFileWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isPrimary(dir, pid, old) }) {
+		if pollOnFileWrites(serverCtx, dirs, promotionPollInterval, func() bool { return isReadyAsPrimary(dir, pid, old) }) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil && g.watchingForPromotion {
 					g.onBecamePrimary()

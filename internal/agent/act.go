@@ -90,18 +90,18 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return true, err
 	case policy.Release:
 		return true, n.releaseLease(ctx, a, fence.ProofEmpty)
-	case policy.DropOrphan:
+	case policy.DropOrphanLeaderKey:
 		return true, n.lease.DeleteOrphanedLeaderKey(ctx)
-	case policy.RaceInitialize:
+	case policy.ClaimInitializeKey:
 		return true, n.lease.ClaimInitializeKey(ctx)
-	case policy.DropInitialize:
+	case policy.DropInitializeKey:
 		return true, n.lease.Commit(ctx, n.store.InitializeKeyTxn(dcs.Delete(cluster.KeyInitialize)))
-	case policy.WriteInitialize:
+	case policy.WriteSystemID:
 		return true, n.lease.Commit(ctx, n.store.InitializeKeyTxn(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
 	case policy.ClearFailover:
 		n.log.Info("removing failover request from DCS", component.OmitEmptyAttrs("cause", a.Why)...)
 		return true, n.lease.Commit(ctx, n.store.ClearFailoverTxn(a.Why))
-	case policy.SwitchToSite:
+	case policy.RequestSiteSwitchover:
 		return true, n.requestSiteSwitchover(ctx, a)
 	case policy.Follow:
 		err := n.followMember(ctx, a)
@@ -139,7 +139,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.CancelUpgradeJob:
 		n.upgrade.CancelJob()
 		return false, nil
-	case policy.Cancel:
+	case policy.CancelTask:
 		if n.tasks.Current != nil {
 			n.log.Debug("canceling task", "task", string(n.tasks.Current.kind), "cause", a.Why)
 			n.tasks.Current.cancel()

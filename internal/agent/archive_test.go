@@ -27,7 +27,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
-		reported := func() cluster.Archive {
+		reported := func() cluster.ArchiveStatus {
 			c, err := old.node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			return c.Status.Archive
@@ -71,7 +71,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		})
 		b.until("the backlog is released", time.Minute, func() bool { _, exists := l.fake.State().Slots[slot]; return !exists })
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
-		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
+		require.Equal(t, cluster.ArchiveStatus{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			reported())
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.MissingWALFiles = nil }) // The former leader supplied the files.
 		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(reported().Missing) == 0 })

@@ -127,7 +127,7 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 		c.leader.Profile = theirs.Profile
 	}
 	result.Differences = slices.Concat(result.Differences, compare.FindBrokenCommands(self, c.leader),
-		compare.StandbyWithLeader(self, c.leader, n.config.Settings.Roles))
+		compare.FindStandbyDifferences(self, c.leader, n.config.Settings.Roles))
 	return result
 }
 

@@ -65,8 +65,9 @@ func (f *siteFlapCounter) observe(preferred, current string, now time.Duration) 
 	}
 }
 
-// requestSiteSwitchover carries out policy.SwitchToSite. It does not overwrite a request that an operator has just made.
-func (n *Node) requestSiteSwitchover(ctx context.Context, a policy.SwitchToSite) error {
+// requestSiteSwitchover carries out policy.RequestSiteSwitchover. It does not overwrite a request that an operator has
+// just made.
+func (n *Node) requestSiteSwitchover(ctx context.Context, a policy.RequestSiteSwitchover) error {
 	n.preferredSite.running = false
 	n.preferredSite.attempts++
 	n.log.Info("requesting switchover to preferred site", "site", a.Site, "attempt", n.preferredSite.attempts)

@@ -151,7 +151,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		}
 	}
 	// The lease may have been released during this cycle.
-	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictHeld && v.Lease.Remaining > 0 {
+	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.OwnershipHeld && v.Lease.Remaining > 0 {
 		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)

@@ -33,7 +33,7 @@ func (n *Node) buildPolicyView() policy.View {
 			FenceHeadStart:        lease.FenceHeadStart(n.lease.TTL()),
 			DiskFailed:            n.diskFailed(),
 		},
-		Store: policy.Store{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
+		Store: policy.DCSState{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
 			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
 		Cluster:     n.store.Cluster,
 		Lease:       n.lease.View(now),
@@ -91,7 +91,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	}
 	v := policy.Server{
 		Process: n.guard.ProcessView(), Responsive: s.Responding, Starting: isStarting(s),
-		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
+		Data: policy.DataState(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
 		Incomplete: policy.Cause(s.Incomplete),
 		Branch:     n.lineage.LocalBranch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,

@@ -13,11 +13,11 @@ func LeaseView(l *lease.Lease, session string, now time.Duration, fresh bool) po
 	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.NeedsRelease(), Orphan: l.HasOrphanLeaderKey(session)}
 	switch l.Status(session) {
 	case lease.StatusHeld:
-		v.Verdict = policy.VerdictHeld
+		v.Verdict = policy.OwnershipHeld
 	case lease.StatusLost:
-		v.Verdict = policy.VerdictLost
+		v.Verdict = policy.OwnershipLost
 	case lease.StatusForeignLeaderKey:
-		v.Verdict = policy.VerdictLeaderForeign
+		v.Verdict = policy.OwnershipLeaderForeign
 	}
 	if r, since, ok, _ := l.Record(); ok && !r.Void {
 		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld

@@ -346,7 +346,7 @@ func (e *evaluation) statuses() []rest.PollResult {
 func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 	status := m.Status
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
-	lag, streams := leader.lagOf(m)
+	lag, streams := leader.standbyLag(m)
 	if end := leader.Status.Location; streams && status.HasPosition && uint64(end) >= lag.FlushBytes {
 		status.Received = max(status.Received, end-wal.LSN(lag.FlushBytes))
 		// Otherwise the WAL since the member's observation would count as a replay backlog.

@@ -30,8 +30,8 @@ func (m Member) describeState() string {
 	return fmt.Sprintf("its state is %q", m.Status.State)
 }
 
-// lagOf returns how far a standby is behind m, and reports whether it streams from m.
-func (m Member) lagOf(standby Member) (lag rest.StandbyLag, streams bool) {
+// standbyLag returns how far a standby is behind m, and reports whether it streams from m.
+func (m Member) standbyLag(standby Member) (lag rest.StandbyLag, streams bool) {
 	for _, lag := range m.Diagnostics.Standbys {
 		if lag.ApplicationName == postgres.ApplicationName(standby.Name) {
 			return lag, true
@@ -129,7 +129,7 @@ func (e *evaluation) shouldStream(m Member) bool {
 // checkLag compares a replica with the member that it streams from.
 func (e *evaluation) checkLag(m Member) {
 	for _, upstream := range e.Members {
-		switch lag, streams := upstream.lagOf(m); {
+		switch lag, streams := upstream.standbyLag(m); {
 		case !streams:
 		case lag.FlushBytes > e.options.MaxLag:
 			e.addFinding(Warning, codeReplicaLagging, m.Name,

@@ -42,7 +42,7 @@ func VerifyData(ctx context.Context, client *rest.Client, members []Member, lead
 	results := map[string]postgres.Verification{}
 	for _, m := range members {
 		wg.Go(func() {
-			result := m.verify(ctx, client, rest.VerifyRequest{MaxRate: maxRate})
+			result := m.verifyData(ctx, client, rest.VerifyRequest{MaxRate: maxRate})
 			mu.Lock()
 			defer mu.Unlock()
 			results[m.Name] = result
@@ -52,7 +52,7 @@ func VerifyData(ctx context.Context, client *rest.Client, members []Member, lead
 	return results
 }
 
-func (m *Member) verify(ctx context.Context, client *rest.Client, q rest.VerifyRequest) postgres.Verification {
+func (m *Member) verifyData(ctx context.Context, client *rest.Client, q rest.VerifyRequest) postgres.Verification {
 	if m.Err != nil {
 		return postgres.Verification{Incomplete: m.Err.Error()}
 	}

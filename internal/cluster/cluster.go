@@ -214,9 +214,9 @@ type PendingChange struct {
 	New string `json:"new_value"`
 }
 
-// IsPreparingOrStopping reports whether a pgregent member is preparing or performing a planned shutdown. That may take
+// IsInPlannedShutdown reports whether a pgregent member is preparing or performing a planned shutdown. That may take
 // long but is limited, so a client should keep waiting for the outcome.
-func (m Member) IsPreparingOrStopping() bool {
+func (m Member) IsInPlannedShutdown() bool {
 	return m.Preparing != "" || m.Pgregent != "" && m.State == StateStopping
 }
 
@@ -244,8 +244,9 @@ func (f Failover) ForcesPromotionOf(member string) bool {
 	return f.Err == nil && isFailover && member != "" && f.Candidate == member
 }
 
-// Target describes where the request moves the leader: a member's name, "site" and a site's name, or "" for any member.
-func (f Failover) Target() string {
+// DescribeTarget describes where the request moves the leader: a member's name, "site" and a site's name, or "" for any
+// member.
+func (f Failover) DescribeTarget() string {
 	if f.Site != "" {
 		return "site " + f.Site
 	}
@@ -266,14 +267,14 @@ type LeaderStatus struct {
 	Optime      wal.LSN
 	Slots       map[string]wal.LSN
 	RetainSlots []string
-	CurrentSite string  // the site of the leader that wrote the key
-	Archive     Archive // pgregent only
+	CurrentSite string        // the site of the leader that wrote the key
+	Archive     ArchiveStatus // pgregent only
 	// UndeclaredSlots names the leader's logical slots of which pgregent keeps no copies. Patroni does not set it.
 	UndeclaredSlots []string
 }
 
-// Archive is the state of the WAL archive as reported by the leader.
-type Archive struct {
+// ArchiveStatus is the state of the WAL archive as reported by the leader.
+type ArchiveStatus struct {
 	// Until is the start of the first WAL segment that is not archived yet. It is 0 if archiving is off or the position
 	// is not reported.
 	Until wal.LSN
@@ -285,7 +286,7 @@ type Archive struct {
 }
 
 // DescribeGap describes the missing WAL and its consequence. It returns "" if nothing is missing.
-func (a Archive) DescribeGap() string {
+func (a ArchiveStatus) DescribeGap() string {
 	if len(a.Missing) == 0 {
 		return ""
 	}

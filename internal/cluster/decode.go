@@ -164,7 +164,7 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 	s.UndeclaredSlots = decodeSlotNames(m["undeclared_slots"])
 	if a, ok := m["archive"].(map[string]any); ok {
 		tl, _ := asInt(a["timeline"])
-		s.Archive = Archive{Until: asLSN(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(asString(a["missing"]))}
+		s.Archive = ArchiveStatus{Until: asLSN(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(asString(a["missing"]))}
 	}
 	return s
 }

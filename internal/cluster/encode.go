@@ -239,7 +239,7 @@ func EncodeSync(s Sync) []byte {
 	}{s.Leader, s.Quorum, standbys})
 }
 
-// archiveJSON is the JSON form of Archive in the `status` key.
+// archiveJSON is the JSON form of ArchiveStatus in the `status` key.
 type archiveJSON struct {
 	Until    uint64 `json:"until,omitempty"`
 	Timeline uint64 `json:"timeline,omitempty"`

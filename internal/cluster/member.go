@@ -38,13 +38,13 @@ func (h History) Timeline() wal.Timeline {
 	return h.Lines[len(h.Lines)-1].Timeline + 1
 }
 
-// Upstream returns the member that a member with the given name and tags cascades from. It returns "" if the member
-// follows the leader, which is also the case while the replicatefrom member is not a running replica.
+// CascadingUpstream returns the member that a member with the given name and tags cascades from. It returns "" if the
+// member follows the leader, which is also the case while the replicatefrom member is not a running replica.
 //
 // The role check is needed for safety. A leader that was replaced before its deadline may still run as primary and
 // acknowledge a commit as soon as a standby receives it. Its member key shows it as primary until it reaches the DCS
 // again.
-func (c *Cluster) Upstream(name string, tags Tags) string {
+func (c *Cluster) CascadingUpstream(name string, tags Tags) string {
 	from := c.replicateFromTarget(name, tags)
 	// Members whose tags form a cycle would receive no WAL at all, so they follow the leader.
 	for next, hops := from, 0; next != "" && hops < len(c.Members); hops++ {
@@ -57,7 +57,7 @@ func (c *Cluster) Upstream(name string, tags Tags) string {
 	return from
 }
 
-// replicateFromTarget is Upstream without regard to cycles.
+// replicateFromTarget is CascadingUpstream without regard to cycles.
 func (c *Cluster) replicateFromTarget(name string, tags Tags) string {
 	from := tags.ReplicateFrom()
 	if m, ok := c.Member(from); from == name || !ok || m.State != StateRunning || m.Role != RoleReplica {

@@ -13,7 +13,7 @@ func TestUpstreamBreaksCycle(t *testing.T) {
 	}
 	got := map[string]string{}
 	for _, m := range c.Members {
-		got[m.Name] = c.Upstream(m.Name, m.Tags)
+		got[m.Name] = c.CascadingUpstream(m.Name, m.Tags)
 	}
 	require.Equal(t, map[string]string{"a": "", "b": "", "c": "", "outside": "a"}, got)
 }

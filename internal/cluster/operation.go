@@ -99,11 +99,11 @@ func CheckOperationFormat(kind OperationKind, value []byte) error {
 	return nil
 }
 
-// record is a type that embeds Operation.
-type record interface{ Active() bool }
+// operationRecord is the DCS record of one kind of operation, such as Upgrade. It embeds Operation.
+type operationRecord interface{ Active() bool }
 
 // EncodeOperation returns the value of the key that holds a record, such as an [Upgrade].
-func EncodeOperation(r record) []byte {
+func EncodeOperation(r operationRecord) []byte {
 	value, _ := operationFormat.Marshal(r) // A record is a struct of plain values, so this cannot fail.
 	return value
 }

@@ -57,8 +57,9 @@ func (u Upgrade) Cancelable() bool { return u.State == UpgradePreflight || u.Sta
 // Committed reports whether the upgrade has passed its commit point and was not reverted.
 func (u Upgrade) Committed() bool { return u.State == UpgradeCommitted || u.State == OperationDone }
 
-// Supersedes reports whether the data with the given system identifier is of the version that the cluster has left.
-func (u Upgrade) Supersedes(systemID string) bool {
+// SupersedesSystemID reports whether the data with the given system identifier is of the version that the cluster has
+// left.
+func (u Upgrade) SupersedesSystemID(systemID string) bool {
 	return u.Committed() && systemID != "" && systemID == u.OldSystemID
 }
 

@@ -20,10 +20,10 @@ type Member struct {
 	postgres.Profile
 }
 
-// StandbyWithLeader returns the differences between a standby and its leader. roles holds the standby's overrides by
-// role. What they set is not compared, because a promotion changes it. If the leader's profile is zero, only missing
+// FindStandbyDifferences returns the differences between a standby and its leader. roles holds the standby's overrides
+// by role. What they set is not compared, because a promotion changes it. If the leader's profile is zero, only missing
 // locales are found.
-func StandbyWithLeader(standby, leader Member, roles map[string]postgres.RoleSettings) []problem.Problem {
+func FindStandbyDifferences(standby, leader Member, roles map[string]postgres.RoleSettings) []problem.Problem {
 	c := comparison{standby: standby, leader: leader, skipped: map[string]bool{}}
 	for _, r := range roles {
 		for name := range r.Parameters {

@@ -78,7 +78,7 @@ func TestWithLeader(t *testing.T) {
 			leader := newMember("a")
 			test.change(standby, leader)
 			var codes []string
-			for _, p := range StandbyWithLeader(*standby, *leader, nil) {
+			for _, p := range FindStandbyDifferences(*standby, *leader, nil) {
 				codes = append(codes, string(p.Code))
 			}
 			require.Equal(t, test.want, strings.Join(codes, " "))
@@ -91,8 +91,8 @@ func TestSettingsByRoleAreNotCompared(t *testing.T) {
 	standby.set("archive_command", "")
 	standby.HBA = []string{"other"}
 	roles := map[string]postgres.RoleSettings{"primary": {Parameters: map[string]string{"archive_command": "x"}, HBA: []string{}}}
-	require.Len(t, StandbyWithLeader(*standby, *newMember("a"), nil), 2)
-	require.Empty(t, StandbyWithLeader(*standby, *newMember("a"), roles))
+	require.Len(t, FindStandbyDifferences(*standby, *newMember("a"), nil), 2)
+	require.Empty(t, FindStandbyDifferences(*standby, *newMember("a"), roles))
 }
 
 func TestBrokenCommands(t *testing.T) {

@@ -22,12 +22,12 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"
 		}
 		found = append(found, problem.Problem{Code: problem.AlterSystemConflict, Subject: name, Cause: cause,
-			Remedy: resetRemedy(m.Name, name)})
+			Remedy: alterSystemResetRemedy(m.Name, name)})
 	}
 	return found
 }
 
-func resetRemedy(member, parameter string) string {
+func alterSystemResetRemedy(member, parameter string) string {
 	return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and `SELECT pg_reload_conf()`", member, parameter)
 }
 
@@ -112,9 +112,9 @@ func (c *comparison) reportDifferingSetting(code problem.Code, name, introductio
 	case c.standby.Settings[name].PendingRestart:
 		remedy = "run `pgregent restart --rolling --pending`"
 	case c.standby.Settings[name].Source == postgres.SettingFromAlterSystem:
-		remedy = resetRemedy(c.standby.Name, name)
+		remedy = alterSystemResetRemedy(c.standby.Name, name)
 	case c.leader.Settings[name].Source == postgres.SettingFromAlterSystem:
-		remedy = "to keep the leader's value, first add it to postgresql.parameters for all members; " + resetRemedy(c.leader.Name, name)
+		remedy = "to keep the leader's value, first add it to postgresql.parameters for all members; " + alterSystemResetRemedy(c.leader.Name, name)
 	}
 	c.add(code, name, fmt.Sprintf("%s%s is %s and %s", introduction, name, c.standby.describeSetting(name), c.leader.describeSetting(name)), remedy)
 }

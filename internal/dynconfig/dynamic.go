@@ -33,9 +33,9 @@ type Dynamic struct {
 	Pause                       bool
 	MemberSlotsTTL              time.Duration
 	Slots                       map[string]PermanentSlot // by name
-	IgnoreSlots                 []SlotMatch
+	IgnoreSlots                 []IgnoredSlotPattern
 	StandbyCluster              bool // standby_cluster is in effect: this cluster follows a remote one
-	Remote                      Remote
+	Remote                      StandbyCluster
 	PostgreSQL                  map[string]any
 	// Warnings describes clamped values and ignored settings, one sentence each.
 	Warnings []string

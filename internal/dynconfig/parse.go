@@ -66,7 +66,7 @@ func Parse(raw map[string]any) Dynamic {
 	}
 	d.Prewarm, _ = parsePrewarmMode(raw["prewarm"])
 	section, _ := raw["standby_cluster"].(map[string]any)
-	if d.Remote, d.StandbyCluster = parseRemote(section); d.StandbyCluster {
+	if d.Remote, d.StandbyCluster = parseStandbyCluster(section); d.StandbyCluster {
 		d.SynchronousMode = ""
 	}
 	d.SynchronousNodeCount = int(max(0, min(p.intSetting("synchronous_node_count", 1), math.MaxInt32)))

@@ -70,7 +70,7 @@ func TestUnsupported(t *testing.T) {
 
 // TestRemote checks the standby_cluster section and its defaults, and that it disables synchronous mode.
 func TestRemote(t *testing.T) {
-	for text, want := range map[string]Remote{
+	for text, want := range map[string]StandbyCluster{
 		`{"host":"a,b","port":"5433","primary_slot_name":"Site-2"}`: {Host: "a,b", Port: 5433, Slot: "site_2"},
 		`{"port":5433,"recovery_min_apply_delay":5000}`:             {Host: "localhost", Port: 5433, MinApplyDelay: "5000"},
 		`{"host":"a","port":null,"create_replica_methods":["x"]}`:   {Host: "a", Port: 5432, Methods: []string{"x"}},
@@ -80,7 +80,7 @@ func TestRemote(t *testing.T) {
 	} {
 		c := Parse(config(t, `{"synchronous_mode":true,"standby_cluster":`+text+`}`))
 		require.Equal(t, want, c.Remote, text)
-		require.Equal(t, !reflect.DeepEqual(want, Remote{}), c.StandbyCluster, text)
+		require.Equal(t, !reflect.DeepEqual(want, StandbyCluster{}), c.StandbyCluster, text)
 		require.Equal(t, c.StandbyCluster, c.SynchronousMode == "", text)
 	}
 }

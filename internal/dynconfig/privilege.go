@@ -146,7 +146,7 @@ func (d Dynamic) WithoutExecutableSettings(localMethods []string) (_ Dynamic, re
 	for _, name := range slices.Sorted(maps.Keys(d.Slots)) {
 		if d.Slots[name].PluginIsPath() {
 			delete(d.Slots, name)
-			d.IgnoreSlots = append(slices.Clone(d.IgnoreSlots), SlotMatch{Name: name}) // do not drop an existing slot
+			d.IgnoreSlots = append(slices.Clone(d.IgnoreSlots), IgnoredSlotPattern{Name: name}) // do not drop an existing slot
 			removed = append(removed, "slots."+name)
 		}
 	}

@@ -31,7 +31,7 @@ func TestWithoutCode(t *testing.T) {
 	require.Equal(t, map[string]any{"work_mem": "8MB", "search_path": "app"}, got.PostgreSQL["parameters"])
 	require.Equal(t, []string{"mine", "basebackup"}, ReplicaMethods(got.PostgreSQL))
 	require.Contains(t, got.Slots, "named")
-	require.Contains(t, got.IgnoreSlots, SlotMatch{Name: "file"})
+	require.Contains(t, got.IgnoreSlots, IgnoredSlotPattern{Name: "file"})
 	require.True(t, got.StandbyCluster, "the standby leader must not be promoted")
 }
 

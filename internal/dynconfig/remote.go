@@ -5,9 +5,9 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// Remote is the standby_cluster section, which describes the cluster that this one follows. It is zero if this is not a
-// standby cluster.
-type Remote struct {
+// StandbyCluster is the standby_cluster section, which describes the cluster that this one follows. It is zero if this
+// is not a standby cluster.
+type StandbyCluster struct {
 	// Host is an address or a comma-separated list, of which the server that accepts writes is used. If Host is empty,
 	// WAL comes only from RestoreCommand.
 	Host string
@@ -20,8 +20,8 @@ type Remote struct {
 	Methods       []string // create_replica_methods for the standby leader; nil means basebackup
 }
 
-// parseRemote parses the standby_cluster section and reports whether it is in effect.
-func parseRemote(section map[string]any) (r Remote, ok bool) {
+// parseStandbyCluster parses the standby_cluster section and reports whether it is in effect.
+func parseStandbyCluster(section map[string]any) (r StandbyCluster, ok bool) {
 	if !pyvalue.Truthy(section["host"]) && !pyvalue.Truthy(section["port"]) && !pyvalue.Truthy(section["restore_command"]) {
 		return r, false
 	}
@@ -31,7 +31,7 @@ func parseRemote(section map[string]any) (r Remote, ok bool) {
 		}
 		return pyvalue.Str(section[key])
 	}
-	r = Remote{Host: text("host"), Slot: text("primary_slot_name"), RestoreCommand: text("restore_command"),
+	r = StandbyCluster{Host: text("host"), Slot: text("primary_slot_name"), RestoreCommand: text("restore_command"),
 		ArchiveCleanupCommand: text("archive_cleanup_command"), MinApplyDelay: text("recovery_min_apply_delay")}
 	r.Methods = ReplicaMethods(section)
 	if port, given := pyvalue.ParseInt(section["port"]); given && port > 0 && port < 1<<16 {

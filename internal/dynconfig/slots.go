@@ -21,9 +21,9 @@ type PermanentSlot struct {
 // Logical reports whether it is a logical slot.
 func (s PermanentSlot) Logical() bool { return s.Plugin != "" }
 
-// SlotMatch is an entry of ignore_slots. It matches slots that equal all of its nonempty fields, so the zero value
-// matches every slot.
-type SlotMatch struct{ Name, Type, Database, Plugin string }
+// IgnoredSlotPattern is an entry of ignore_slots. It matches slots that equal all of its nonempty fields, so the zero
+// value matches every slot.
+type IgnoredSlotPattern struct{ Name, Type, Database, Plugin string }
 
 // EditConfigCommandLine returns the shell command that lists s in `slots` under the given name.
 func (s PermanentSlot) EditConfigCommandLine(name string) string {
@@ -38,7 +38,7 @@ func (s PermanentSlot) EditConfigCommandLine(name string) string {
 // permanentSlots parses `slots`, using the first of its aliases that is not empty. It skips invalid entries with a
 // warning. A slot with an invalid definition is returned as one to ignore, because it may predate the mistake and have
 // a consumer.
-func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignored []SlotMatch) {
+func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignored []IgnoredSlotPattern) {
 	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
 		all, _ := p.raw[key].(map[string]any)
 		if len(all) == 0 {
@@ -51,7 +51,7 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignore
 			case !slotname.Valid(name):
 				p.warn("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, redact.Printable(name))
 			case !ok:
-				ignored = append(ignored, SlotMatch{Name: name})
+				ignored = append(ignored, IgnoredSlotPattern{Name: name})
 				p.warn("%s.%s is ignored: expected {type: physical} or {type: logical, database: ..., plugin: ...}", key, name)
 			default:
 				out[name] = slot
@@ -86,9 +86,9 @@ func parsePermanentSlot(v any) (slot PermanentSlot, ok bool) {
 }
 
 // ignoredSlots parses `ignore_slots`.
-func (p *dynamicParser) ignoredSlots() []SlotMatch {
+func (p *dynamicParser) ignoredSlots() []IgnoredSlotPattern {
 	all, _ := p.raw["ignore_slots"].([]any)
-	var out []SlotMatch
+	var out []IgnoredSlotPattern
 	for _, v := range all {
 		m, ok := v.(map[string]any)
 		if !ok {
@@ -100,7 +100,7 @@ func (p *dynamicParser) ignoredSlots() []SlotMatch {
 			}
 			return fmt.Sprint(m[key])
 		}
-		out = append(out, SlotMatch{Name: text("name"), Type: text("type"), Database: text("database"),
+		out = append(out, IgnoredSlotPattern{Name: text("name"), Type: text("type"), Database: text("database"),
 			Plugin: text("plugin")})
 	}
 	return out

@@ -31,6 +31,6 @@ func TestPermanentSlots(t *testing.T) {
 	require.Len(t, d.Warnings, 2)
 	require.Contains(t, d.Warnings[0], "B is not a valid slot name")
 	require.Contains(t, d.Warnings[1], "slots.a is ignored")
-	require.Equal(t, []SlotMatch{{Name: "a"}, {Name: "x", Type: "logical"}, {Plugin: "p"}}, d.IgnoreSlots,
+	require.Equal(t, []IgnoredSlotPattern{{Name: "a"}, {Name: "x", Type: "logical"}, {Plugin: "p"}}, d.IgnoreSlots,
 		"an invalid definition must not drop the slot")
 }

@@ -37,8 +37,8 @@ func (m *Machine) setShutdownProgress(l shutdownProgress) {
 	m.escalation = l
 }
 
-// ShuttingDown reports whether the shutdown sequence has started, because of the deadline or a kill request.
-func (m *Machine) ShuttingDown() bool { return m.escalation.stage != stageNone }
+// IsFencing reports whether the shutdown sequence has started, because of the deadline or a kill request.
+func (m *Machine) IsFencing() bool { return m.escalation.stage != stageNone }
 
 // HasNoDeadline reports whether there is no deadline because the cluster is paused.
 func (m *Machine) HasNoDeadline(now time.Duration) bool {

@@ -102,7 +102,7 @@ func describeAvoidableDelays(o events.Outage) (text string) {
 	return text
 }
 
-// describeRemedies formats the remedies of a forecast.
+// describeRemedies returns the clause "; to fix: A; or B" for a forecast, or "" if it has no remedies.
 func describeRemedies(f health.Forecast) string {
 	if len(f.Remedies) == 0 {
 		return ""

@@ -153,8 +153,8 @@ func formatCount[T int | int64](n T, noun string) string {
 	return fmt.Sprintf("%d %s", n, noun)
 }
 
-// describeFence describes what a member's fencing guarantees.
-func describeFence(a api.PollResult, paused bool) string {
+// describeFencingGuarantee describes what a member's fencing guarantees.
+func describeFencingGuarantee(a api.PollResult, paused bool) string {
 	p := a.Status.Pgregent
 	switch {
 	case paused && a.Err == nil:

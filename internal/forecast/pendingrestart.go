@@ -38,7 +38,7 @@ func describeScheduledSwitchover(f cluster.Failover) string {
 	if f.Leader != "" {
 		text += " from " + f.Leader
 	}
-	if to := f.Target(); to != "" {
+	if to := f.DescribeTarget(); to != "" {
 		text += " to " + to
 	}
 	return text + " at " + cluster.ISOFormat(f.ScheduledAt)

@@ -101,7 +101,7 @@ func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snap
 	s.lease = lease.NewLease(id)
 	s.lease.SetConfiguredTTL(w.policyConfig.Dynamic.TTL)
 	s.lease.SetFailsafe(w.policyConfig.Dynamic.FailsafeMode, 0)
-	s.lease.SetFailsafeListCopy(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
+	s.lease.SetFallbackVoters(slices.Collect(maps.Keys(w.beforeFailure.Failsafe.Members)))
 	if id.Nonce != "" && r.State == lease.StateHeld {
 		s.lease.ResumeEpoch(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
@@ -202,7 +202,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
 	s.lease.SetPausedRecordExpires(w.failoverRequest.Candidate == s.Member)
-	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
+	v := policy.View{Now: at, Store: policy.DCSState{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
 		Lease: api.LeaseView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}

@@ -43,13 +43,13 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 // highestEpoch returns the highest epoch that this member knows to have been used.
 func (l *Lease) highestEpoch() uint64 { return max(l.record.Epoch, l.epoch, l.predecessor.Stamp.Epoch) }
 
-// Evidence is what a process knows about whether the DCS has the newest lease record (rule R17).
-type Evidence int
+// NewestRecordEvidence is what a process knows about whether the DCS has the newest lease record (rule R17).
+type NewestRecordEvidence int
 
-// Evidence values.
+// NewestRecordEvidence values.
 const (
 	// EvidenceObserved means that the process has seen a member write the record.
-	EvidenceObserved Evidence = iota
+	EvidenceObserved NewestRecordEvidence = iota
 	// EvidenceUnanimous means that every member has read the record, and none has an open epoch or an active grant. No
 	// holder can be running, so no failsafe votes are needed.
 	EvidenceUnanimous
@@ -58,8 +58,9 @@ const (
 	EvidenceNone
 )
 
-// SetRecordEvidence sets the Evidence for the last observed record.
-func (l *Lease) SetRecordEvidence(e Evidence) { l.evidence = e }
+// SetRecordEvidence records what shows that the last observed record is the newest, and not left from a restore of the
+// DCS.
+func (l *Lease) SetRecordEvidence(e NewestRecordEvidence) { l.evidence = e }
 
 // AcquireCheck says whether the lease is available to this node.
 type AcquireCheck struct {

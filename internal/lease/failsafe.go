@@ -253,11 +253,11 @@ func (r *GrantRound) countGrants(list FailsafeList) int {
 	return n
 }
 
-// GrantedMembers returns the members that consented, including the holder.
-func (r *GrantRound) GrantedMembers() []string { return r.membersByConsent(true) }
+// ConsentingMembers returns the members that consented, including the holder.
+func (r *GrantRound) ConsentingMembers() []string { return r.membersByConsent(true) }
 
-// NotGrantedMembers returns the members that have not consented so far.
-func (r *GrantRound) NotGrantedMembers() []string { return r.membersByConsent(false) }
+// MembersWithoutConsent returns the members that have not consented so far.
+func (r *GrantRound) MembersWithoutConsent() []string { return r.membersByConsent(false) }
 
 func (r *GrantRound) membersByConsent(yes bool) []string {
 	return slices.DeleteFunc(r.participants(), func(m string) bool { return r.hasConsent(m) != yes })
@@ -297,9 +297,9 @@ func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	l.failsafeEnabled = on
 }
 
-// SetFailsafeListCopy records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
+// SetFallbackVoters records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
 // unreadable record (R4d, R13).
-func (l *Lease) SetFailsafeListCopy(members []string) {
+func (l *Lease) SetFallbackVoters(members []string) {
 	l.listCopy = slices.Sorted(slices.Values(members))
 }
 

@@ -106,7 +106,7 @@ func TestGrantsExtendDeadline(t *testing.T) {
 	require.Zero(t, h.lease.FinishGrantRound(r), "a Patroni member's consent does not count in a majority list")
 	r.AddGrant("k")
 	require.True(t, r.HasQuorum())
-	require.Equal(t, []string{"h", "k", "x"}, r.GrantedMembers())
+	require.Equal(t, []string{"h", "k", "x"}, r.ConsentingMembers())
 	require.Equal(t, sent+lease.Validity(ttl), h.lease.FinishGrantRound(r), "the deadline counts from before the first request")
 	require.Zero(t, h.lease.FinishGrantRound(r), "settling a round twice must not extend the deadline")
 	r2, err := h.lease.StartGrantRound(clock.Now(), 3*time.Second)
@@ -269,7 +269,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	v := joined()
 	require.True(t, v.Vote(0, true, b.Request).Yes)
 	require.False(t, v.Grant(0, true, ask("nonce-h", 1, 1<<60)).Yes)
-	k.lease.SetFailsafeListCopy([]string{"k", "d", "e"})
+	k.lease.SetFallbackVoters([]string{"k", "d", "e"})
 	k.lease.AddVotes(b.Version, "c", "k")
 	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "c is not in the copy")
 	k.lease.AddVotes(b.Version, "e")
@@ -280,7 +280,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	fresh.observe()
 	clock.Advance(ttl)
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "the failsafe member list is unknown")
-	fresh.lease.SetFailsafeListCopy([]string{"c", "h", "k"})
+	fresh.lease.SetFallbackVoters([]string{"c", "h", "k"})
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe member list (c, h, k)")
 }
 
@@ -324,7 +324,7 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	r.AddGrant("k")
 	require.Equal(t, 2, r.MissingConsents())
 	r.AddPatroniConsent("x")
-	require.Equal(t, []string{"p"}, r.NotGrantedMembers())
+	require.Equal(t, []string{"p"}, r.MembersWithoutConsent())
 	require.Zero(t, h.lease.FinishGrantRound(r))
 
 	r.AddPatroniConsent("p")

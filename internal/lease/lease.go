@@ -53,7 +53,7 @@ type Lease struct {
 
 	configuredTTL time.Duration
 	predecessor   Revision // see SetLastSavedRevision
-	evidence      Evidence
+	evidence      NewestRecordEvidence
 
 	// Failsafe mode (R12, R13); see failsafe.go.
 	desiredList     *FailsafeList    // the desired list; nil leaves the list unchanged

@@ -87,7 +87,7 @@ func TestRestoredMark(t *testing.T) {
 
 func TestEvidenceDecidesOnVotes(t *testing.T) {
 	clock, _, k := holding(t, "c", "h", "k")
-	needsVotes := func(e lease.Evidence) bool {
+	needsVotes := func(e lease.NewestRecordEvidence) bool {
 		k.observe()
 		k.lease.SetRecordEvidence(e)
 		return k.lease.CheckAcquire(clock.Now(), false).NeedVotes

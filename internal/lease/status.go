@@ -17,7 +17,7 @@ const (
 	StatusForeignLeaderKey               // the record is ours but the leader key is not: fence, close and release
 )
 
-// Status evaluates the last observation.
+// Status reports whether the last DCS read shows the record and the leader key as belonging to the open epoch.
 func (l *Lease) Status(session string) Status {
 	switch {
 	case !l.epochOpen || !l.hasObserved:

@@ -34,7 +34,7 @@ func WhyNotSettled(c cluster.Cluster, now time.Time) string {
 		isStreaming := m.ReplicationState == cluster.ReplicationStreaming && !policy.RollingRestartToleratesDisconnected(c, m.Name)
 		isOnOldTimeline := m.Timeline != 0 && m.Timeline < leader.Timeline
 		switch {
-		case m.IsPreparingOrStopping():
+		case m.IsInPlannedShutdown():
 			return m.Name + " is preparing to shut down"
 		case isStreaming && isOnOldTimeline:
 			return fmt.Sprintf("%s has not reached timeline %d", m.Name, leader.Timeline)

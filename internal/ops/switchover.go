@@ -229,7 +229,7 @@ func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f clus
 			oldLeader, _ := s.Member(old)
 			// A request is not withdrawn while its candidate may still be waiting for the lease to expire.
 			awaitsLease := CanWithdrawLeaderChange(s.Cluster, f, old) && time.Since(began)+limit < r.TTL+10*time.Second
-			if oldLeader.IsPreparingOrStopping() || awaitsLease {
+			if oldLeader.IsInPlannedShutdown() || awaitsLease {
 				timeout.Reset(limit)
 			}
 			if oldLeader.Preparing != "" {

@@ -16,10 +16,10 @@ const WithdrawnText = "no member began it in time, so the request was withdrawn"
 // Safety: no rule relies on a request staying in the key. A member that has just read it completes an ordinary handover.
 func CanWithdrawLeaderChange(c cluster.Cluster, f cluster.Failover, leader string) bool {
 	stored := c.Failover
-	hasSameMembers := stored.Leader == f.Leader && stored.Target() == f.Target()
+	hasSameMembers := stored.Leader == f.Leader && stored.DescribeTarget() == f.DescribeTarget()
 	isOwn := hasSameMembers && stored.ScheduledAt.Sub(f.ScheduledAt).Abs() < time.Second // The DCS has a rounded time.
 	m, _ := c.Member(leader)
-	hasBegun := c.Leader.Name != leader || m.IsPreparingOrStopping()
+	hasBegun := c.Leader.Name != leader || m.IsInPlannedShutdown()
 	mayHaveBegun := hasBegun || c.HasPatroniMember() // Patroni does not publish its progress.
 	return isOwn && !mayHaveBegun
 }

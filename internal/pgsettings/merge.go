@@ -59,7 +59,7 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 }
 
 // ForStandbyCluster merges the recovery settings of standby_cluster over a member's own settings.
-func ForStandbyCluster(s postgres.Settings, r dynconfig.Remote) postgres.Settings {
+func ForStandbyCluster(s postgres.Settings, r dynconfig.StandbyCluster) postgres.Settings {
 	with := func(base map[string]string, name, value string) map[string]string {
 		if value == "" {
 			return base

@@ -43,7 +43,7 @@ func TestObstacles(t *testing.T) {
 	} {
 		v := View{
 			Self:    Self{Name: "b"},
-			Store:   Store{Known: true},
+			Store:   DCSState{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}},
 			Lease:   Lease{Present: true, Held: true, Holder: "a", Acquirable: true},
 			Server: Server{Data: DataReady, SystemID: "7", Major: 17, Process: ProcessRunning, Responsive: true,

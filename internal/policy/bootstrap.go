@@ -76,7 +76,7 @@ func decideUninitialized(v View, c Config) Decision {
 				v.Retries.lastAttempt(bootstrapTask(c)).Failed, roundForDisplay(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
-		Actions: []Action{RaceInitialize{}}, Wake: leaderlessCycleInterval}
+		Actions: []Action{ClaimInitializeKey{}}, Wake: leaderlessCycleInterval}
 }
 
 func describeUnusableData(v View) string {
@@ -119,13 +119,13 @@ func decideAsBootstrapper(v View, c Config) Decision {
 		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
 				v.Retries.lastAttempt(bootstrapTask(c)).Failed)
-			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
+			d.Actions, d.Wake = []Action{DropInitializeKey{}}, 5*time.Second
 			return d
 		}
 		switch {
 		case lacksRemoteSource(v, c): // The configuration has changed since the claim.
 			d = unusableDataDecision(textNoRemoteSource, 5*time.Second)
-			d.Actions = []Action{DropInitialize{}}
+			d.Actions = []Action{DropInitializeKey{}}
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
 			d.Detail = "bootstrapping the standby cluster from a backup"
@@ -137,7 +137,7 @@ func decideAsBootstrapper(v View, c Config) Decision {
 		return d
 	}
 	d = unusableDataDecision(describeUnusableData(v), leaderlessCycleInterval)
-	d.Actions = []Action{DropInitialize{}}
+	d.Actions = []Action{DropInitializeKey{}}
 	return d
 }
 

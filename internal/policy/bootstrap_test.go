@@ -15,7 +15,7 @@ func TestPrimaryOfBootstrapMethod(t *testing.T) {
 	c := policy.Config{Dynamic: dynconfig.Dynamic{TTL: 30 * time.Second, LoopWait: 10 * time.Second}}
 	v := policy.View{
 		Self:   policy.Self{Name: "a", Session: "s1"},
-		Store:  policy.Store{Known: true},
+		Store:  policy.DCSState{Known: true},
 		Server: policy.Server{Role: policy.RolePrimary},
 		Task:   policy.Task{Kind: policy.TaskInitdb},
 	}

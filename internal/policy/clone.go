@@ -66,7 +66,7 @@ func timeSinceLeaderChangeOrTask(v View) time.Duration {
 // (invariant I16).
 func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: leaderlessCycleInterval}
-	if ok, reason := leaderTimelineKnown(v, name); !ok {
+	if ok, reason := leaderTimelineUsable(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		if v.Timeline.Member == name && !v.Timeline.Known {
 			d.Wake = time.Second

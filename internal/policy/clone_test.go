@@ -16,7 +16,7 @@ import (
 // While the cluster has no leader, a member without data uses only methods that need no source, and never bootstraps.
 func TestDataWithoutALeader(t *testing.T) {
 	v, c := leaderView()
-	v.Lease.Open, v.Lease.Verdict, v.Lease.Held, v.Lease.Acquirable = false, policy.VerdictNone, false, true
+	v.Lease.Open, v.Lease.Verdict, v.Lease.Held, v.Lease.Acquirable = false, policy.OwnershipNone, false, true
 	v.Cluster.Leader.Name = ""
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
 	require.Empty(t, policy.Decide(v, c).Actions)
@@ -61,12 +61,12 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 	v.Cluster.Initialize, v.Cluster.Leader = cluster.Initialize{}, cluster.Leader{}
 	v.Lease, v.Self.Bootstrap = policy.Lease{}, true
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
-	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, dynconfig.Remote{RestoreCommand: "cp /archive/%f %p"}
+	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, dynconfig.StandbyCluster{RestoreCommand: "cp /archive/%f %p"}
 	d := policy.Decide(v, c)
 	require.Empty(t, d.Actions, d.Detail)
 	require.GreaterOrEqual(t, d.Wake, time.Second)
 	v.Self.CanCloneWithoutLeader = true
-	require.Equal(t, []policy.Action{policy.RaceInitialize{}}, policy.Decide(v, c).Actions)
+	require.Equal(t, []policy.Action{policy.ClaimInitializeKey{}}, policy.Decide(v, c).Actions)
 	v.Cluster.Initialize = cluster.Initialize{Key: cluster.Key{Present: true, Session: v.Self.Session}}
 	require.Equal(t, []policy.Action{policy.Clone{Member: cluster.RemotePrimary}}, policy.Decide(v, c).Actions)
 }
@@ -76,7 +76,7 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 func TestRewindBehindAStandbyLeader(t *testing.T) {
 	v, c := leaderView()
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
-	remote := dynconfig.Remote{Host: "far"}
+	remote := dynconfig.StandbyCluster{Host: "far"}
 	v.Cluster.Config.StandbyCluster, v.Cluster.Config.Remote = true, remote
 	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, remote
 	v.Cluster.Leader.Name = "b"

@@ -12,8 +12,8 @@ import (
 // primary, or replace a leader that has more commits. Each member remembers the newest lease record that it has read, so
 // the members are asked to confirm the record before it is replaced (rule R17).
 
-// Doubt says why the lease record may not be the newest one. The zero value means that it is confirmed.
-type Doubt struct {
+// LeaseRecordDoubt says why the lease record may not be the newest one. The zero value means that it is confirmed.
+type LeaseRecordDoubt struct {
 	Why string
 	// StateLost indicates that the DCS is known to have lost state. Only all members together, or an operator, can then
 	// confirm the record.
@@ -29,15 +29,15 @@ type Doubt struct {
 	Remaining time.Duration
 }
 
-// KnownRecord compares the newest lease record that another member has read with the one that this node has.
-type KnownRecord int
+// RecordFreshness compares the newest lease record that another member has read with the one that this node has.
+type RecordFreshness int
 
-// KnownRecord values.
+// RecordFreshness values.
 const (
-	RecordOlder       KnownRecord = iota // an earlier write, an unrelated record, or none at all
-	RecordSame                           // the same write
-	RecordRenewed                        // a later write of the same holder
-	RecordLaterLeader                    // a write of a later holder
+	RecordOlder       RecordFreshness = iota // an earlier write, an unrelated record, or none at all
+	RecordSame                               // the same write
+	RecordRenewed                            // a later write of the same holder
+	RecordLaterLeader                        // a write of a later holder
 )
 
 // DescribeUnconfirmedMembers describes each member that has not confirmed the lease record, and returns the number of
@@ -70,9 +70,9 @@ func DescribeUnconfirmedMembers(v *View, remembered []string, maxAge time.Durati
 	return objections, len(names)
 }
 
-// WhyClusterMayExist returns why a node without saved state must not take an empty DCS for a new cluster, or "" if it may.
-// roster lists the members that can have data. Responses that are older than maxAge do not count.
-func WhyClusterMayExist(v *View, roster []string, maxAge time.Duration) string {
+// WhyClusterMayAlreadyExist returns why a node without saved state must not take an empty DCS for a new cluster, or ""
+// if it may. roster lists the members that can have data. Responses that are older than maxAge do not count.
+func WhyClusterMayAlreadyExist(v *View, roster []string, maxAge time.Duration) string {
 	hasOthers := slices.ContainsFunc(roster, func(name string) bool { return name != v.Self.Name })
 	if !hasOthers || hasClaimedBootstrap(*v) { // The question was settled before the claim.
 		return ""
@@ -170,7 +170,7 @@ func memberPromotedAfterRestoredRecord(v View) string {
 }
 
 // memberWithRecordAtLeast returns a member whose newest lease record is at least as new as given, or "" if there is none.
-func memberWithRecordAtLeast(v View, least KnownRecord) string {
+func memberWithRecordAtLeast(v View, least RecordFreshness) string {
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.Record >= least {
 			return p.Name

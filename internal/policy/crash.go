@@ -42,12 +42,12 @@ func hasCrashed(v View) bool { return v.Server.Crash.Redo != 0 }
 // needsLongCrashRecovery reports whether the local server has crashed with enough WAL to replay that a failover may be
 // faster.
 func needsLongCrashRecovery(v View, c Config) bool {
-	return hasCrashed(v) && mayContinueTimeline(v) && replayLeadJustifiesFailover(v, c, v.Server.Crash.Flushed)
+	return hasCrashed(v) && mayContinueTimeline(v) && replayProgressJustifiesFailover(v, c, v.Server.Crash.Flushed)
 }
 
-// replayLeadJustifiesFailover reports whether a server that has replayed up to the given position is far enough ahead
-// of crash recovery to justify a failover.
-func replayLeadJustifiesFailover(v View, c Config, replayed wal.LSN) bool {
+// replayProgressJustifiesFailover reports whether a server that has replayed up to the given position is far enough
+// ahead of crash recovery to justify a failover.
+func replayProgressJustifiesFailover(v View, c Config, replayed wal.LSN) bool {
 	threshold, redo := c.Dynamic.CrashFailoverThreshold, v.Server.Crash.Redo
 	return threshold >= 0 && replayed >= redo && int64(replayed-redo) >= threshold
 }
@@ -104,7 +104,7 @@ func decideAfterCrash(v View, c Config) Decision {
 
 // recoverInPlace restarts a crashed primary although its recovery is long, and says why.
 func recoverInPlace(v View, c Config, why Cause) Decision {
-	d := startLeader(v, c)
+	d := startLeaderPostgres(v, c)
 	d.Detail += "; not failing over, because " + why.String()
 	return d
 }
@@ -172,7 +172,7 @@ func planCrashFailover(v View, c Config) (r Release, whyNot Cause) {
 // WAL, so the winner needs a quorum as after the loss of this machine, and has every acknowledged commit.
 func releaseToSyncStandbyElection(v View, c Config, eligible []Candidate) (r Release, whyNot Cause) {
 	for _, p := range eligible { // Any of them may turn out to have the most WAL.
-		if !replayLeadJustifiesFailover(v, c, p.Replayed) {
+		if !replayProgressJustifiesFailover(v, c, p.Replayed) {
 			return r, describeSlowReplay(p)
 		}
 	}
@@ -235,7 +235,7 @@ func releaseToStandbyWithAllWAL(v View, c Config, eligible []Candidate) (r Relea
 	for _, p := range eligible {
 		switch {
 		case p.End != end:
-		case replayLeadJustifiesFailover(v, c, p.Replayed):
+		case replayProgressJustifiesFailover(v, c, p.Replayed):
 			return Release{Target: p.Name, End: end, Crashed: true}, noCause
 		default:
 			whyNot = describeSlowReplay(p)
@@ -259,7 +259,7 @@ func planWALTransfer(v View, c Config) (SendWAL, bool) {
 		peer, _ := peerByName(v, p.Name)
 		polledAfterCrash := peer.Age < v.Server.Crash.Ago
 		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer
-		isFastSuccessor := p.Eligible && replayLeadJustifiesFailover(v, c, p.Replayed)
+		isFastSuccessor := p.Eligible && replayProgressJustifiesFailover(v, c, p.Replayed)
 		if isFastSuccessor && polledAfterCrash && lacksLittle {
 			return SendWAL{Member: p.Name, From: p.End, To: end.LSN}, true
 		}
@@ -271,10 +271,10 @@ func describeSlowReplay(p Candidate) Cause {
 	return causef("promoting %s would not be faster (it has replayed WAL up to %v)", p.Name, p.Replayed)
 }
 
-// hasReleasedAfterCrash reports whether a member has just released the lease after a crash, so that its synchronous standbys
-// elect a successor. It has the most WAL, so it would win that election and run the long recovery after all. If no standby
-// has taken over within crashElectionTimeout, it does.
-func hasReleasedAfterCrash(v View, name string) bool {
+// awaitsElectionAfterCrash reports whether a member has just released the lease after a crash, so that its synchronous
+// standbys elect a successor. It has the most WAL, so it would win that election and run the long recovery after all.
+// If no standby has taken over within crashElectionTimeout, it does.
+func awaitsElectionAfterCrash(v View, name string) bool {
 	l := v.Lease
 	releasedAfterCrash := !l.Held && l.Holder == name && l.Metadata.Crashed
 	releasedToElection := releasedAfterCrash && l.Metadata.End.LSN == 0

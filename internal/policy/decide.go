@@ -92,7 +92,7 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := handleOperatorRequest(v, c); ok {
 		return d
 	}
-	if d, ok := decideAfterMajorUpgrade(v, c); ok {
+	if d, ok := decideAfterManualUpgrade(v, c); ok {
 		return d
 	}
 	if d, ok := decideEarlyFailover(v, c); ok {
@@ -163,13 +163,13 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 	needsLease := isManaged || heldByOther
 	runsWithoutLease := isPrimary && !v.Lease.Open && v.Task.Kind != TaskDemote
 	switch {
-	case v.Lease.Verdict == VerdictLost && needsLease:
+	case v.Lease.Verdict == OwnershipLost && needsLease:
 		return fence(ReasonLeaseLost, "lost the lease: the lease record changed (holder %q, local epoch %d)",
 			v.Lease.Holder, v.Lease.Epoch), true
 	case v.Lease.Open && memberWithRecordAtLeast(v, RecordLaterLeader) != "":
 		return fence(ReasonLeaseLost, "lost the lease: %s reports a later leader (local epoch %d)",
 			memberWithRecordAtLeast(v, RecordLaterLeader), v.Lease.Epoch), true
-	case v.Lease.Verdict == VerdictLeaderForeign && isManaged:
+	case v.Lease.Verdict == OwnershipLeaderForeign && isManaged:
 		return fence(ReasonLeaseLost, "lost the lease: %q holds the leader key (local epoch %d)",
 			v.Cluster.Leader.Name, v.Lease.Epoch), true
 	case v.Lease.Open && isManaged && v.Lease.Remaining <= v.Self.FenceHeadStart:
@@ -208,7 +208,7 @@ func decideWhileTaskRuns(v View) Decision {
 	d := Decision{Reason: ReasonBusy, Detail: "task in progress: " + taskName(v.Task), awaitsTask: true}
 	d = refuseRestartWhileBusy(v, d)
 	if why := whyCancelTask(v); why.Applies() {
-		d.Actions = append(d.Actions, Cancel{Why: why.String()})
+		d.Actions = append(d.Actions, CancelTask{Why: why.String()})
 	}
 	if v.Store.Failed {
 		d.Wake = dcsRetryInterval
@@ -322,7 +322,7 @@ func releaseUnusedLeaseOrLeaderKey(v View, c Config) (Decision, bool) {
 	case v.Lease.Orphan:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
-			Actions: []Action{DropOrphan{}}, Wake: leaderlessCycleInterval}, true
+			Actions: []Action{DropOrphanLeaderKey{}}, Wake: leaderlessCycleInterval}, true
 	}
 	return Decision{}, false
 }

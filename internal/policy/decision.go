@@ -14,7 +14,7 @@ import (
 //
 // Actions run in order. The first failure ends the Decision, and the node starts a new HA cycle. A long-running action
 // starts a task and counts as done once the task has started. A Decision has at most one such action, as its last, and
-// none while a task is running. The exceptions are Cancel, Fence, and a Demote caused by losing the lease, which
+// none while a task is running. The exceptions are CancelTask, Fence, and a Demote caused by losing the lease, which
 // replace the running task.
 //
 // Release never precedes the end of a Fence or Demote. It appears only in a later Decision, whose View shows that
@@ -37,8 +37,8 @@ type Decision struct {
 
 	// Service, Finding and Obstacle are what the rule has concluded about the node. Code that has to react to a
 	// conclusion tests these fields, so that a reason code can be added or split without changing any behavior.
-	Service  Service
-	Finding  Finding
+	Service  ServiceRole
+	Finding  DataFinding
 	Obstacle Obstacle
 
 	awaitsTask    bool // the running task is left to finish
@@ -46,12 +46,12 @@ type Decision struct {
 	isUpgradeStep bool // a major upgrade is in control of the data directory
 }
 
-// Service is the role that a node fulfills, if no rule has to change that role first.
-type Service int
+// ServiceRole is the role that a node fulfills, if no rule has to change that role first.
+type ServiceRole int
 
-// Services.
+// ServiceRole values.
 const (
-	ServiceNone Service = iota // the node is changing its role, waiting, or out of service
+	ServiceNone ServiceRole = iota // the node is changing its role, waiting, or out of service
 	// ServicePrimary means that the node is the leader and runs the primary.
 	ServicePrimary
 	// ServicePrimaryUnsettled is like ServicePrimary, but the cluster is paused, a switchover is scheduled, or the lease
@@ -66,26 +66,26 @@ const (
 )
 
 // IsSteady reports whether the node is healthy and expects no change.
-func (s Service) IsSteady() bool {
+func (s ServiceRole) IsSteady() bool {
 	return s == ServicePrimary || s == ServiceStandbyLeader || s == ServiceReplica
 }
 
-func (s Service) isPrimary() bool { return s == ServicePrimary || s == ServicePrimaryUnsettled }
-func (s Service) isLeader() bool  { return s.isPrimary() || s == ServiceStandbyLeader }
+func (s ServiceRole) isPrimary() bool { return s == ServicePrimary || s == ServicePrimaryUnsettled }
+func (s ServiceRole) isLeader() bool  { return s.isPrimary() || s == ServiceStandbyLeader }
 
-// Finding is what a rule has found to be wrong with the node's data.
-type Finding int
+// DataFinding is what a rule has found to be wrong with the node's data.
+type DataFinding int
 
-// Findings.
+// DataFinding values.
 const (
-	FindingNone           Finding = iota
-	FindingUnusable               // the data directory cannot be read or created, or the initialize key is invalid
-	FindingForeign                // the data belongs to another cluster
-	FindingRestored               // the data is a restored backup, and an operator must decide what happens to it
-	FindingRolledBack             // the data lacks WAL that this node had flushed
-	FindingAheadOfPrimary         // this standby has WAL that its primary has lost
-	FindingDiverged               // the WAL has diverged from the leader's
-	FindingWALMissing             // the WAL that this standby needs next is no longer available
+	FindingNone           DataFinding = iota
+	FindingUnusable                   // the data directory cannot be read or created, or the initialize key is invalid
+	FindingForeign                    // the data belongs to another cluster
+	FindingRestored                   // the data is a restored backup, and an operator must decide what happens to it
+	FindingRolledBack                 // the data lacks WAL that this node had flushed
+	FindingAheadOfPrimary             // this standby has WAL that its primary has lost
+	FindingDiverged                   // the WAL has diverged from the leader's
+	FindingWALMissing                 // the WAL that this standby needs next is no longer available
 )
 
 // unusableDataDecision returns the decision to leave a data directory alone that cannot be used or created.
@@ -142,18 +142,20 @@ type (
 		// Crashed indicates that PostgreSQL crashed, and that a failover is faster than its recovery.
 		Crashed bool
 	}
-	// DropOrphan deletes a leader key that is bound to this node's session although the node does not hold the lease.
-	DropOrphan struct{}
-	// RaceInitialize creates an empty initialize key, bound to this node's session, if the key is absent.
-	RaceInitialize struct{}
-	// DropInitialize deletes this node's empty initialize key after a failed bootstrap.
-	DropInitialize struct{}
-	// WriteInitialize makes the leader write the system identifier to an absent or invalid initialize key.
-	WriteInitialize struct{ SystemID string }
+	// DropOrphanLeaderKey deletes a leader key that is bound to this node's session although the node does not hold the
+	// lease.
+	DropOrphanLeaderKey struct{}
+	// ClaimInitializeKey creates an empty initialize key, bound to this node's session, if the key is absent.
+	ClaimInitializeKey struct{}
+	// DropInitializeKey deletes this node's empty initialize key after a failed bootstrap.
+	DropInitializeKey struct{}
+	// WriteSystemID makes the leader write the system identifier to an absent or invalid initialize key.
+	WriteSystemID struct{ SystemID string }
 	// ClearFailover clears the failover key if it has not changed since it was read.
 	ClearFailover struct{ Why string }
-	// SwitchToSite writes a request for a switchover to Site, if the failover key has not changed since it was read.
-	SwitchToSite struct{ Site string }
+	// RequestSiteSwitchover writes a request for a switchover to Site, if the failover key has not changed since it was
+	// read.
+	RequestSiteSwitchover struct{ Site string }
 )
 
 // Short actions on PostgreSQL.
@@ -163,8 +165,8 @@ type (
 		Member  string          // empty means no upstream
 		History wal.HistoryFile // the leader's, if the local WAL is part of it; see postgres.Upstream
 	}
-	// Cancel cancels the running task.
-	Cancel struct{ Why string }
+	// CancelTask cancels the running task.
+	CancelTask struct{ Why string }
 )
 
 // Actions on the preparation of a request, which runs in the background but is not a task; see Preparation.
@@ -276,35 +278,35 @@ type Refuse struct {
 	Why      string
 }
 
-func (Acquire) action()          {}
-func (Renew) action()            {}
-func (Release) action()          {}
-func (DropOrphan) action()       {}
-func (RaceInitialize) action()   {}
-func (DropInitialize) action()   {}
-func (WriteInitialize) action()  {}
-func (ClearFailover) action()    {}
-func (SwitchToSite) action()     {}
-func (Follow) action()           {}
-func (Cancel) action()           {}
-func (Prepare) action()          {}
-func (EndPreparation) action()   {}
-func (Initdb) action()           {}
-func (Clone) action()            {}
-func (FindWALEnd) action()       {}
-func (SendWAL) action()          {}
-func (Rewind) action()           {}
-func (StartPrimary) action()     {}
-func (StartReplica) action()     {}
-func (Promote) action()          {}
-func (Demote) action()           {}
-func (Fence) action()            {}
-func (FinishShutdown) action()   {}
-func (Stop) action()             {}
-func (Disconnect) action()       {}
-func (Restart) action()          {}
-func (Refuse) action()           {}
-func (StartWhilePaused) action() {}
+func (Acquire) action()               {}
+func (Renew) action()                 {}
+func (Release) action()               {}
+func (DropOrphanLeaderKey) action()   {}
+func (ClaimInitializeKey) action()    {}
+func (DropInitializeKey) action()     {}
+func (WriteSystemID) action()         {}
+func (ClearFailover) action()         {}
+func (RequestSiteSwitchover) action() {}
+func (Follow) action()                {}
+func (CancelTask) action()            {}
+func (Prepare) action()               {}
+func (EndPreparation) action()        {}
+func (Initdb) action()                {}
+func (Clone) action()                 {}
+func (FindWALEnd) action()            {}
+func (SendWAL) action()               {}
+func (Rewind) action()                {}
+func (StartPrimary) action()          {}
+func (StartReplica) action()          {}
+func (Promote) action()               {}
+func (Demote) action()                {}
+func (Fence) action()                 {}
+func (FinishShutdown) action()        {}
+func (Stop) action()                  {}
+func (Disconnect) action()            {}
+func (Restart) action()               {}
+func (Refuse) action()                {}
+func (StartWhilePaused) action()      {}
 
 func (a Acquire) String() string {
 	s := "acquire lease"
@@ -334,29 +336,29 @@ func (a Release) String() string {
 	return "release lease"
 }
 
-func (DropOrphan) String() string        { return "delete orphaned leader key" }
-func (RaceInitialize) String() string    { return "claim initialize key" }
-func (DropInitialize) String() string    { return "release initialize key" }
-func (a WriteInitialize) String() string { return "write initialize key " + a.SystemID }
-func (a ClearFailover) String() string   { return "clear failover request" }
-func (a SwitchToSite) String() string    { return "request switchover to site " + a.Site }
-func (a Follow) String() string          { return "set upstream to " + Upstream(a.Member).describe() }
-func (a Cancel) String() string          { return "cancel task" }
-func (EndPreparation) String() string    { return "end preparation" }
-func (Initdb) String() string            { return "initdb" }
-func (a Clone) String() string           { return "clone from " + cmp.Or(a.Member, "a backup") }
-func (FindWALEnd) String() string        { return "find WAL end" }
-func (a SendWAL) String() string         { return "send WAL to " + a.Member }
-func (StartPrimary) String() string      { return "start as primary" }
-func (a StartReplica) String() string    { return "start as replica " + upstreamPhrase(a.Member) }
-func (Promote) String() string           { return "promote" }
-func (a Demote) String() string          { return "demote in favor of " + nameOrAnyMember(a.Target) }
-func (Fence) String() string             { return "fence" }
-func (FinishShutdown) String() string    { return "finish shutdown" }
-func (Stop) String() string              { return "stop" }
-func (Disconnect) String() string        { return "disconnect from leader" }
-func (StartWhilePaused) String() string  { return "start while paused" }
-func (a Refuse) String() string          { return "refuse " + string(a.Request) }
+func (DropOrphanLeaderKey) String() string     { return "delete orphaned leader key" }
+func (ClaimInitializeKey) String() string      { return "claim initialize key" }
+func (DropInitializeKey) String() string       { return "release initialize key" }
+func (a WriteSystemID) String() string         { return "write initialize key " + a.SystemID }
+func (a ClearFailover) String() string         { return "clear failover request" }
+func (a RequestSiteSwitchover) String() string { return "request switchover to site " + a.Site }
+func (a Follow) String() string                { return "set upstream to " + Upstream(a.Member).describe() }
+func (a CancelTask) String() string            { return "cancel task" }
+func (EndPreparation) String() string          { return "end preparation" }
+func (Initdb) String() string                  { return "initdb" }
+func (a Clone) String() string                 { return "clone from " + cmp.Or(a.Member, "a backup") }
+func (FindWALEnd) String() string              { return "find WAL end" }
+func (a SendWAL) String() string               { return "send WAL to " + a.Member }
+func (StartPrimary) String() string            { return "start as primary" }
+func (a StartReplica) String() string          { return "start as replica " + upstreamPhrase(a.Member) }
+func (Promote) String() string                 { return "promote" }
+func (a Demote) String() string                { return "demote in favor of " + nameOrAnyMember(a.Target) }
+func (Fence) String() string                   { return "fence" }
+func (FinishShutdown) String() string          { return "finish shutdown" }
+func (Stop) String() string                    { return "stop" }
+func (Disconnect) String() string              { return "disconnect from leader" }
+func (StartWhilePaused) String() string        { return "start while paused" }
+func (a Refuse) String() string                { return "refuse " + string(a.Request) }
 
 func (a Rewind) String() string {
 	s := fmt.Sprintf("rewind from %s, fork %v", a.Member, a.Fork)

@@ -7,10 +7,10 @@ import (
 
 // Text forms of the enumerations in a recorded View.
 
-func roleNames() []string    { return []string{"unknown", "primary", "replica"} }
-func processNames() []string { return []string{"unknown", "none", "running", "orphans", "foreign"} }
-func dataNames() []string    { return []string{"unknown", "empty", "ready", "interrupted", "invalid"} }
-func verdictNames() []string { return []string{"none", "mine", "lost", "leader foreign"} }
+func roleNames() []string      { return []string{"unknown", "primary", "replica"} }
+func processNames() []string   { return []string{"unknown", "none", "running", "orphans", "foreign"} }
+func dataNames() []string      { return []string{"unknown", "empty", "ready", "interrupted", "invalid"} }
+func ownershipNames() []string { return []string{"none", "mine", "lost", "leader foreign"} }
 
 // MarshalText implements encoding.TextMarshaler.
 func (r Role) MarshalText() ([]byte, error) { return []byte(roleNames()[r]), nil }
@@ -19,22 +19,22 @@ func (r Role) MarshalText() ([]byte, error) { return []byte(roleNames()[r]), nil
 func (r *Role) UnmarshalText(b []byte) error { return parseEnum(r, roleNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
-func (p Process) MarshalText() ([]byte, error) { return []byte(processNames()[p]), nil }
+func (p ProcessState) MarshalText() ([]byte, error) { return []byte(processNames()[p]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (p *Process) UnmarshalText(b []byte) error { return parseEnum(p, processNames(), b) }
+func (p *ProcessState) UnmarshalText(b []byte) error { return parseEnum(p, processNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
-func (d Data) MarshalText() ([]byte, error) { return []byte(dataNames()[d]), nil }
+func (d DataState) MarshalText() ([]byte, error) { return []byte(dataNames()[d]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (d *Data) UnmarshalText(b []byte) error { return parseEnum(d, dataNames(), b) }
+func (d *DataState) UnmarshalText(b []byte) error { return parseEnum(d, dataNames(), b) }
 
 // MarshalText implements encoding.TextMarshaler.
-func (v Verdict) MarshalText() ([]byte, error) { return []byte(verdictNames()[v]), nil }
+func (v LeaseOwnership) MarshalText() ([]byte, error) { return []byte(ownershipNames()[v]), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (v *Verdict) UnmarshalText(b []byte) error { return parseEnum(v, verdictNames(), b) }
+func (v *LeaseOwnership) UnmarshalText(b []byte) error { return parseEnum(v, ownershipNames(), b) }
 
 func parseEnum[T ~int](into *T, names []string, b []byte) error {
 	i := slices.Index(names, string(b))

@@ -57,7 +57,7 @@ func chooseUpstream(v View, leader string) string {
 	if leader == cluster.RemotePrimary {
 		return leader
 	}
-	return cmp.Or(v.Cluster.Upstream(v.Self.Name, v.Self.Tags), leader)
+	return cmp.Or(v.Cluster.CascadingUpstream(v.Self.Name, v.Self.Tags), leader)
 }
 
 // keepStreaming keeps a running replica streaming from its upstream.
@@ -97,14 +97,14 @@ func keepStreaming(v View, c Config, name string) Decision {
 		return handleScheduledRestart(v, c, d)
 	}
 	d := pendingWALComparisonDecision(v, name, want)
-	if ok, why := leaderTimelineKnown(v, name); !ok {
+	if ok, why := leaderTimelineUsable(v, name); !ok {
 		d = requestLeaderTimeline(v, d, name, why)
 		if oldUpstreamStopped(v) {
 			return d // The next cycle is at most a second away.
 		}
 		return detachFromUpstream(v, d, want)
 	}
-	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
+	if d, ok := detachIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	rel, fork := compareWithLeader(v)
@@ -140,7 +140,7 @@ func supplyLeaderTimelineHistory(v View, d Decision, leader string) Decision {
 	if m, isMember := v.Cluster.Member(leader); isMember && m.Timeline <= localTimeline(v) {
 		return d
 	}
-	if ok, _ := leaderTimelineKnown(v, leader); !ok {
+	if ok, _ := leaderTimelineUsable(v, leader); !ok {
 		return requestLeaderTimeline(v, d, leader, "")
 	}
 	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
@@ -194,11 +194,11 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 		d.Detail += "; this replica cannot be reinitialized: " + v.Server.CloneBlocked.String()
 		return d
 	}
-	if ok, why := leaderTimelineKnown(v, name); !ok {
+	if ok, why := leaderTimelineUsable(v, name); !ok {
 		d.Wake = time.Second
 		return requestLeaderTimeline(v, d, name, why)
 	}
-	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
+	if d, ok := detachIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	if rel, fork := compareWithLeader(v); rel != ancestry.RelationBehind {
@@ -361,9 +361,9 @@ func decideUnresponsiveFollower(v View, c Config, name string) Decision {
 	return d
 }
 
-// leaderTimelineKnown reports whether the leader's TimelineInfo is available, is recent, and describes a server that
+// leaderTimelineUsable reports whether the leader's TimelineInfo is available, is recent, and describes a server that
 // may be followed. If not, it returns the reason.
-func leaderTimelineKnown(v View, name string) (ok bool, why string) {
+func leaderTimelineUsable(v View, name string) (ok bool, why string) {
 	l := v.Timeline
 	// A response from before the current acquisition is outdated even if the same member was the leader then, because that
 	// member may have been rewound or promoted since.
@@ -375,7 +375,7 @@ func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 		return false, "cannot query " + name + ": " + l.Problem
 	case l.Replica && !v.Cluster.Config.StandbyCluster:
 		return false, "waiting for " + name + " to be promoted"
-	case l.Replica && leaderIsBehindOnEarlierTimeline(v) && !localWALAbandoned(v, name):
+	case l.Replica && upstreamIsBehindOnEarlierTimeline(v) && !localWALAbandoned(v, name):
 		return false, "waiting for " + name + " to catch up with this node"
 	case l.Replica && name == cluster.RemotePrimary && followingNeedsRewindOrClone(v):
 		return false, "the remote server has different WAL but is in recovery; waiting for it to become a primary " +
@@ -406,10 +406,10 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
 		return startTaskUnlessBackingOff(v, TaskFindWALEnd, requestLeaderTimeline(v, d, name, ""), find)
 	}
-	if ok, why := leaderTimelineKnown(v, name); !ok {
+	if ok, why := leaderTimelineUsable(v, name); !ok {
 		return requestLeaderTimeline(v, d, name, why)
 	}
-	if d, ok := holdStandbyIfAheadOfPrimary(v, name); ok {
+	if d, ok := detachIfAheadOfPrimary(v, name); ok {
 		return d
 	}
 	rel, fork := compareWithLeader(v)

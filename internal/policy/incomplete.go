@@ -24,7 +24,8 @@ func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }
 
-// stayStoppedWithIncompleteData keeps PostgreSQL stopped.
+// stayStoppedWithIncompleteData returns a decision without actions that tells the operator what the data directory
+// lacks.
 func stayStoppedWithIncompleteData(v View) Decision {
 	return Decision{Reason: ReasonDataIncomplete, Wake: time.Second,
 		Detail: describeIncompleteData(v) + "; PostgreSQL stays stopped until it is complete"}

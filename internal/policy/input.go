@@ -18,7 +18,7 @@ type Input struct {
 	Config *Config `json:",omitempty"`
 }
 
-// NewInput returns the Input for a view and a configuration.
+// NewInput captures the arguments of a call of Decide, so that the call can be recorded and replayed.
 func NewInput(v View, c Config) Input {
 	if reflect.DeepEqual(c.Dynamic, v.Cluster.Config.Dynamic) {
 		return Input{View: v}

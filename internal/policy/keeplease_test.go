@@ -18,10 +18,10 @@ func leaderView() (policy.View, policy.Config) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	return policy.View{
 		Self:  policy.Self{Name: "a", Session: "s", FenceHeadStart: time.Second},
-		Store: policy.Store{Known: true},
+		Store: policy.DCSState{Known: true},
 		Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7000000001"},
 			Leader: cluster.Leader{Name: "a"}},
-		Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
+		Lease: policy.Lease{Open: true, Verdict: policy.OwnershipHeld, Present: true, Held: true, Holder: "a",
 			Remaining:    4 * time.Second,
 			SinceRenewal: 2 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000001", Process: policy.ProcessRunning,

@@ -13,7 +13,7 @@ import (
 
 // decideAsLeader decides for the node that holds the lease.
 func decideAsLeader(v View, c Config) Decision {
-	if v.Lease.Verdict != VerdictHeld {
+	if v.Lease.Verdict != OwnershipHeld {
 		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
 			Wake: leaderlessCycleInterval}
 	}
@@ -61,7 +61,7 @@ func decideHealthyPrimary(v View, c Config) Decision {
 		return decideIneligibleLeader(v, c)
 	}
 	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
-		d.Actions = append(d.Actions, WriteInitialize{SystemID: v.Server.SystemID})
+		d.Actions = append(d.Actions, WriteSystemID{SystemID: v.Server.SystemID})
 		return d
 	}
 	if back, ok := returnToPreferredSite(v, c); ok {
@@ -294,11 +294,12 @@ func decideLeaderDown(v View, c Config) Decision {
 	} else if needsLongCrashRecovery(v, c) {
 		return decideAfterCrash(v, c)
 	}
-	return startLeader(v, c)
+	return startLeaderPostgres(v, c)
 }
 
-// startLeader starts the leader's PostgreSQL again.
-func startLeader(v View, c Config) Decision {
+// startLeaderPostgres starts the leader's stopped server: as the primary if it may continue its timeline, and otherwise
+// as a replica to be promoted.
+func startLeaderPostgres(v View, c Config) Decision {
 	d := Decision{Reason: ReasonRestarting}
 	if v.Retries.lastAttempt(TaskStartPrimary).isPersistentFailure() {
 		d.Reason = ReasonStartFailed

@@ -15,7 +15,7 @@ import (
 // however much of its lease remains.
 func TestForeignLeaderKeyFences(t *testing.T) {
 	v, c := leaderView()
-	v.Lease.Verdict, v.Cluster.Leader.Name = policy.VerdictLeaderForeign, "p"
+	v.Lease.Verdict, v.Cluster.Leader.Name = policy.OwnershipLeaderForeign, "p"
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonLeaseLost, d.Reason, d.Detail)
 	require.Len(t, d.Actions, 1)
@@ -46,7 +46,7 @@ func TestStartInPlaceChecksPromotionID(t *testing.T) {
 // because the remote cluster that it followed has diverged.
 func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	v, c := leaderView()
-	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.VerdictNone
+	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.OwnershipNone
 	v.Server.Process, v.Server.Responsive, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0
 	end := wal.Position{Timeline: 2, LSN: 0x3000000}
 	v.Server.Branch = ancestry.Branch{End: end, History: wal.History{Tip: 2,

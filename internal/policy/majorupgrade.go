@@ -35,11 +35,11 @@ func mayInitializeWhilePaused(v View) bool {
 	return mayAdoptData || wasUpgraded
 }
 
-// decideAfterMajorUpgrade makes the upgraded primary the leader of a new database system.
+// decideAfterManualUpgrade makes a primary that an operator has upgraded the leader of a new database system.
 //
 // Safety: the lease is acquired by the usual rules, so no earlier primary still accepts writes. Only the last holder
 // does so unasked: the other members have at most a copy of its upgraded data, which may be incomplete.
-func decideAfterMajorUpgrade(v View, c Config) (Decision, bool) {
+func decideAfterManualUpgrade(v View, c Config) (Decision, bool) {
 	s := v.Server
 	started := s.awaitsRequestedStart() || s.Role == RolePrimary
 	switch {

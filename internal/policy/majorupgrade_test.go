@@ -19,7 +19,7 @@ func afterUpgrade(name string, major int) View {
 	end := wal.Position{Timeline: 1, LSN: 0x3000028}
 	return View{
 		Self:  Self{Name: name},
-		Store: Store{Known: true},
+		Store: DCSState{Known: true},
 		Lease: Lease{Present: true, Holder: "a", Acquirable: true, TTL: 8 * time.Second, VersionAge: time.Hour,
 			Metadata: cluster.LeaseMetadata{End: end, Flushed: cluster.FlushedWAL{SystemID: oldID, Major: 15}}},
 		Server: Server{Process: ProcessNone, Data: DataReady, Major: major, WasPrimary: major == 18, CleanStop: true,
@@ -37,7 +37,7 @@ func TestWhoLeadsAfterMajorUpgrade(t *testing.T) {
 	failover := func(v *View) { v.Cluster.Failover.Candidate = v.Self.Name }
 	leaderFailed := func(v *View) { v.Lease.Held = true }
 	removeAll := func(v *View) { v.Lease, v.Server.WasPrimary = Lease{Acquirable: true}, true }
-	wasDown := func(v *View) { v.Doubt = Doubt{Why: "a has not responded", StateLost: true} }
+	wasDown := func(v *View) { v.Doubt = LeaseRecordDoubt{Why: "a has not responded", StateLost: true} }
 	sameVersion := member(cluster.Member{Name: "a", DataMajor: 15})
 	upgradedLeader := member(cluster.Member{Name: "a", DataMajor: 18})
 	upgradedOther := member(cluster.Member{Name: "c", DataMajor: 18})

@@ -131,7 +131,7 @@ func deferToReleaseTargetOrWAL(v View, c Config) (Decision, bool) {
 
 // electionCandidacy returns the candidacy of a node that has to be eligible and to win an election.
 func electionCandidacy(v View, isForced bool) candidacy {
-	k := successorCandidacy(v, fmt.Sprintf("this node is %s, at WAL position %v", describeRaceWinner(v), v.Server.Branch.End))
+	k := successorCandidacy(v, fmt.Sprintf("this node is %s, at WAL position %v", describeOwnElectionWin(v), v.Server.Branch.End))
 	k.checksEligibility = true
 	k.runsElection = true
 	k.isForced = isForced
@@ -217,8 +217,8 @@ func selfAsPeer(v View) Peer {
 		Degraded: whyDegraded(v, v.Self.Name)}
 }
 
-// describeRaceWinner describes the winner of the leader race.
-func describeRaceWinner(v View) string {
+// describeOwnElectionWin says among how many reachable members this node has won the leader race.
+func describeOwnElectionWin(v View) string {
 	if n := countReachablePeers(v); n > 0 {
 		return fmt.Sprintf("the best candidate among %d reachable members", n+1)
 	}

@@ -45,7 +45,7 @@ func refuseRestartWhileBusy(v View, d Decision) Decision {
 	if r := v.Reinit; r.isForcedAndNotStarted() && !v.Lease.Open {
 		switch v.Task.Kind {
 		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
-			d.Actions = append(d.Actions, Cancel{Why: "reinitialization was requested"})
+			d.Actions = append(d.Actions, CancelTask{Why: "reinitialization was requested"})
 		}
 	}
 	return d
@@ -204,7 +204,7 @@ func handleReinitRequest(v View, c Config) (Decision, bool) {
 		return decideClone(v, c, name, why, v.Reinit.FromLeader), true
 	}
 	d := Decision{Reason: ReasonReinit, Detail: why, Wake: leaderlessCycleInterval}
-	if ok, reason := leaderTimelineKnown(v, name); !ok {
+	if ok, reason := leaderTimelineUsable(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		return d, true
 	}

@@ -17,7 +17,7 @@ func TestPausedCandidatePollsPeers(t *testing.T) {
 	v := policy.View{
 		Now:   time.Minute,
 		Self:  policy.Self{Name: "c", Session: "s3"},
-		Store: policy.Store{Known: true},
+		Store: policy.DCSState{Known: true},
 		Cluster: cluster.Cluster{Failover: cluster.Failover{Candidate: "c"},
 			Initialize: cluster.Initialize{SystemID: "7"}},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning,

@@ -17,10 +17,10 @@ func (v View) hasOtherLeader() bool {
 func (s Self) shouldNotLead() bool { return s.Ineligible.Applies() || s.StepDown.Applies() }
 
 // isReachable reports whether the DCS has responded in this HA cycle.
-func (s Store) isReachable() bool { return s.Known && !s.Failed }
+func (s DCSState) isReachable() bool { return s.Known && !s.Failed }
 
 // isHeldByThisNode reports whether this node holds the lease: its guard has an open epoch, and the DCS has the same one.
-func (l Lease) isHeldByThisNode() bool { return l.Open && l.Verdict == VerdictHeld }
+func (l Lease) isHeldByThisNode() bool { return l.Open && l.Verdict == OwnershipHeld }
 
 // isHeldBy reports whether the named member has acquired the lease and not released it. The lease may have expired.
 func (l Lease) isHeldBy(name string) bool { return l.Held && l.Holder == name }

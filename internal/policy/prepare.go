@@ -66,7 +66,7 @@ func preparedRequestStillPending(v View, c Config) bool {
 		return v.Lease.Open && r.Requested() && !suspended
 	}
 	scheduledIsDue := v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
-	return v.Restart != nil || rollingRestartDue(v, c) || scheduledIsDue
+	return v.Restart != nil || isOwnTurnToRestart(v, c) || scheduledIsDue
 }
 
 // supervisePreparation adds the progress of a preparation to any decision, and ends a preparation that is no longer

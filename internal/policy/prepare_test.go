@@ -32,7 +32,7 @@ func TestRestartOfAReplica(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			v := policy.View{
 				Self:    policy.Self{Name: "b", Session: "s"},
-				Store:   policy.Store{Known: true},
+				Store:   policy.DCSState{Known: true},
 				Cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}},
 				Server: policy.Server{Data: policy.DataReady, Process: policy.ProcessRunning, StartedAs: policy.RoleReplica,
 					Responsive: !test.unresponsive, Upstream: "a", Streaming: true, Reconnected: test.reconnected},

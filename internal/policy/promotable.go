@@ -85,7 +85,7 @@ func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 		return "it is tagged nofailover", false
 	case needsFailoverRequest(v, c, p.Name):
 		return textFailoverIsManual, false
-	case hasReleasedAfterCrash(v, p.Name):
+	case awaitsElectionAfterCrash(v, p.Name):
 		return textStaysOutAfterCrash, false
 	case p.Ineligible && !isNoHealthier:
 		return causef("it reports itself as ineligible%s", detail), false
@@ -279,7 +279,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 		return "it is tagged nofailover"
 	case needsFailoverRequest(v, c, v.Self.Name) && !isAuthorized:
 		return textFailoverIsManual
-	case hasReleasedAfterCrash(v, v.Self.Name):
+	case awaitsElectionAfterCrash(v, v.Self.Name):
 		return textStaysOutAfterCrash
 	case s.Data != DataReady:
 		return "its data directory is empty or unusable"

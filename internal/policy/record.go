@@ -28,7 +28,7 @@ func isFieldOmitted(of reflect.Type, field string) bool {
 		return field == "Raw"
 	case reflect.TypeFor[dynconfig.Dynamic]():
 		return field == "PostgreSQL" || field == "Warnings" || field == "Unusable"
-	case reflect.TypeFor[dynconfig.Remote]():
+	case reflect.TypeFor[dynconfig.StandbyCluster]():
 		return field == "RestoreCommand" || field == "ArchiveCleanupCommand"
 	case reflect.TypeFor[cluster.Operation]():
 		return field == "Author" // It names a user of the REST API.

@@ -8,12 +8,12 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 )
 
-// Restore describes data that was restored from a backup into this node's data directory.
+// RestoredData describes data that was restored from a backup into this node's data directory.
 //
 // Such data is intentionally behind the cluster, so WAL positions and promotions cannot determine whether it should
 // become the leader. That takes an operator's request that names the member, unless no other member can have data.
 // These rules do not apply to members that are merely stale.
-type Restore struct {
+type RestoredData struct {
 	Present bool // the data was restored, and the node has been neither leader nor follower since
 	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
 	// replica, never as primary.

@@ -8,10 +8,10 @@ import (
 
 // Retries records the recent failures of retryable tasks, and determines the backoff before the next attempt. It is
 // immutable: methods that record an event return a new value.
-type Retries []Attempt
+type Retries []FailedAttempt
 
-// Attempt is the most recent failure of one kind of task.
-type Attempt struct {
+// FailedAttempt is the most recent failure of one kind of task.
+type FailedAttempt struct {
 	Kind      TaskKind
 	Failed    string
 	Permanent bool          // see Outcome.Permanent
@@ -36,16 +36,16 @@ func retryKind(kind TaskKind, isPermanent bool) TaskKind {
 	return kind
 }
 
-func (t Retries) lastAttempt(kind TaskKind) Attempt {
-	i := slices.IndexFunc(t, func(e Attempt) bool { return e.Kind == retryKind(kind, false) })
+func (t Retries) lastAttempt(kind TaskKind) FailedAttempt {
+	i := slices.IndexFunc(t, func(e FailedAttempt) bool { return e.Kind == retryKind(kind, false) })
 	if i < 0 {
-		return Attempt{}
+		return FailedAttempt{}
 	}
 	return t[i]
 }
 
-func (t Retries) withAttempt(e Attempt) Retries {
-	out := slices.DeleteFunc(slices.Clone(t), func(old Attempt) bool { return old.Kind == e.Kind })
+func (t Retries) withAttempt(e FailedAttempt) Retries {
+	out := slices.DeleteFunc(slices.Clone(t), func(old FailedAttempt) bool { return old.Kind == e.Kind })
 	if e.Failed == "" && e.SucceededAt == 0 {
 		return out
 	}
@@ -65,11 +65,11 @@ func (t Retries) WithTaskOutcome(o Outcome, at time.Duration) Retries {
 	case e.Kind == TaskStop:
 		// A stopped server is disconnected from the leader, so the backoff of a failed disconnection would only delay an
 		// election.
-		t = t.withAttempt(Attempt{Kind: TaskDisconnect})
+		t = t.withAttempt(FailedAttempt{Kind: TaskDisconnect})
 	case e.Kind == TaskClone: // Earlier start failures do not apply to the new data.
-		return t.withAttempt(Attempt{Kind: TaskStartReplica}).withAttempt(Attempt{Kind: TaskClone, SucceededAt: at})
+		return t.withAttempt(FailedAttempt{Kind: TaskStartReplica}).withAttempt(FailedAttempt{Kind: TaskClone, SucceededAt: at})
 	}
-	return t.withAttempt(Attempt{Kind: e.Kind})
+	return t.withAttempt(FailedAttempt{Kind: e.Kind})
 }
 
 // WithServerCrash records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
@@ -92,11 +92,11 @@ func (t Retries) WithServerResponse(at time.Duration) Retries {
 	return t.withAttempt(e)
 }
 
-func (t Retries) withFailure(e Attempt, o Outcome, at time.Duration) Retries {
+func (t Retries) withFailure(e FailedAttempt, o Outcome, at time.Duration) Retries {
 	if e.SucceededAt != 0 && at-e.SucceededAt >= minUptime {
 		e.Failures = 0 // The server ran long enough in between.
 	}
-	return t.withAttempt(Attempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged,
+	return t.withAttempt(FailedAttempt{Kind: e.Kind, Failed: o.Failed, Permanent: o.Permanent, Damaged: o.Damaged,
 		Failures: e.Failures + 1, At: at})
 }
 
@@ -121,12 +121,12 @@ func (t Retries) PersistentStartError(now, ttl time.Duration) string {
 }
 
 // isPersistentFailure reports whether a retry is unlikely to help.
-func (e Attempt) isPersistentFailure() bool {
+func (e FailedAttempt) isPersistentFailure() bool {
 	return e.isFailing() && (e.Permanent || e.Failures >= 3)
 }
 
 // isFailing reports whether the task has failed and has not succeeded since.
-func (e Attempt) isFailing() bool { return e.Failed != "" && e.SucceededAt == 0 }
+func (e FailedAttempt) isFailing() bool { return e.Failed != "" && e.SucceededAt == 0 }
 
 // needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
 // If a fresh clone does not start either, the source is damaged too, and cloning in a loop would only load it.

@@ -212,10 +212,10 @@ func acceptsRolledBackData(v View) bool {
 	return v.Server.Role == RoleReplica && (operatorForcedThisNode(v) || onlyCopy)
 }
 
-// holdStandbyIfAheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only
-// what it has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as
-// soon as the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
-func holdStandbyIfAheadOfPrimary(v View, leader string) (Decision, bool) {
+// detachIfAheadOfPrimary detaches a standby that has more WAL than its primary on the same timeline. A primary sends
+// only what it has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL
+// as soon as the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
+func detachIfAheadOfPrimary(v View, leader string) (Decision, bool) {
 	timeline := v.Timeline.Branch.History.Tip
 	ahead := v.Timeline.Ahead || v.Server.Rollback.AheadOn == timeline
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {

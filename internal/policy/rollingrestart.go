@@ -82,7 +82,7 @@ func addRollingRestartActions(v View, c Config, d Decision) Decision {
 			return d
 		}
 	}
-	if !rollingRestartDue(v, c) {
+	if !isOwnTurnToRestart(v, c) {
 		return d
 	}
 	if restart, ok := restartWhenPrepared(v, c, Restart{Rolling: true}, "a rolling restart has reached this node"); ok {
@@ -103,8 +103,8 @@ func whyRestartStepFailed(v View) Cause {
 	return noCause
 }
 
-// rollingRestartDue reports whether the current step asks this node to restart the server that it is running.
-func rollingRestartDue(v View, c Config) bool {
+// isOwnTurnToRestart reports whether the current step asks this node to restart the server that it is running.
+func isOwnTurnToRestart(v View, c Config) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart

@@ -66,7 +66,7 @@ func returnToPreferredSite(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	site := c.Dynamic.PreferredSite
-	return Decision{Reason: ReasonSwitchover, Actions: []Action{SwitchToSite{Site: site}}, Wake: leaderlessCycleInterval,
+	return Decision{Reason: ReasonSwitchover, Actions: []Action{RequestSiteSwitchover{Site: site}}, Wake: leaderlessCycleInterval,
 		Detail: fmt.Sprintf("the preferred site %s has had a healthy standby for %v; requesting a switchover", site,
 			roundForDisplay(v.PreferredSiteReadyFor))}, true
 }

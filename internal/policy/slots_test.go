@@ -16,7 +16,7 @@ import (
 func TestRestartForSlots(t *testing.T) {
 	v := policy.View{
 		Self:  policy.Self{Name: "b", Session: "s"},
-		Store: policy.Store{Known: true},
+		Store: policy.DCSState{Known: true},
 		Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7000000000000000000"},
 			Leader: cluster.Leader{Name: "a"}, Members: []cluster.Member{{Name: "a", State: cluster.StateRunning}}},
 		Lease: policy.Lease{Present: true, Held: true, Holder: "a"},

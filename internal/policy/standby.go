@@ -55,7 +55,7 @@ func decideAsStandbyLeader(v View, c Config) Decision {
 	}
 	d := followRemoteCluster(v, c)
 	if len(d.Actions) == 0 && !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
-		d.Actions = []Action{WriteInitialize{SystemID: v.Server.SystemID}}
+		d.Actions = []Action{WriteSystemID{SystemID: v.Server.SystemID}}
 	}
 	return d
 }
@@ -64,7 +64,7 @@ func decideAsStandbyLeader(v View, c Config) Decision {
 // remote cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
 func followRemoteCluster(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Service: ServiceStandbyLeader, Wake: c.Dynamic.LoopWait}
-	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
+	known, why := leaderTimelineUsable(v, cluster.RemotePrimary)
 	asked := v.Timeline.Member == cluster.RemotePrimary && v.Timeline.Age <= maxProbeAge
 	if c.Dynamic.Remote.Host == "" {
 		known, asked, why = false, true, "WAL is restored from the remote cluster's archive"
@@ -98,9 +98,9 @@ func followRemoteCluster(v View, c Config) Decision {
 	return d
 }
 
-// leaderIsBehindOnEarlierTimeline reports whether the probed server is on an earlier timeline and has no WAL that this
+// upstreamIsBehindOnEarlierTimeline reports whether the probed server is on an earlier timeline and has no WAL that this
 // node lacks. Such a server is a replica that will catch up.
-func leaderIsBehindOnEarlierTimeline(v View) bool {
+func upstreamIsBehindOnEarlierTimeline(v View) bool {
 	local, remote := localAndLeaderBranches(v)
 	rel, _ := ancestry.Compare(remote, local)
 	return rel == ancestry.RelationBehind && remote.End.Timeline < local.End.Timeline

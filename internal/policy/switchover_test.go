@@ -18,12 +18,12 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	v := policy.View{
 		Self:  policy.Self{Name: "a", Session: "s"},
-		Store: policy.Store{Known: true},
+		Store: policy.DCSState{Known: true},
 		Cluster: cluster.Cluster{
 			Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
 			Failover: cluster.Failover{Leader: "a", Candidate: "b", ScheduledAt: time.Unix(1, 0)},
 		},
-		Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
+		Lease: policy.Lease{Open: true, Verdict: policy.OwnershipHeld, Present: true, Held: true, Holder: "a",
 			Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 			Role: policy.RolePrimary, StartedAs: policy.RolePrimary,
@@ -57,9 +57,9 @@ func TestSwitchoverDoesNotRunLater(t *testing.T) {
 	} {
 		v := policy.View{
 			Self:    policy.Self{Name: "a", Session: "s"},
-			Store:   policy.Store{Known: true},
+			Store:   policy.DCSState{Known: true},
 			Cluster: cluster.Cluster{Leader: cluster.Leader{Name: "a"}, Failover: cluster.Failover{Leader: "a"}},
-			Lease: policy.Lease{Open: true, Verdict: policy.VerdictHeld, Present: true, Held: true, Holder: "a",
+			Lease: policy.Lease{Open: true, Verdict: policy.OwnershipHeld, Present: true, Held: true, Holder: "a",
 				Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
 			Server:       policy.Server{Data: policy.DataReady, Process: policy.ProcessRunning, StartedAs: policy.RolePrimary},
 			Peers:        []policy.Peer{{Name: "b"}},

@@ -15,8 +15,10 @@ import (
 // key is read together with the lease record, and the acquisition is conditional on its version. Otherwise the old leader
 // could remove the candidate from the key in between, and acknowledge commits without it.
 
-// hasSyncKey reports whether replication is synchronous and the sync key restricts who may be promoted.
-func hasSyncKey(s cluster.Sync, c Config) bool { return c.isSynchronous() && s.Leader != "" }
+// syncKeyRestrictsPromotion reports whether replication is synchronous and the sync key restricts who may be promoted.
+func syncKeyRestrictsPromotion(s cluster.Sync, c Config) bool {
+	return c.isSynchronous() && s.Leader != ""
+}
 
 // hasAllWALOfLastLeader reports whether a member whose WAL ends at the given position has every commit, because the
 // previous leader recorded the end of its WAL when it released the lease. A Patroni member that has been the leader
@@ -43,7 +45,7 @@ type LossAssessment struct {
 func AssessLoss(v View, c Config) LossAssessment {
 	end := v.Server.Branch.End.LSN
 	i := LossAssessment{Complete: hasAllWALOfLastLeader(v, end), MissingBytes: max(missingWALBytes(v), lagBehindLeader(v, end))}
-	if hasSyncKey(v.Cluster.Sync, c) && !i.Complete {
+	if syncKeyRestrictsPromotion(v.Cluster.Sync, c) && !i.Complete {
 		i.Synchronous = !whyMayLackCommits(v, c, v.Self.Name, end).Applies() && !whyNoQuorum(v, c).Applies()
 	}
 	if IsRolledBack(v) {
@@ -69,7 +71,7 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
 	switch {
-	case !hasSyncKey(s, c), isInSyncKey(s, name), hasAllWALOfLastLeader(v, at):
+	case !syncKeyRestrictsPromotion(s, c), isInSyncKey(s, name), hasAllWALOfLastLeader(v, at):
 		return noCause
 	case name == v.Self.Name && wasPromotedByForce(v):
 		return noCause
@@ -86,7 +88,7 @@ func whyNoQuorum(v View, c Config) Cause {
 	// have become the leader and failed before updating the key, and its commits are then on the other standbys.
 	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name
 	hasEveryCommit := wasLastPrimary || hasAllWALOfLastLeader(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
-	if !hasSyncKey(s, c) || hasEveryCommit {
+	if !syncKeyRestrictsPromotion(s, c) || hasEveryCommit {
 		return noCause
 	}
 	hasLeft := v.Server.Disconnected || v.Server.Restore.Present // A restored backup has never followed the holder.
@@ -174,7 +176,7 @@ func countOtherSyncMembers(s cluster.Sync, name string) int {
 func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
 	needsNone := isSyncLeader(s, p.Name) && (v.Lease.Present || p.Patroni)
-	if !hasSyncKey(s, c) || hasAllWALOfLastLeader(v, p.End.LSN) || needsNone {
+	if !syncKeyRestrictsPromotion(s, c) || hasAllWALOfLastLeader(v, p.End.LSN) || needsNone {
 		return false
 	}
 	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}

@@ -20,7 +20,7 @@ func TestVotesOfStandbys(t *testing.T) {
 	elect := func(change func(v *policy.View, c *policy.Peer)) policy.Reason {
 		v := policy.View{
 			Self:  policy.Self{Name: "b", Session: "s"},
-			Store: policy.Store{Known: true},
+			Store: policy.DCSState{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"},
 				Sync: cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},
 			Lease: policy.Lease{Present: true, Held: true, Holder: "a", Acquirable: true, TTL: 10 * time.Second,
@@ -85,7 +85,7 @@ func TestVoteOfDivergedMember(t *testing.T) {
 		lease.Acquirable = true
 		v := policy.View{
 			Self:  policy.Self{Name: "a", Session: "s"},
-			Store: policy.Store{Known: true, LastHolder: lastHolder},
+			Store: policy.DCSState{Known: true, LastHolder: lastHolder},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: systemID},
 				Sync: cluster.Sync{Leader: "b", Quorum: 1, Standbys: []string{"a", "c"}}},
 			Lease: lease,
@@ -113,7 +113,7 @@ func TestVoterIsCopiedFromTheLeader(t *testing.T) {
 	at := wal.Position{Timeline: 1, LSN: 0x3000000}
 	v := policy.View{
 		Self:  policy.Self{Name: "b", Session: "s"},
-		Store: policy.Store{Known: true},
+		Store: policy.DCSState{Known: true},
 		Cluster: cluster.Cluster{
 			Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
 			Members: []cluster.Member{{Name: "a", State: cluster.StateRunning, Role: cluster.RolePrimary},
@@ -140,7 +140,7 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 	decide := func(c policy.Peer, members ...string) []policy.Action {
 		v := policy.View{
 			Self:  policy.Self{Name: "b", Session: "s"},
-			Store: policy.Store{Known: true},
+			Store: policy.DCSState{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
 				Sync: cluster.Sync{Leader: "a", Standbys: []string{"b", "c"}}},
 			Lease: policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 7 * time.Second,
@@ -175,7 +175,7 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 	elect := func(holder, theirs string, thirdResponds bool) policy.Reason {
 		v := policy.View{
 			Self:  policy.Self{Name: "c", Session: "s"},
-			Store: policy.Store{Known: true},
+			Store: policy.DCSState{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"},
 				Members: []cluster.Member{{Name: "b", Role: cluster.RoleUninitialized}},
 				Sync:    cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},

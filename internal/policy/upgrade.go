@@ -123,7 +123,7 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 		return commitOrFailUpgrade(v, c), true
 	case between:
 		return completeOrRollBackDataUpgrade(v)
-	case lagsBehindCommittedUpgrade(v) && !v.Stopping && !involvedInLease:
+	case isStillOnOldVersion(v) && !v.Stopping && !involvedInLease:
 		return decideOnOldVersion(v, c), true
 	}
 	return Decision{}, false
@@ -158,7 +158,7 @@ func commitOrFailUpgrade(v View, c Config) Decision {
 		why = v.LastTask.Failed
 	case local.Phase != UpgradeLinked || local.ID != u.ID:
 		why = "the cutover on " + u.Leader + " was interrupted"
-	case v.Server.Process != ProcessNone || v.Lease.Verdict != VerdictHeld:
+	case v.Server.Process != ProcessNone || v.Lease.Verdict != OwnershipHeld:
 		return upgradeDecision("waiting for the guard process and the lease before committing the upgrade")
 	default:
 		u.State, u.NewSystemID, u.Checkpoint = cluster.UpgradeCommitted, local.NewSystemID, local.Checkpoint
@@ -205,11 +205,11 @@ func completeOrRollBackDataUpgrade(v View) (Decision, bool) {
 	return startTaskUnlessBackingOff(v, TaskRollBackUpgrade, d, RollBackUpgrade{}), true
 }
 
-// lagsBehindCommittedUpgrade reports whether the cluster has committed an upgrade that this node has not followed yet.
-func lagsBehindCommittedUpgrade(v View) bool {
+// isStillOnOldVersion reports whether the cluster has committed an upgrade that this node has not followed yet.
+func isStillOnOldVersion(v View) bool {
 	u := v.Cluster.Upgrade
 	lostAfterPreflight := isPreparedForUpgrade(v) && v.Server.hasNoData()
-	return u.Supersedes(v.Server.SystemID) || u.Committed() && lostAfterPreflight
+	return u.SupersedesSystemID(v.Server.SystemID) || u.Committed() && lostAfterPreflight
 }
 
 // isPreparedForUpgrade reports whether this node has completed the preparations for the current upgrade.
@@ -227,7 +227,7 @@ func decideOnOldVersion(v View, c Config) Decision {
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
 	case s.Process != ProcessNone:
 		return stopOldVersionAfterReplay(v)
-	case needsCleanShutdown(v):
+	case needsRecoveryBeforeUpgrade(v):
 		d := upgradeDecision("starting the old version once more, to replay its WAL and shut it down cleanly")
 		d.Actions = []Action{StartReplica{}}
 		return d
@@ -263,9 +263,9 @@ func decideOnOldVersion(v View, c Config) Decision {
 	return d
 }
 
-// needsCleanShutdown reports whether a stopped standby has crashed, and this agent has not tried to recover it yet. Only
-// pg_control of a clean shutdown shows whether it has the old primary's shutdown checkpoint.
-func needsCleanShutdown(v View) bool {
+// needsRecoveryBeforeUpgrade reports whether a stopped standby has crashed, and this agent has not tried to recover it
+// yet. Only pg_control of a clean shutdown shows whether it has the old primary's shutdown checkpoint.
+func needsRecoveryBeforeUpgrade(v View) bool {
 	s := v.Server
 	ranTaskSinceCommit := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor
 	tried := ranTaskSinceCommit || v.Retries.lastAttempt(TaskRelink).Failed != ""
@@ -288,7 +288,8 @@ func stopOldVersionAfterReplay(v View) Decision {
 	return startTaskUnlessBackingOff(v, TaskStop, upgradeDecision("the cluster has been upgraded; stopping the old version"), Stop{})
 }
 
-// keepOldVersionData keeps the old data directory as it is.
+// keepOldVersionData returns a decision without actions for a member that is still on the old version. If the cluster
+// has no leader, the remedy for that replaces detail.
 func keepOldVersionData(v View, detail string) Decision {
 	if v.Cluster.Leader.Name == "" {
 		detail = "the cluster has been upgraded, and this node cannot be promoted because it has the old version; " +

@@ -68,7 +68,7 @@ func addOnlineUpgradeSteps(v View, c Config, d Decision) Decision {
 		return cancelCutoverIfUncommittable(v, c, d)
 	}
 	if v.Task.Kind == TaskRelink && (v.Stopping || !u.Committed()) {
-		d.Actions = append(d.Actions, Cancel{Why: "the standby is no longer to be relinked"})
+		d.Actions = append(d.Actions, CancelTask{Why: "the standby is no longer to be relinked"})
 	}
 	if d.isUpgradeStep || v.Upgrade.Busy {
 		return d
@@ -98,7 +98,7 @@ func cancelCutoverIfUncommittable(v View, c Config, d Decision) Decision {
 		why = "the upgrade was canceled"
 	}
 	if why != "" && d.awaitsTask { // A fence replaces the task anyway.
-		d.Actions = append(d.Actions, Cancel{Why: why})
+		d.Actions = append(d.Actions, CancelTask{Why: why})
 	}
 	return d
 }

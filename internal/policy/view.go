@@ -17,10 +17,10 @@ type View struct {
 	StableFor time.Duration
 	Now       time.Duration // the node's monotonic clock, with an arbitrary origin
 	Self      Self
-	Store     Store
+	Store     DCSState
 	Cluster   cluster.Cluster // as last read; empty if the DCS has never responded
 	Lease     Lease
-	Doubt     Doubt
+	Doubt     LeaseRecordDoubt
 	Failsafe  Failsafe
 	Server    Server
 	Timeline  TimelineInfo // the result of the last probe of the leader's WAL
@@ -39,8 +39,8 @@ type View struct {
 	RequestedFor time.Duration
 	// PreferredSiteReadyFor is how long PreferredSiteIsReady has held without interruption.
 	PreferredSiteReadyFor time.Duration
-	// PreferredSiteAttempts counts this node's SwitchToSite actions since a primary last ran in the preferred site,
-	// and the recent returns to that site that did not last.
+	// PreferredSiteAttempts counts this node's RequestSiteSwitchover actions since a primary last ran in the preferred
+	// site, and the recent returns to that site that did not last.
 	PreferredSiteAttempts int
 	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest
@@ -75,8 +75,8 @@ type Self struct {
 	FenceHeadStart time.Duration // how long before the deadline fencing starts
 }
 
-// Store describes the reachability of the DCS.
-type Store struct {
+// DCSState describes the reachability of the DCS.
+type DCSState struct {
 	Known     bool          // at least one read has succeeded
 	SinceRead time.Duration // time since the last successful read was sent
 	Failed    bool          // the read of the current HA cycle failed
@@ -87,24 +87,24 @@ type Store struct {
 	LastHolder string
 }
 
-// Verdict says whether the lease record in the DCS still belongs to the epoch that this node's guard has open.
-type Verdict int
+// LeaseOwnership says whether the lease record in the DCS still belongs to the epoch that this node's guard has open.
+type LeaseOwnership int
 
-// Verdict values.
+// LeaseOwnership values.
 const (
-	VerdictNone Verdict = iota // this node has no open epoch
-	// VerdictHeld means that the record has this node's epoch and nonce, and the leader key is its own or can be
+	OwnershipNone LeaseOwnership = iota // this node has no open epoch
+	// OwnershipHeld means that the record has this node's epoch and nonce, and the leader key is its own or can be
 	// written.
-	VerdictHeld
-	VerdictLost          // the record is another holder's or absent: fence and close the epoch
-	VerdictLeaderForeign // the record is ours but the leader key is not: fence, close and release
+	OwnershipHeld
+	OwnershipLost          // the record is another holder's or absent: fence and close the epoch
+	OwnershipLeaderForeign // the record is ours but the leader key is not: fence, close and release
 )
 
 // Lease is the state of the lease as evaluated by the lease protocol.
 type Lease struct {
 	Open    bool // this node has acquired the lease, and its guard still allows a primary to run (the epoch is open)
 	Epoch   uint64
-	Verdict Verdict
+	Verdict LeaseOwnership
 	// Remaining is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
 	// is the maximum interval between renewals. All three are valid only while Open.
 	Remaining    time.Duration
@@ -161,39 +161,39 @@ const (
 	RoleReplica
 )
 
-// Process is the state of the postmaster according to the guard.
-type Process int
+// ProcessState is the state of the postmaster according to the guard.
+type ProcessState int
 
 // Process states.
 const (
-	ProcessUnknown Process = iota // the guard did not respond
-	ProcessNone                   // no process is running
-	ProcessRunning                // a postmaster is running under this node's guard
-	ProcessOrphans                // the postmaster has exited, but some of its children have not
-	ProcessForeign                // a postmaster that the guard did not start is running in the data directory
+	ProcessUnknown ProcessState = iota // the guard did not respond
+	ProcessNone                        // no process is running
+	ProcessRunning                     // a postmaster is running under this node's guard
+	ProcessOrphans                     // the postmaster has exited, but some of its children have not
+	ProcessForeign                     // a postmaster that the guard did not start is running in the data directory
 )
 
-// Data is the state of the data directory.
-type Data int
+// DataState is the state of the data directory.
+type DataState int
 
 // Data states.
 const (
-	DataUnknown     Data = iota
-	DataEmpty            // missing or empty
-	DataReady            // can be started
-	DataInterrupted      // an initdb, base backup or rewind did not finish
-	DataInvalid          // not a database cluster that pgregent can read
+	DataUnknown     DataState = iota
+	DataEmpty                 // missing or empty
+	DataReady                 // can be started
+	DataInterrupted           // an initdb, base backup or rewind did not finish
+	DataInvalid               // not a database cluster that pgregent can read
 )
 
 // Server is the state of the local PostgreSQL server.
 type Server struct {
-	Process    Process
+	Process    ProcessState
 	StartedAs  Role // the role in which the guard started the server, or to which it promoted it
 	Responsive bool // the server responded to SQL in this HA cycle
 	Starting   bool // the server rejects connections because it is starting up
 	Stopping   bool // this or an earlier agent has requested a shutdown, which has not completed
 	Role       Role // as reported by SQL; RoleUnknown without a response
-	Data       Data
+	Data       DataState
 	Problem    string // why Data is unknown or invalid
 	SystemID   string // from pg_control; empty when unknown
 	Major      int    // major version of the data directory; 0 if unknown
@@ -247,7 +247,7 @@ type Server struct {
 	Rollback          Rollback
 	Crash             Crash
 
-	Restore    Restore
+	Restore    RestoredData
 	RemoteData bool // the data comes from a remote cluster, and this cluster has had no promotion since
 
 	Version        int  // server_version_num, or 0 if unknown
@@ -310,21 +310,21 @@ type Peer struct {
 	Replayed          wal.LSN // replay position of a running standby; 0 if unknown
 	ReadySlots        int     // its Server.ReadySlots; 0 if unknown
 	Tags              cluster.Tags
-	Ineligible        bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
-	DiskStalled       bool          // a write to its state directory is overdue, so a promotion would have to wait
-	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
-	ReplayingLocalWAL bool          // it is still replaying its local WAL, which may end beyond End
-	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members
-	Patroni           bool          // not a pgregent member
-	Detail            string        // why it is ineligible or unreachable, if known
-	HoldsLease        bool          // it reports that it holds the lease; false for Patroni members
-	Streaming         bool          // it reports that its WAL receiver is streaming
-	Granting          bool          // it has promised a leader in failsafe mode not to help replace it
-	RolledBack        bool          // it reports that it has lost WAL; see IsRolledBack
-	Superseded        bool          // it reports that its data is from before the cluster's major upgrade
-	Record            KnownRecord   // the newest lease record that it has read, compared with this node's
-	MayHaveCopy       bool          // the DCS has lost the lease record, and this member may have a saved copy
-	MayBeReplacement  bool          // it has no saved state and no data, so it may be a new machine under an old name
+	Ineligible        bool            // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	DiskStalled       bool            // a write to its state directory is overdue, so a promotion would have to wait
+	EndAge            time.Duration   // age of End at the time of the response; 0 for Patroni members
+	ReplayingLocalWAL bool            // it is still replaying its local WAL, which may end beyond End
+	StoreAge          time.Duration   // time since it last reached the DCS; 0 for Patroni members
+	Patroni           bool            // not a pgregent member
+	Detail            string          // why it is ineligible or unreachable, if known
+	HoldsLease        bool            // it reports that it holds the lease; false for Patroni members
+	Streaming         bool            // it reports that its WAL receiver is streaming
+	Granting          bool            // it has promised a leader in failsafe mode not to help replace it
+	RolledBack        bool            // it reports that it has lost WAL; see IsRolledBack
+	Superseded        bool            // it reports that its data is from before the cluster's major upgrade
+	Record            RecordFreshness // the newest lease record that it has read, compared with this node's
+	MayHaveCopy       bool            // the DCS has lost the lease record, and this member may have a saved copy
+	MayBeReplacement  bool            // it has no saved state and no data, so it may be a new machine under an old name
 	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Disconnected      bool
 	LeaderUnreachable bool

@@ -50,7 +50,7 @@ type ClusterView struct {
 func NewClusterView(c cluster.Cluster, scope string) ClusterView {
 	v := ClusterView{Members: []MemberView{}, Scope: scope, Pause: c.Config.Pause}
 	if at := c.Failover.ScheduledAt; !at.IsZero() && c.Failover.Requested() {
-		v.ScheduledSwitchover = &ScheduledSwitchoverView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.Target()}
+		v.ScheduledSwitchover = &ScheduledSwitchoverView{At: cluster.ISOFormat(at), From: c.Failover.Leader, To: c.Failover.DescribeTarget()}
 	}
 	for _, m := range c.Members {
 		v.Members = append(v.Members, newMemberView(m, c))

@@ -162,7 +162,7 @@ func (f *Mode) UpdateFromDCS() {
 	inEffect := on || !isSet && len(r.Members) > 0
 	f.lease.SetFailsafe(inEffect, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
-		f.lease.SetFailsafeListCopy(slices.Sorted(maps.Keys(m)))
+		f.lease.SetFallbackVoters(slices.Sorted(maps.Keys(m)))
 	}
 	v := f.Voter()
 	if inEffect {
@@ -389,8 +389,8 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 
 // cacheRoundState saves the state of a round for View.
 func (f *Mode) cacheRoundState(r *lease.GrantRound) {
-	f.grantedBy = r.GrantedMembers()
-	f.notGrantedBy = r.NotGrantedMembers()
+	f.grantedBy = r.ConsentingMembers()
+	f.notGrantedBy = r.MembersWithoutConsent()
 	f.grantsNeeded = len(f.grantedBy) + r.MissingConsents()
 }
 
@@ -404,7 +404,7 @@ func (f *Mode) endRound(r *lease.GrantRound) {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
 		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
-			"granted", strings.Join(r.GrantedMembers(), ","), "missing", strings.Join(r.NotGrantedMembers(), ","))...)
+			"granted", strings.Join(r.ConsentingMembers(), ","), "missing", strings.Join(r.MembersWithoutConsent(), ","))...)
 	}
 }
 

@@ -139,7 +139,7 @@ func (g *Guard) Disconnect(ctx context.Context) {
 }
 
 // ProcessView returns the policy's view of the processes in the data directory.
-func (g *Guard) ProcessView() policy.Process {
+func (g *Guard) ProcessView() policy.ProcessState {
 	switch {
 	case g.Err != nil:
 		return policy.ProcessUnknown

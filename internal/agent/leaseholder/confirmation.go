@@ -56,12 +56,12 @@ func (l *Holder) ConfirmRecordByObservedWrite(snap dcs.Snapshot) bool {
 // and passes the result to the lease (rule R17). It returns the zero Doubt if the record is confirmed. v.Lease and
 // v.Failsafe are outdated afterwards. dataReplaced reports whether an operator has restored or upgraded the local data,
 // and has thereby chosen it over that of the other members.
-func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) policy.Doubt {
+func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) policy.LeaseRecordDoubt {
 	c, known := &l.confirmation, l.store.Tracker
 	record, _, _, _ := l.Record()
 	isEmpty := !v.Lease.Present && !v.Cluster.Initialize.Valid()
 	isNewSystem := dataReplaced && !known.MatchesSystemID(v.Server.SystemID)
-	doubt := policy.Doubt{Why: "this node has no saved state", StateLost: isEmpty && !dataReplaced}
+	doubt := policy.LeaseRecordDoubt{Why: "this node has no saved state", StateLost: isEmpty && !dataReplaced}
 	if record.IsRestored() {
 		// When an upgrade tool deletes the DCS keys, members of the old version write them back. That must not block
 		// the upgraded member.
@@ -91,7 +91,7 @@ func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) polic
 	}
 	isNewCluster := isEmpty && (!known.MembersComplete || isNewSystem)
 	if isNewCluster && !dataReplaced {
-		if why := policy.WhyClusterMayExist(v, l.store.Roster, v.Now-c.doubtSince); why != "" {
+		if why := policy.WhyClusterMayAlreadyExist(v, l.store.Roster, v.Now-c.doubtSince); why != "" {
 			isNewCluster = false
 			doubt.Why = why
 			doubt.FromRoster = true
@@ -100,10 +100,10 @@ func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) polic
 	switch {
 	case c.holderStopped:
 		l.SetRecordEvidence(lease.EvidenceUnanimous)
-		return policy.Doubt{}
+		return policy.LeaseRecordDoubt{}
 	case c.observed, c.agreed, isNewCluster:
 		l.SetRecordEvidence(lease.EvidenceObserved)
-		return policy.Doubt{}
+		return policy.LeaseRecordDoubt{}
 	}
 	l.SetRecordEvidence(lease.EvidenceNone)
 	return doubt

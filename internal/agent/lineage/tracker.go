@@ -232,9 +232,9 @@ func (p *Tracker) WasRecoveredManually(lastMetadata string) bool {
 }
 
 // RestoreView returns the policy's view of restored data.
-func (p *Tracker) RestoreView() policy.Restore {
+func (p *Tracker) RestoreView() policy.RestoredData {
 	c := p.server.Control
-	return policy.Restore{
+	return policy.RestoredData{
 		Present: p.RestoredFromBackup, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
 		Action: c.Restore.Action,
 	}

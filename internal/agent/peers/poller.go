@@ -237,7 +237,7 @@ func (p *Poller) hasDisconnectedFromLeader(a response) bool {
 }
 
 // compareLeaseRecord compares the lease record in a response with the one that this member has last read.
-func (p *Poller) compareLeaseRecord(a response) policy.KnownRecord {
+func (p *Poller) compareLeaseRecord(a response) policy.RecordFreshness {
 	record, _, ok, _ := p.lease.Record()
 	if hasStatus := a.err == nil && a.status.Pgregent != nil; !ok || !hasStatus {
 		return policy.RecordOlder

@@ -26,7 +26,7 @@ func (s *Server) rememberPrimaryState(seen postgres.Status) {
 }
 
 // TrackAllProcessesExited tracks since when no process of the server is left.
-func (s *Server) TrackAllProcessesExited(p policy.Process) {
+func (s *Server) TrackAllProcessesExited(p policy.ProcessState) {
 	switch {
 	case p != policy.ProcessNone:
 		s.noProcessSince = 0

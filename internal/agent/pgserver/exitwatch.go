@@ -88,7 +88,7 @@ func (s *Server) allStandbysStream(seen postgres.Status) bool {
 		case m.Name == s.self.Name || m.Tags.NoSync():
 		case streamsTo(seen, m.Name):
 			count++
-		case !m.Tags.NoStream() && s.store.Upstream(m.Name, m.Tags) == "":
+		case !m.Tags.NoStream() && s.store.CascadingUpstream(m.Name, m.Tags) == "":
 			return false
 		}
 	}

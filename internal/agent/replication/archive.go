@@ -73,10 +73,10 @@ const archiveStallTimeout = time.Minute
 
 // status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
 // so that the next leader resumes from there if this one fails.
-func (a *BacklogArchiver) status() cluster.Archive {
+func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 	seen, last := a.server.Status, a.store.Status.Archive
 	if seen.Archived == 0 {
-		return cluster.Archive{}
+		return cluster.ArchiveStatus{}
 	}
 	if seen.History.Tip != seen.Timeline {
 		return last
@@ -102,7 +102,7 @@ func (a *BacklogArchiver) status() cluster.Archive {
 	if !a.backlogDone {
 		return last
 	}
-	return cluster.Archive{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missingWALFiles}
+	return cluster.ArchiveStatus{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missingWALFiles}
 }
 
 // Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply

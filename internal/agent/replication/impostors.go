@@ -123,7 +123,7 @@ func (c *Sync) lsnPublishedBy(name string) wal.LSN {
 	m, _ := c.store.Member(name)
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported
-	cascading := c.store.Upstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name
+	cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name
 	if !streaming || cascading {
 		return 0
 	}

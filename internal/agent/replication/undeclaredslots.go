@@ -44,7 +44,7 @@ func (s *Slots) reportUndeclaredSlots() {
 	var found []problem.Problem
 	managesSlots := s.lease.HoldsLease() && s.config.Settings.UseSlots
 	for _, slot := range s.undeclaredSlots() {
-		ignores := func(m dynconfig.SlotMatch) bool { return slot.Matches(postgres.SlotMatch(m)) }
+		ignores := func(m dynconfig.IgnoredSlotPattern) bool { return slot.Matches(postgres.SlotMatch(m)) }
 		if !managesSlots || slices.ContainsFunc(s.config.IgnoreSlots, ignores) {
 			continue
 		}

@@ -111,7 +111,7 @@ func (o slotPlanner) isUpstreamOf(m cluster.Member) bool {
 
 // cascadeSource returns the member that another one cascades from, or "" if it follows the leader.
 func (o slotPlanner) cascadeSource(name string, tags cluster.Tags) string {
-	return (&cluster.Cluster{Members: o.members}).Upstream(name, tags)
+	return (&cluster.Cluster{Members: o.members}).CascadingUpstream(name, tags)
 }
 
 func (o slotPlanner) findMember(name string) (cluster.Member, bool) {

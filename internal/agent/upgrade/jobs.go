@@ -191,7 +191,7 @@ func discardProgress(string) {}
 func (m *Member) awaitStandbysCaughtUp(ctx context.Context, u cluster.Upgrade) error {
 	for _, name := range u.Members {
 		standby, _ := m.store.Member(name)
-		cascades := m.store.Upstream(name, standby.Tags) != ""
+		cascades := m.store.CascadingUpstream(name, standby.Tags) != ""
 		if name == u.Leader || cascades {
 			continue
 		}

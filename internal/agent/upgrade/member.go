@@ -66,7 +66,7 @@ func (m *Member) Observe() {
 	backOnThisVersion := m.lineage.SystemID == m.store.Initialize.SystemID &&
 		(u.State == cluster.UpgradeReverted || m.server.Streaming && m.store.Leader.Name != "")
 	switch {
-	case u.Supersedes(m.lineage.SystemID):
+	case u.SupersedesSystemID(m.lineage.SystemID):
 		m.lineage.SetSupersededByUpgrade(true)
 	case backOnThisVersion:
 		m.lineage.SetSupersededByUpgrade(false)
@@ -108,7 +108,7 @@ func (m *Member) View(now time.Duration) policy.Upgrade {
 // Progress returns this member's part in the upgrade, for its member key.
 func (m *Member) Progress() cluster.MemberUpgrade {
 	u, local := m.store.Upgrade, m.server.Upgrade
-	old, at := u.Supersedes(m.lineage.SystemID), m.server.Control.Checkpoint
+	old, at := u.SupersedesSystemID(m.lineage.SystemID), m.server.Control.Checkpoint
 	complete := at.Timeline == u.Checkpoint.Timeline && at.LSN >= u.Checkpoint.LSN
 	switch {
 	case u.Cancelable() && m.preflight.ID == u.ID:

@@ -196,7 +196,7 @@ func (g *guard) scheduleStep() {
 	n := g.n
 	g.performEffects(g.rules.ArmKernelTimer(n.clock()))
 	at, ok := g.rules.NextStepAt(n.clock())
-	if !ok || n.w.hasBug(BugNoGuardDeadline) && !g.rules.ShuttingDown() {
+	if !ok || n.w.hasBug(BugNoGuardDeadline) && !g.rules.IsFencing() {
 		at = 0
 	}
 	if at == g.nextStepAt {
@@ -218,9 +218,9 @@ func (g *guard) rescheduleTimers() {
 }
 
 func (g *guard) step() {
-	before := g.rules.ShuttingDown()
+	before := g.rules.IsFencing()
 	effects := g.rules.Step(g.n.clock(), 0)
-	if !before && g.rules.ShuttingDown() {
+	if !before && g.rules.IsFencing() {
 		g.n.w.logf(g.n, "guard: fencing because the lease is about to expire")
 	}
 	g.applyEffectsAndReportProcesses(effects)
