@@ -54,13 +54,13 @@ func (a opsCluster) Commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// Ask implements ops.Cluster.
-func (a opsCluster) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+// PollMembers implements ops.Cluster.
+func (a opsCluster) PollMembers(ctx context.Context, members []cluster.Member) []api.PollResult {
 	return a.rest.Poll(ctx, members)
 }
 
-// hasDirectDCSAccess reports whether the client has direct access to the DCS. Without it, the client cannot write to
-// the DCS, and reads it with the secrets redacted unless its credentials have the admin role.
+// hasDirectDCSAccess reports whether Config.OpenDCS is set. Without it, the client cannot write to the DCS, and reads
+// it with the secrets redacted unless its credentials have the admin role.
 func (c *Client) hasDirectDCSAccess() bool { return c.config.OpenDCS != nil }
 
 // openDCS returns the client's store, which it opens if necessary.
@@ -117,8 +117,8 @@ func (c *Client) isClientConfigError(err error) bool {
 	return isOtherCluster || errors.Is(err, ErrUnauthorized)
 }
 
-// readStateForChange is like read, but refuses a DCS that the cluster has left.
-func (c *Client) readStateForChange(ctx context.Context) (ops.State, error) {
+// readStateUnlessMoved is like readState, but refuses a DCS that the cluster has left.
+func (c *Client) readStateUnlessMoved(ctx context.Context) (ops.State, error) {
 	s, err := c.readState(ctx)
 	if err == nil && s.HasLeftThisDCS() {
 		err = ErrMoved
@@ -126,22 +126,22 @@ func (c *Client) readStateForChange(ctx context.Context) (ops.State, error) {
 	return s, err
 }
 
-// readThroughMembers has a member read the DCS.
+// readThroughMembers reads the DCS through the REST API of the first member that can read it.
 func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
 	urls, err := c.memberURLs()
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
-	read, err := firstSuccess(ctx, urls, c.readThroughMember)
+	read, err := firstHedgedSuccess(ctx, urls, c.readThroughMember)
 	if err != nil {
 		return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", err)
 	}
 	return c.rememberMembers(read), nil
 }
 
-// firstSuccess asks one member after the other, without waiting long for any of them. It returns the first successful
-// result, or all errors. urls must not be empty.
-func firstSuccess[T any](ctx context.Context, urls []string, ask func(context.Context, string) (T, error)) (T, error) {
+// firstHedgedSuccess asks one member after the other, without waiting long for any of them. It returns the first
+// successful result, or all errors. urls must not be empty.
+func firstHedgedSuccess[T any](ctx context.Context, urls []string, ask func(context.Context, string) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {

@@ -84,12 +84,12 @@ func (o CheckOptions) evaluate(facts check.Facts) health.CheckResult {
 	return check.Evaluate(facts, options)
 }
 
-// collectCheckFacts gathers the facts for a check.
+// collectCheckFacts gathers the content of the DCS and what each member reports, from which the findings are derived.
 func (c *Client) collectCheckFacts(ctx context.Context, o CheckOptions) (check.Facts, error) {
 	if err := o.validate(); err != nil {
 		return check.Facts{}, err
 	}
-	facts, err := c.collectCheckFactsOnce(ctx, o)
+	facts, err := c.collectShallowCheckFacts(ctx, o)
 	if err != nil || o.Deep == nil {
 		return facts, err
 	}
@@ -99,12 +99,12 @@ func (c *Client) collectCheckFacts(ctx context.Context, o CheckOptions) (check.F
 	leader := cluster.FromSnapshot(facts.Snapshot).Leader.Name
 	verifications := check.VerifyData(verifying, c.rest, facts.Members, leader, o.Deep.MaxRate)
 
-	facts, err = c.collectCheckFactsOnce(ctx, o) // The first facts may be hours old.
+	facts, err = c.collectShallowCheckFacts(ctx, o) // The first facts may be hours old.
 	facts.Verifications = verifications
 	return facts, err
 }
 
-func (c *Client) collectCheckFactsOnce(ctx context.Context, o CheckOptions) (check.Facts, error) {
+func (c *Client) collectShallowCheckFacts(ctx context.Context, o CheckOptions) (check.Facts, error) {
 	urls, err := c.memberURLs()
 	if err != nil {
 		return check.Facts{}, newError(ErrUnavailable, "%w", err)

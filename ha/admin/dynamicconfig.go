@@ -92,7 +92,7 @@ func (c *Client) checkConfigChange(ctx context.Context, change ConfigChange) (s 
 	case change.IfVersion != 0 && !c.hasDirectDCSAccess():
 		return s, nil, ErrNoDCS // The REST API has no conditional write.
 	}
-	if s, err = c.readStateForChange(ctx); err != nil {
+	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, nil, err
 	}
 	switch {

@@ -83,7 +83,7 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 		switch {
 		case c.IsPermanentOrMemberSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
-		case how == restarted && (onLeader || standbyKeepsUnusedSlot(c, slot)):
+		case how == restarted && (onLeader || standbyKeepsUndeclaredSlot(c, slot)):
 		default:
 			texts = append(texts, fmt.Sprintf("replication slot %q on %s is not listed in slots and will not be preserved, so its "+
 				"consumer cannot resume; to declare it, run `%s`", slot.Name, member, declaration.EditConfigCommandLine(slot.Name)))
@@ -92,8 +92,8 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 	return texts
 }
 
-// standbyKeepsUnusedSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
-func standbyKeepsUnusedSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
+// standbyKeepsUndeclaredSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
+func standbyKeepsUndeclaredSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
 	slot := postgres.Slot{Name: d.Name, Type: "physical", Database: d.Database, Plugin: d.Plugin}
 	if d.Plugin != "" {
 		slot.Type = "logical"

@@ -115,7 +115,7 @@ func (c *Client) cachedStatus(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return firstSuccess(ctx, urls, func(ctx context.Context, url string) (Status, error) {
+	return firstHedgedSuccess(ctx, urls, func(ctx context.Context, url string) (Status, error) {
 		cached, err := c.rest.CachedDCSSnapshot(ctx, url)
 		if err != nil {
 			return Status{}, err

@@ -41,7 +41,8 @@ func (r leaderChangeRequest) body() map[string]any {
 	return body
 }
 
-// changeLeader carries out a request. before is the state against which it was checked.
+// changeLeader sends a switchover or failover request and waits for its outcome. before is the state against which it
+// was checked.
 func (c *Client) changeLeader(ctx context.Context, before ops.State, request leaderChangeRequest) (LeaderChange, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()

@@ -60,7 +60,7 @@ func (c *Client) PlanResume(ctx context.Context) (Plan, error) {
 }
 
 func (c *Client) planPause(ctx context.Context, paused bool) (s ops.State, plan Plan, err error) {
-	s, err = c.readStateForChange(ctx)
+	s, err = c.readStateUnlessMoved(ctx)
 	switch {
 	case err != nil, s.Config.Pause == paused:
 	case paused:

@@ -17,8 +17,8 @@ const (
 
 // postAndReportPreparation sends a request for a switchover or restart, and reports the steps of its preparation until
 // the member responds. The timeout does not run while the member reports that it is preparing or shutting down.
-// accepted reports whether the member was seen to work on a request in the failover key. Like call, it fails only if
-// there is no response.
+// accepted reports whether the member was seen to work on a request in the failover key. Like callMember, it fails
+// only if there is no response.
 func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member, path string, body any, timeout time.Duration,
 	progress ProgressFunc) (r response, accepted bool, err error) {
 	call, cancel := context.WithCancel(ctx)

@@ -61,19 +61,19 @@ func (c *Client) newMemberRemoval(ctx context.Context, name string, o RemoveMemb
 	}
 	operator := ops.Operator{Host: ops.SystemHost{}, Author: c.config.Author, Progress: o.Progress.reportStep}
 	if c.config.Transport != nil {
-		operator.Host = transportHost{client: c}
+		operator.Host = customTransportHost{client: c}
 	}
-	_, err := c.readStateForChange(ctx)
+	_, err := c.readStateUnlessMoved(ctx)
 	return ops.MemberRemoval{Operator: operator, Cluster: opsCluster{c}, Member: name, Confirmed: o.ConfirmedSteps}, err
 }
 
-// transportHost is the ops.Host of a client that reaches members only through Config.Transport.
-type transportHost struct {
+// customTransportHost is the ops.Host of a client that reaches members only through Config.Transport.
+type customTransportHost struct {
 	ops.SystemHost
 	client *Client
 }
 
 // IsListening implements ops.Host for the URL of a REST API.
-func (h transportHost) IsListening(ctx context.Context, url string) bool {
+func (h customTransportHost) IsListening(ctx context.Context, url string) bool {
 	return h.client.Poll(ctx, Member{APIURL: url})[0].Err == nil
 }

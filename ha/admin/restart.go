@@ -89,7 +89,7 @@ func (o RestartOptions) check(paused bool) error {
 
 // readMembers reads the cluster for an operation on the named members, and returns their records.
 func (c *Client) readMembers(ctx context.Context, names ...string) (ops.State, []cluster.Member, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return s, nil, err
 	}
@@ -269,7 +269,8 @@ func (c *Client) CancelRestart(ctx context.Context, member string) error {
 	return c.cancelRequestOnMember(ctx, member, "/restart")
 }
 
-// cancelRequestOnMember deletes a request that a member holds.
+// cancelRequestOnMember sends DELETE to the endpoint at path, which cancels the restart or reinitialization of the
+// member.
 func (c *Client) cancelRequestOnMember(ctx context.Context, member, path string) error {
 	_, records, err := c.readMembers(ctx, member)
 	if err != nil {

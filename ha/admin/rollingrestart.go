@@ -180,7 +180,7 @@ func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions
 	if o.Timeout < 0 {
 		return s, status, newError(ErrInvalid, "Timeout is negative")
 	}
-	if s, err = c.readStateForChange(ctx); err != nil {
+	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, status, err
 	}
 	text, err := c.callRollingRestart(ctx, s, http.MethodPost, o.body(), o.DryRun, o.Progress)
@@ -295,7 +295,7 @@ func (r RollingRestart) failure() error {
 
 // PlanCancelRollingRestart returns the plan of [Client.CancelRollingRestart].
 func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	switch {
 	case err != nil:
 		return Plan{}, err
@@ -308,7 +308,7 @@ func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
 // CancelRollingRestart cancels a rolling restart that is scheduled or in progress, or dismisses a failed one. A member
 // that has begun to shut down completes its step. The error wraps [ErrNothingToCancel] if there is no such rolling restart.
 func (c *Client) CancelRollingRestart(ctx context.Context, o CancelOptions) error {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err == nil {
 		_, err = c.callRollingRestart(ctx, s, http.MethodDelete, nil, false, o.Progress)
 	}

@@ -31,7 +31,7 @@ func (c *Client) WaitUntilSettled(ctx context.Context) error {
 	defer tick.Stop()
 	why := "the DCS has not responded"
 	for {
-		s, err := c.readStateForChange(ctx)
+		s, err := c.readStateUnlessMoved(ctx)
 		switch {
 		case err == nil:
 			if why = ops.WhyNotSettled(s.Cluster, time.Now()); why == "" {

@@ -119,7 +119,7 @@ func (r clusterRoleChange) describe(leader string) string {
 
 // checkRoleChange reads the cluster and refuses a change that it cannot make. The messages are patronictl's.
 func (c *Client) checkRoleChange(ctx context.Context, r clusterRoleChange) (ops.State, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	switch leader, _ := s.Member(s.Leader.Name); {
 	case err != nil:
 	case s.Leader.Name == "":

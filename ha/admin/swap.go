@@ -70,11 +70,11 @@ func (c *Client) checkClusterSwap(ctx context.Context, standby *Client, o Demote
 	if standby == nil {
 		return o, next, newError(ErrInvalid, "standby is nil; pass a client of the standby cluster")
 	}
-	from, err := c.readStateForChange(ctx)
+	from, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return o, next, err
 	}
-	if next, err = standby.readStateForChange(ctx); err != nil {
+	if next, err = standby.readStateUnlessMoved(ctx); err != nil {
 		return o, next, err
 	}
 	if why := whyCannotTakeOver(next.Cluster, from.Cluster); why != "" {

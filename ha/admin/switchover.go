@@ -62,7 +62,7 @@ type LeaderChange struct {
 // If the candidate fails during the switchover, another member may be promoted. The error then wraps [ErrFailed], and the
 // result names that member.
 func (c *Client) Switchover(ctx context.Context, o SwitchoverOptions) (LeaderChange, error) {
-	s, request, err := c.readForSwitchover(ctx, o)
+	s, request, err := c.readAndCheckSwitchover(ctx, o)
 	if err != nil {
 		return LeaderChange{}, err
 	}
@@ -73,7 +73,7 @@ func (c *Client) Switchover(ctx context.Context, o SwitchoverOptions) (LeaderCha
 // standby. Commits that the candidate has not received are lost; [Client.PlanFailover] tells how much WAL that is. Prefer
 // [Client.Switchover] while the primary is healthy. Failover waits and fails like Switchover.
 func (c *Client) Failover(ctx context.Context, o FailoverOptions) (LeaderChange, error) {
-	s, request, err := c.readForFailover(ctx, o)
+	s, request, err := c.readAndCheckFailover(ctx, o)
 	if err != nil {
 		return LeaderChange{}, err
 	}
@@ -96,9 +96,9 @@ func (o SwitchoverOptions) request(leader string) leaderChangeRequest {
 	return leaderChangeRequest{Failover: f, kind: ops.Switchover, progress: o.Progress}
 }
 
-// readForSwitchover reads the cluster, and checks the options against it.
-func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (ops.State, leaderChangeRequest, error) {
-	s, err := c.readStateForChange(ctx)
+// readAndCheckSwitchover reads the cluster, and checks the options against it.
+func (c *Client) readAndCheckSwitchover(ctx context.Context, o SwitchoverOptions) (ops.State, leaderChangeRequest, error) {
+	s, err := c.readStateUnlessMoved(ctx)
 	request := o.request(s.Leader.Name)
 	if err == nil {
 		err = checkStillAsConfirmed(s, o.Confirmed)
@@ -110,9 +110,9 @@ func (c *Client) readForSwitchover(ctx context.Context, o SwitchoverOptions) (op
 	return s, request, err
 }
 
-// readForFailover reads the cluster, and checks the options against it.
-func (c *Client) readForFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderChangeRequest, error) {
-	s, err := c.readStateForChange(ctx)
+// readAndCheckFailover reads the cluster, and checks the options against it.
+func (c *Client) readAndCheckFailover(ctx context.Context, o FailoverOptions) (ops.State, leaderChangeRequest, error) {
+	s, err := c.readStateUnlessMoved(ctx)
 	if err == nil {
 		err = checkStillAsConfirmed(s, o.Confirmed)
 	}
@@ -209,7 +209,7 @@ type CancelOptions struct {
 // PlanCancelSwitchover returns the plan of [Client.CancelSwitchover]. The error wraps [ErrNothingToCancel] if no switchover
 // is scheduled or being prepared.
 func (c *Client) PlanCancelSwitchover(ctx context.Context) (Plan, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return Plan{}, err
 	}
@@ -233,7 +233,7 @@ func planCancelSwitchover(s ops.State) (Plan, error) {
 // It returns the response of the member that canceled the switchover. If no member handles the request and [Config.OpenDCS]
 // is set, it removes the switchover from the DCS itself, and returns an empty message.
 func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message string, err error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -57,7 +57,7 @@ const (
 // If the switchover would be refused, the plan that is returned with the error holds what has been evaluated. The error
 // wraps [ErrUnauthorized] if no candidate is eligible and a member withholds its status from the client.
 func (c *Client) PlanSwitchover(ctx context.Context, o SwitchoverOptions) (LeaderChangePlan, error) {
-	s, request, err := c.readForSwitchover(ctx, o)
+	s, request, err := c.readAndCheckSwitchover(ctx, o)
 	if err != nil {
 		return LeaderChangePlan{}, err
 	}
@@ -66,7 +66,7 @@ func (c *Client) PlanSwitchover(ctx context.Context, o SwitchoverOptions) (Leade
 
 // PlanFailover is like [Client.PlanSwitchover] for [Client.Failover].
 func (c *Client) PlanFailover(ctx context.Context, o FailoverOptions) (LeaderChangePlan, error) {
-	s, request, err := c.readForFailover(ctx, o)
+	s, request, err := c.readAndCheckFailover(ctx, o)
 	if err != nil {
 		return LeaderChangePlan{}, err
 	}
@@ -82,14 +82,15 @@ func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (L
 	}
 	var plan LeaderChangePlan
 	if s.Leader.Name == "" {
-		plan.setLoss(failoverLoss(s, o.Candidate, c.pollKnownMembers(ctx, s)))
+		plan.setLoss(failoverLoss(s, o.Candidate, c.pollIncludingFailsafeMembers(ctx, s)))
 	}
 	c.addPrimaryShutdownImpact(ctx, s, o.request(s.Leader.Name).Failover, &plan)
 	return plan, nil
 }
 
-// pollKnownMembers also polls the members that are only in the failsafe list.
-func (c *Client) pollKnownMembers(ctx context.Context, s ops.State) []api.PollResult {
+// pollIncludingFailsafeMembers polls the members that have a key in the DCS, and those that are only in the failsafe
+// list.
+func (c *Client) pollIncludingFailsafeMembers(ctx context.Context, s ops.State) []api.PollResult {
 	return c.rest.Poll(ctx, s.KnownMembers(s.Config.FailsafeMode))
 }
 
@@ -129,10 +130,10 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	defer release()
 	leader := s.Leader.Name
 	if leader == "" {
-		statuses := c.pollKnownMembers(ctx, s)
+		statuses := c.pollIncludingFailsafeMembers(ctx, s)
 		plan.setLoss(failoverLoss(s, request.Candidate, statuses))
 		if why := ops.WhyCannotReplaceLeader(s.Cluster, request.Candidate, statuses); why != "" {
-			return plan, c.refusalFromPoll(ctx, statuses, why)
+			return plan, c.classifyRefusal(ctx, statuses, why)
 		}
 	}
 	c.addPrimaryShutdownImpact(ctx, s, request.Failover, &plan)
@@ -153,7 +154,7 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	}
 	plan.Candidates, plan.NewLeader = evaluateCandidates(s, request.Failover, statuses, !awaitsLease)
 	if plan.NewLeader == "" {
-		return plan, c.refusalFromPoll(ctx, statuses, "no candidate is eligible")
+		return plan, c.classifyRefusal(ctx, statuses, "no candidate is eligible")
 	}
 	if err := c.checkLeaderChangeFeasible(ctx, s, request, plan.NewLeader); err != nil {
 		return plan, err
@@ -171,9 +172,9 @@ func (c *Client) planLeaderChange(ctx context.Context, s ops.State, request lead
 	return plan, nil
 }
 
-// refusalFromPoll returns the error for a refusal that follows from a poll. It wraps ErrRejected only if the poll shows
+// classifyRefusal returns the error for a refusal that follows from a poll. It wraps ErrRejected only if the poll shows
 // the state of the cluster rather than a fault of the client.
-func (c *Client) refusalFromPoll(ctx context.Context, statuses []api.PollResult, why string) error {
+func (c *Client) classifyRefusal(ctx context.Context, statuses []api.PollResult, why string) error {
 	if err := c.contextErr(ctx); err != nil {
 		return newError(ErrUnavailable, "%w", err)
 	}

@@ -20,7 +20,7 @@ type Token struct {
 
 // Tokens returns the join tokens that have not expired, oldest first.
 func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
-	s, err := c.readStateForChange(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
+	s, err := c.readStateUnlessMoved(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (c *Client) PlanRevokeToken(ctx context.Context, token string) (Plan, error
 	if !c.hasDirectDCSAccess() {
 		return Plan{}, ErrNoDCS
 	}
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return Plan{}, err
 	}

@@ -105,7 +105,7 @@ func (c *Client) PlanUpgrade(ctx context.Context, o UpgradeOptions) (UpgradePlan
 // UpgradeImpact returns the replication slots, replication clients and long transactions that an upgrade would end, one
 // sentence each. It changes nothing, and takes a few seconds at most.
 func (c *Client) UpgradeImpact(ctx context.Context) ([]string, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +211,7 @@ func (s Status) DescribeUpgrade() string { return ops.DescribeUpgrade(s.opsState
 
 // checkUpgradeRequest reads the cluster, and returns the error with which a member would refuse the request.
 func (c *Client) checkUpgradeRequest(ctx context.Context, r api.UpgradeRequest) (ops.State, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err == nil {
 		_, err = ops.NextUpgradeRecord(s, r, c.config.Author, time.Now())
 	}
@@ -221,7 +221,7 @@ func (c *Client) checkUpgradeRequest(ctx context.Context, r api.UpgradeRequest) 
 // requestUpgrade sends a request to a member and returns the body of the response. It goes through a member even with
 // access to the DCS, because an upgrade runs programs on all members, and so needs their authorization.
 func (c *Client) requestUpgrade(ctx context.Context, method string, request any) (string, error) {
-	s, err := c.readStateForChange(ctx)
+	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return "", err
 	}

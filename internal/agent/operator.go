@@ -166,7 +166,7 @@ func (n *Node) CancelReinitialize() (existed bool) {
 	return existed
 }
 
-// CheckConfigSupported implements rest.Operator.
+// CheckConfigSupported implements rest.AdminActions.
 func (n *Node) CheckConfigSupported(before, after map[string]any) error {
 	var why string
 	n.host.Do(func() { why = n.config.WhyChangeUnsupported(before, after) })
@@ -186,9 +186,9 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 	return sched.Do(n.host, func() ([]string, error) { return n.config.Reload(ctx, n.postgres.MarkSettingsDue) })
 }
 
-// Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
-// members.
-func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
+// PollMembers fetches the status of the members concurrently, with a timeout of under a second. The results are in the
+// order of members.
+func (n *Node) PollMembers(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
 	n.host.Do(func() { got = n.peers.Poll(ctx, members) })
 	return got
 }
@@ -221,8 +221,10 @@ func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse {
 // expired (rule R13). It does not wait for the loop.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.HandleVoteRequest(q) }
 
-// Accept handles a Patroni leader's failsafe request. It does not wait for the loop.
-func (n *Node) Accept(leader string) (wal.LSN, error) { return n.failsafe.HandlePatroniRequest(leader) }
+// AcceptPatroniFailsafe handles a Patroni leader's failsafe request. It does not wait for the loop.
+func (n *Node) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
+	return n.failsafe.HandlePatroniRequest(leader)
+}
 
 // Events returns this node's events since the given time, oldest first. The zero time selects all events. If newest is
 // positive, only that many of the latest are returned. About a megabyte of events is kept in the state directory.

@@ -99,14 +99,14 @@ func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) 
 func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results []postgres.ProbeResult) {
 	const remedy = "repair the network between them; check firewalls, certificates and restapi.connect_address"
 	var failed []cluster.Member
-	for i, poll := range n.Ask(ctx, members) {
+	for i, poll := range n.PollMembers(ctx, members) {
 		if poll.Err != nil {
 			failed = append(failed, members[i])
 		} else {
 			results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, nil, ""))
 		}
 	}
-	for _, poll := range n.Ask(ctx, failed) {
+	for _, poll := range n.PollMembers(ctx, failed) {
 		results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, poll.Err, remedy))
 	}
 	return results

@@ -21,7 +21,7 @@ func TestForgedRequestsAreLogged(t *testing.T) {
 				q := lease.GrantRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
 				require.False(t, n.node.Grant(q).Yes)
 				require.False(t, n.node.Vote(lease.VoteRequest{Candidate: "intruder", Stamp: stamp}).Yes)
-				_, err := n.node.Accept("intruder")
+				_, err := n.node.AcceptPatroniFailsafe("intruder")
 				require.Error(t, err)
 			}
 			<-time.After(time.Minute)

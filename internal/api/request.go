@@ -39,7 +39,7 @@ func (r RestartRequest) PatroniFields() map[string]any {
 	return m
 }
 
-// formatVersion is the inverse of ParsePostgresVersion.
+// formatVersion is the inverse of ops.ParsePostgresVersion.
 func formatVersion(v int) string {
 	if v >= 100000 {
 		return fmt.Sprintf("%d.%d", v/10000, v%10000)

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 )
 
-// EvaluateCandidates evaluates policy.EvaluateCandidates outside the HA loop: which of the polled members could replace
+// EvaluateCandidates runs policy.EvaluateCandidates outside the HA loop: which of the polled members could replace
 // the leader if f were written to the DCS now. If statuses lacks the leader's status, it trusts each member's claim to
 // be streaming.
 func EvaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []api.PollResult) []policy.Candidate {

@@ -20,8 +20,8 @@ type Cluster interface {
 	ReadSnapshot(ctx context.Context) (dcs.Snapshot, error)
 	// Commit applies a transaction to the DCS. Its errors are those of dcs.Store.Commit.
 	Commit(ctx context.Context, txn dcs.Txn) error
-	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
-	Ask(ctx context.Context, members []cluster.Member) []api.PollResult
+	// PollMembers polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
+	PollMembers(ctx context.Context, members []cluster.Member) []api.PollResult
 }
 
 // State is the content of the DCS at one moment.

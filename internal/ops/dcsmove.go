@@ -76,7 +76,7 @@ func (m DCSMove) planDestination(ctx context.Context) (MovePlan, error) {
 	to, toErr := Read(ctx, m.To)
 	// A replica depends only on the new DCS, because an embedded one loses its quorum as its members leave.
 	if leaderHasMoved := toErr == nil && !to.HasLeftThisDCS() && to.Leader.Name != ""; leaderHasMoved {
-		return m.planReplica(ctx, to)
+		return m.planReplicaMove(ctx, to)
 	}
 	if toErr != nil && !m.ToEmbedded {
 		return MovePlan{}, fmt.Errorf("the new DCS: %w", toErr)
@@ -122,9 +122,9 @@ func (m DCSMove) checkLeaderMayMove(from, to State) error {
 	return nil
 }
 
-// planReplica checks that the leader in the new DCS is the member's own.
-func (m DCSMove) planReplica(ctx context.Context, to State) (MovePlan, error) {
-	self := m.To.Ask(ctx, []cluster.Member{{Name: m.Member, APIURL: m.APIURL}})[0]
+// planReplicaMove checks that the leader in the new DCS is the member's own.
+func (m DCSMove) planReplicaMove(ctx context.Context, to State) (MovePlan, error) {
+	self := m.To.PollMembers(ctx, []cluster.Member{{Name: m.Member, APIURL: m.APIURL}})[0]
 	_, present := to.Member(m.Member)
 	switch {
 	case present:

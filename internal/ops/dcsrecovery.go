@@ -230,7 +230,7 @@ func (r DCSRecovery) stepTowardLeadership(ctx context.Context) error {
 	case !s.Config.SynchronousModeStrict && slices.ContainsFunc(r.Lost, s.Sync.IsVoter):
 		return errors.New("commits still wait for a lost member")
 	}
-	polled := r.Cluster.Ask(ctx, []cluster.Member{self})[0]
+	polled := r.Cluster.PollMembers(ctx, []cluster.Member{self})[0]
 	if agent := polled.Status.Pgregent; agent == nil || !agent.Writable {
 		return errors.Join(errors.New("PostgreSQL does not accept writes"), polled.Err)
 	}
@@ -244,9 +244,9 @@ func (r DCSRecovery) requestFailover(ctx context.Context, s State) error {
 	})
 }
 
-// beginNewLeaseIncarnation begins a new incarnation in the lease record. Without that, a lost member that is readmitted
-// and has seen a higher epoch would take this DCS for an outdated one, and write its own copy back (rule R16). The
-// holder keeps its lease.
+// beginNewLeaseIncarnation makes the lease record supersede the copies that the lost members have. Without that, a
+// lost member that is readmitted and has seen a higher epoch would take this DCS for an outdated one, and write its
+// own copy back (rule R16). The holder keeps its lease.
 func (r DCSRecovery) beginNewLeaseIncarnation(ctx context.Context) error {
 	s, err := Read(ctx, r.Cluster)
 	if err != nil {

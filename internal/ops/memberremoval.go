@@ -20,7 +20,7 @@ import (
 type MemberRemoval struct {
 	Operator
 	Cluster Cluster
-	Etcd    Membership // nil if the operator has no access to an embedded DCS
+	Etcd    EtcdMembership // nil if the operator has no access to an embedded DCS
 	Member  string
 	// Confirmed, if not nil, holds the only steps that Run may take.
 	Confirmed []string
@@ -188,7 +188,7 @@ func (r MemberRemoval) checkNoConflictingOperation(s State) error {
 }
 
 func (r MemberRemoval) checkNotStreaming(ctx context.Context, s State) error {
-	for _, polled := range r.Cluster.Ask(ctx, s.Members) {
+	for _, polled := range r.Cluster.PollMembers(ctx, s.Members) {
 		if slices.Contains(polled.Status.Streams, postgres.ApplicationName(r.Member)) {
 			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first", polled.Member)
 		}

@@ -66,7 +66,7 @@ func (f *removalFixture) Commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-func (f *removalFixture) Ask(_ context.Context, members []cluster.Member) (results []api.PollResult) {
+func (f *removalFixture) PollMembers(_ context.Context, members []cluster.Member) (results []api.PollResult) {
 	for _, m := range members {
 		results = append(results, api.PollResult{Member: m.Name, Status: api.Status{Streams: f.streams}})
 	}
@@ -124,7 +124,7 @@ func TestNextLeaderKeepsItsVote(t *testing.T) {
 	check := func(member string) error {
 		s, err := Read(t.Context(), f)
 		require.NoError(t, err)
-		return f.removal(member).checkRemovableNow(s)
+		return f.removal(member).checkNotLeaderOrPaused(s)
 	}
 	require.Error(t, check("pg1"))
 	require.NoError(t, check("pg2"))

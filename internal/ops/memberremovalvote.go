@@ -9,17 +9,18 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 )
 
-// Membership changes the members of the embedded DCS from the machine of one of them.
-type Membership interface {
+// EtcdMembership changes the members of the embedded DCS from the machine of one of them.
+type EtcdMembership interface {
 	// EtcdMembers returns the members and their health. It needs no quorum.
 	EtcdMembers(ctx context.Context) ([]EtcdMember, error)
-	// CheckCredentials returns an error if this machine's credentials do not allow it to complete the removal of a member.
-	CheckCredentials(name string) error
+	// CheckRemovalCredentials returns an error if this machine's credentials do not allow it to complete the removal of a
+	// member.
+	CheckRemovalCredentials(name string) error
 	// RemoveMember removes a member, which stops its agent. etcd can refuse that for several seconds, so RemoveMember
 	// retries. It calls check before each attempt, and returns its error.
 	RemoveMember(ctx context.Context, name string, check func() error) error
-	// IsAdmitted reports whether a machine may join under the name.
-	IsAdmitted(ctx context.Context, name string) (bool, error)
+	// IsAdmittedToJoin reports whether a machine may join under the name.
+	IsAdmittedToJoin(ctx context.Context, name string) (bool, error)
 	// RevokeAdmission frees a name for another join, and locks out a machine that is still joining under it.
 	RevokeAdmission(ctx context.Context, name string) error
 }
@@ -46,13 +47,13 @@ func (r MemberRemoval) planEtcdRemoval(ctx context.Context, s State) (RemovalPla
 		return plan, nil
 	}
 
-	switch plan.Admission, err = r.Etcd.IsAdmitted(ctx, r.Member); {
+	switch plan.Admission, err = r.Etcd.IsAdmittedToJoin(ctx, r.Member); {
 	case err != nil:
 		return RemovalPlan{}, errorBeforeAnyChange(api.ErrUnavailable, "%w", err)
 	case !plan.Admission:
 		return RemovalPlan{}, nil
 	}
-	if err := r.checkRemovableNow(s); err != nil { // A member can become the leader before it has a vote.
+	if err := r.checkNotLeaderOrPaused(s); err != nil { // A member can become the leader before it has a vote.
 		return RemovalPlan{}, r.refuse(err)
 	}
 	plan.Steps = []string{fmt.Sprintf("revoke the access of %s to the embedded DCS", r.Member)}
@@ -65,10 +66,10 @@ func (r MemberRemoval) planEtcdRemoval(ctx context.Context, s State) (RemovalPla
 // checkVoteRemovable returns the reason why the member cannot leave the embedded DCS now, or nil. remaining holds the
 // other voters.
 func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error {
-	if err := r.checkRemovableNow(s); err != nil {
+	if err := r.checkNotLeaderOrPaused(s); err != nil {
 		return err
 	}
-	if err := r.Etcd.CheckCredentials(r.Member); err != nil {
+	if err := r.Etcd.CheckRemovalCredentials(r.Member); err != nil {
 		return err
 	}
 	healthy := len(slices.DeleteFunc(slices.Clone(remaining), func(m EtcdMember) bool { return !m.Healthy }))
@@ -79,9 +80,9 @@ func (r MemberRemoval) checkVoteRemovable(s State, remaining []EtcdMember) error
 	return nil
 }
 
-// checkRemovableNow returns an error if the member is the leader or may be about to become it, or if the cluster is
+// checkNotLeaderOrPaused returns an error if the member is the leader or may be about to become it, or if the cluster is
 // paused. A removed leader cannot release its lease, and may have commits that no other member has.
-func (r MemberRemoval) checkRemovableNow(s State) error {
+func (r MemberRemoval) checkNotLeaderOrPaused(s State) error {
 	hasData := r.isMemberKnown(s) || s.Sync.IsVoter(r.Member)
 	switch {
 	case s.Leader.Name == r.Member:
@@ -109,7 +110,7 @@ func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) err
 			if err != nil {
 				return err
 			}
-			if err := r.checkRemovableNow(s); err != nil {
+			if err := r.checkNotLeaderOrPaused(s); err != nil {
 				return r.refuse(err)
 			}
 			return nil

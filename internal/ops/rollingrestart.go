@@ -21,7 +21,7 @@ import (
 // checked. now returns the wall clock time.
 func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingRestartRequest, now func() time.Time) (
 	status api.RollingRestartStatus, err error) {
-	err = changeRollingRestart(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
+	err = commitRollingRestartChange(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := cluster.RollingRestart{
 			Operation:     cluster.NewOperation(cluster.KindRollingRestart, c.RollingRestart.Key, q.Author, now()),
 			ScheduledAt:   q.At,
@@ -82,7 +82,7 @@ func CanCancelRollingRestart(r cluster.RollingRestart) bool {
 // CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
 // either. A member that has begun to shut down completes its restart or switchover.
 func CancelRollingRestart(ctx context.Context, access Cluster) (existed bool, err error) {
-	err = changeRollingRestart(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
+	err = commitRollingRestartChange(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := c.RollingRestart
 		if existed = CanCancelRollingRestart(r); !existed {
 			return dcs.Txn{}, nil
@@ -94,9 +94,9 @@ func CancelRollingRestart(ctx context.Context, access Cluster) (existed bool, er
 	return existed, err
 }
 
-// changeRollingRestart commits the transaction that change derives from the DCS, unless it is empty. It starts over
+// commitRollingRestartChange commits the transaction that change derives from the DCS, unless it is empty. It starts over
 // after a concurrent write.
-func changeRollingRestart(ctx context.Context, access Cluster, change func(cluster.Cluster) (dcs.Txn, error)) error {
+func commitRollingRestartChange(ctx context.Context, access Cluster, change func(cluster.Cluster) (dcs.Txn, error)) error {
 	for {
 		snapshot, err := access.ReadSnapshot(ctx)
 		if err != nil {

@@ -79,7 +79,7 @@ func ChangeLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluste
 	if err != nil {
 		return "", err
 	}
-	poll := func(members []cluster.Member) []api.PollResult { return m.Ask(ctx, members) }
+	poll := func(members []cluster.Member) []api.PollResult { return m.PollMembers(ctx, members) }
 	if err := CheckLeaderChange(s.Cluster, kind, f, time.Now(), poll); err != nil {
 		return "", err
 	}
@@ -116,7 +116,7 @@ func CheckLeaderChange(c cluster.Cluster, kind LeaderChangeKind, f cluster.Failo
 	}
 
 	needsSyncStandby := kind == Switchover && c.Config.SynchronousMode == "on"
-	candidates := possibleCandidates(c, f)
+	candidates := candidatesAccordingToDCS(c, f)
 	switch {
 	case needsSyncStandby && f.Candidate != "" && !c.Sync.IsVoter(f.Candidate):
 		return &api.Refusal{Text: "candidate name does not match with sync_standby"}
@@ -149,8 +149,8 @@ func CheckLeaderChange(c cluster.Cluster, kind LeaderChangeKind, f cluster.Failo
 	return impossible("no good candidates have been found (" + strings.Join(reasons, "; ") + ")")
 }
 
-// possibleCandidates returns the members that the request f could promote, according to the DCS alone.
-func possibleCandidates(c cluster.Cluster, f cluster.Failover) (members []cluster.Member) {
+// candidatesAccordingToDCS returns the members that the request f could promote, according to the DCS alone.
+func candidatesAccordingToDCS(c cluster.Cluster, f cluster.Failover) (members []cluster.Member) {
 	for _, m := range c.Members {
 		isPossible := m.Name != c.Leader.Name && m.APIURL != ""
 		switch {
@@ -167,8 +167,8 @@ func possibleCandidates(c cluster.Cluster, f cluster.Failover) (members []cluste
 	return members
 }
 
-// WriteFailoverKey writes the failover key. An empty f clears the request. If version is not nil and the key has another
-// version, the error wraps dcs.ErrConflict.
+// WriteFailoverKey stores the request for a switchover or failover in the DCS. An empty f clears the request. If
+// version is not nil and the key has another version, the error wraps dcs.ErrConflict.
 func WriteFailoverKey(ctx context.Context, c Cluster, f cluster.Failover, version *uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, DCSTimeout)
 	defer cancel()

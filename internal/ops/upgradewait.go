@@ -72,7 +72,7 @@ func WhyRevertWaits(ctx context.Context, c Cluster, s State, member string) stri
 	if s.Leader.Name != "" || !s.Config.FailsafeMode {
 		return ""
 	}
-	why := whyVotesMissing(s.Cluster, member, c.Ask(ctx, s.KnownMembers(true)))
+	why := whyVotesMissing(s.Cluster, member, c.PollMembers(ctx, s.KnownMembers(true)))
 	if why == "" {
 		return ""
 	}

@@ -46,7 +46,7 @@ func passwordUsers(o Options) (users []user) {
 // authDisabled reports whether neither users nor certificate names are configured.
 func (s *settings) authDisabled() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
 
-// authenticate authenticates the sender of a request. The result known is false if the credentials match no user.
+// authenticate identifies the sender of a request. The result known is false if the credentials match no user.
 func (s *settings) authenticate(req *http.Request) (principal caller, known bool) {
 	if req.TLS != nil && len(req.TLS.VerifiedChains) > 0 {
 		principal.certCommonName = req.TLS.VerifiedChains[0][0].Subject.CommonName
@@ -74,7 +74,7 @@ func (s *settings) authenticate(req *http.Request) (principal caller, known bool
 // authorizeWrite applies access control to a state-changing request. It checks the origin, the allowlist, the client
 // certificate, and then the caller's identity and role.
 func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
-	if rejection := s.checkOrigin(x.req); rejection != nil {
+	if rejection := s.rejectCrossSiteRequest(x.req); rejection != nil {
 		return rejection
 	}
 	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.isPeerTraffic) && !s.inAllowlist(x.req.RemoteAddr) &&
@@ -95,7 +95,7 @@ func (s *settings) certificateRole(commonName string) Role {
 	return s.Certificates[commonName]
 }
 
-// authorize refuses a request unless its sender, as determined by (*API).login, has the role need.
+// authorize refuses a request unless its sender, as determined by authenticateThrottled, has the role need.
 func (s *settings) authorize(x *exchange, login loginResult, need Role) *textResponse {
 	principal := x.caller
 	challenge := func(text string) *textResponse {

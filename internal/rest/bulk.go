@@ -5,9 +5,9 @@ import (
 	"net/http"
 )
 
-// serveBulkRequest serves a request of the leader that carries up to maxPayload bytes in base64. It decodes the JSON
-// body into request and calls serve.
-func (a *API) serveBulkRequest(x *exchange, maxPayload int64, request any, serve func() *textResponse) *textResponse {
+// serveLargeLeaderRequest serves a request of the leader that carries up to maxPayload bytes in base64. It decodes the
+// JSON body into request and calls serve.
+func (a *API) serveLargeLeaderRequest(x *exchange, maxPayload int64, request any, serve func() *textResponse) *textResponse {
 	// Access control exempts requests between members from this check, because they must work during a DCS outage.
 	// These need not.
 	if s := x.settings; s.AllowMembers && !s.inAllowlist(x.req.RemoteAddr) &&

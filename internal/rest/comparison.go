@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 )
 
-// comparer is a Node that compares members.
+// comparer is a Node that can report its server's profile and how that differs from the leader's.
 type comparer interface {
 	Comparison(ctx context.Context) api.Comparison
 }

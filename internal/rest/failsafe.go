@@ -24,9 +24,9 @@ type Voter interface {
 	Grant(q lease.GrantRequest) lease.VoterResponse
 	// Vote handles a vote request from a candidate for the lease.
 	Vote(q lease.VoteRequest) lease.VoterResponse
-	// Accept handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's WAL
-	// position, or 0 if that is unknown.
-	Accept(leader string) (wal.LSN, error)
+	// AcceptPatroniFailsafe handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's
+	// WAL position, or 0 if that is unknown.
+	AcceptPatroniFailsafe(leader string) (wal.LSN, error)
 }
 
 // maxNameLength limits the length of the names in a request.
@@ -128,7 +128,7 @@ func (a *API) postFailsafe(x *exchange) *textResponse {
 			return badRequest("%s: must be a string", key)
 		}
 	}
-	lsn, err := a.node.Accept(m["name"].(string))
+	lsn, err := a.node.AcceptPatroniFailsafe(m["name"].(string))
 	switch {
 	case errors.Is(err, api.ErrFailsafeOff):
 		return &textResponse{http.StatusBadGateway, err.Error()}

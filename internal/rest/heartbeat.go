@@ -88,8 +88,8 @@ func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfte
 	}
 
 	state := heartbeatState{notify: notify}
-	overdue := time.AfterFunc(overdueAfter, func() { state.markOverdueAfter(overdueAfter) })
-	defer state.markOverdueAfter(0)
+	overdue := time.AfterFunc(overdueAfter, func() { state.markOverdueIfSilent(overdueAfter) })
+	defer state.markOverdueIfSilent(0)
 	defer overdue.Stop()
 	for buffer := make([]byte, 256); ; {
 		if _, err := res.Body.Read(buffer); err != nil {
@@ -119,7 +119,7 @@ func (s *heartbeatState) markOnTime() {
 	}
 }
 
-func (s *heartbeatState) markOverdueAfter(limit time.Duration) {
+func (s *heartbeatState) markOverdueIfSilent(limit time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if silentFor := time.Since(s.receivedAt); s.onTime && silentFor >= limit {

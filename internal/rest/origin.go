@@ -7,10 +7,10 @@ import (
 	"net/url"
 )
 
-// checkOrigin refuses a state-changing request that a browser sent on behalf of another site. Browsers attach cached
-// passwords and client certificates to such requests, so authentication does not stop them. Other clients send neither
-// Origin nor Sec-Fetch-Site and are not affected.
-func (s *settings) checkOrigin(req *http.Request) *textResponse {
+// rejectCrossSiteRequest refuses a state-changing request that a browser sent on behalf of another site. Browsers
+// attach cached passwords and client certificates to such requests, so authentication does not stop them. Other
+// clients send neither Origin nor Sec-Fetch-Site and are not affected.
+func (s *settings) rejectCrossSiteRequest(req *http.Request) *textResponse {
 	var protection http.CrossOriginProtection
 	if protection.Check(req) != nil {
 		return &textResponse{http.StatusForbidden, "cross-origin browser requests are not allowed"}

@@ -10,7 +10,7 @@ import (
 // postPrewarm handles POST /prewarm. It responds when the pages are loaded, and stops loading if the leader disconnects.
 func (a *API) postPrewarm(x *exchange) *textResponse {
 	var q api.PrewarmRequest
-	return a.serveBulkRequest(x, postgres.MaxHotPagesSize, &q, func() *textResponse {
+	return a.serveLargeLeaderRequest(x, postgres.MaxHotPagesSize, &q, func() *textResponse {
 		if q.Seconds <= 0 {
 			return badRequest("seconds: must be positive")
 		}

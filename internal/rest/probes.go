@@ -21,7 +21,7 @@ const (
 	minProbeInterval = 250 * time.Millisecond
 )
 
-// prober is a Node that runs probes.
+// prober is a Node that can run the active tests of `pgregent check`, such as a commit or a replication connection.
 type prober interface {
 	Probe(ctx context.Context) api.Probes
 	ProbeReplication(ctx context.Context) api.Probes

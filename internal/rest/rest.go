@@ -22,7 +22,7 @@ import (
 type Node interface {
 	ops.Member
 	Voter
-	Operator
+	AdminActions
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The messages
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (messages []string, err error)

@@ -43,10 +43,10 @@ type fakeNode struct {
 	written        []cluster.Failover
 	reloaded       int
 	reloadMessages []string        // returned by Reload
-	operated       []string        // calls to Operator methods
+	operated       []string        // calls to AdminActions methods
 	config         json.RawMessage // the `config` key; nil if absent
 	upgrade        []byte          // the `upgrade` key; nil if absent
-	failWith       error           // returned by every Operator method
+	failWith       error           // returned by every AdminActions method
 	had            bool            // returned by the Cancel methods
 }
 
@@ -163,7 +163,7 @@ func (n *fakeNode) commitFailover(txn dcs.Txn) error {
 	return nil
 }
 
-func (n *fakeNode) Ask(_ context.Context, members []cluster.Member) []PollResult {
+func (n *fakeNode) PollMembers(_ context.Context, members []cluster.Member) []PollResult {
 	var out []PollResult
 	for _, m := range members {
 		a := n.statuses[m.Name]
@@ -194,7 +194,7 @@ func (n *fakeNode) Prewarm(_ context.Context, q api.PrewarmRequest) (postgres.Wa
 	return postgres.Warmth{HotPages: int64(len(q.Pages))}, nil
 }
 
-func (n *fakeNode) Accept(leader string) (wal.LSN, error) {
+func (n *fakeNode) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
 	n.accepted = append(n.accepted, leader)
 	return 4711, n.refuse
 }

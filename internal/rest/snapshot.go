@@ -47,7 +47,7 @@ func (s DCSSnapshot) Snapshot() (snap dcs.Snapshot) {
 	return snap
 }
 
-// serveSnapshot handles GET /store.
+// serveSnapshot handles GET /store, which returns the cluster's keys to clients that cannot reach the DCS.
 func serveSnapshot(a *API, x *exchange) *textResponse {
 	r := x.report
 	s := DCSSnapshot{By: r.Name, Scope: r.Scope, At: r.ClusterAt, Stale: !r.ClusterFresh, Error: r.StoreError}

@@ -21,7 +21,7 @@ const (
 // for concurrent use.
 //
 // While a client is throttled, its passwords are not checked at all, because accepting the right one would reveal it.
-// Requests between members must not be locked out that way; see (*API).login.
+// Requests between members must not be locked out that way; see authenticateThrottled.
 type loginThrottle struct {
 	mu                 sync.Mutex
 	failuresByNetwork  map[netip.Prefix]*loginFailures

@@ -33,8 +33,8 @@ const (
 type uiStreams struct {
 	viewerCount  atomic.Int32
 	mu           sync.Mutex
-	lastSnapshot *uiSnapshot // nil without viewers
-	history      *uiHistory  // the latest history; nil without viewers
+	lastSnapshot *uiSnapshot          // nil without viewers
+	history      *uiLeadershipHistory // the latest history; nil without viewers
 	ctx          context.Context
 	cancel       context.CancelFunc // called when the server shuts down
 }
@@ -43,13 +43,13 @@ type uiStreams struct {
 type uiSnapshot struct {
 	createdAt     time.Time
 	overviewEvent []byte
-	history       *uiHistory // a separate event, because it is large and rarely changes; nil if unknown
-	fingerprint   string     // changes whenever the visible content does
+	history       *uiLeadershipHistory // a separate event, because it is large and rarely changes; nil if unknown
+	fingerprint   string               // changes whenever the visible content does
 }
 
-// uiHistory holds past leaderships and outages. It excludes the newest outage, whose description may change with every
-// poll.
-type uiHistory struct {
+// uiLeadershipHistory holds past leaderships and outages. It excludes the newest outage, whose description may change
+// with every poll.
+type uiLeadershipHistory struct {
 	Leaderships []events.Leadership `json:"leaderships"`
 	Outages     []events.Outage     `json:"outages"`
 
@@ -57,7 +57,7 @@ type uiHistory struct {
 }
 
 // writeJSON streams p as JSON. The text is large and rarely needed, so it is neither cached nor built in memory.
-func (p *uiHistory) writeJSON(to io.Writer) error {
+func (p *uiLeadershipHistory) writeJSON(to io.Writer) error {
 	b := bufio.NewWriter(to)
 	_, _ = b.WriteString(`{"leaderships":[`) // Flush reports any error
 	if err := writeJSONElements(b, p.Leaderships); err != nil {
@@ -86,7 +86,7 @@ func writeJSONElements[T any](b *bufio.Writer, all []T) error {
 }
 
 // writeEvent writes p as a server-sent event.
-func (p *uiHistory) writeEvent(to io.Writer) {
+func (p *uiLeadershipHistory) writeEvent(to io.Writer) {
 	_, _ = fmt.Fprintf(to, "id: %s\nevent: history\ndata: ", p.contentHash) // the caller's Flush detects a disconnect
 	_ = p.writeJSON(to)
 	_, _ = io.WriteString(to, "\n\n")
@@ -115,7 +115,7 @@ func (v *uiStreams) currentSnapshot(ctx context.Context, n Node) *uiSnapshot {
 
 func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
 	newest := min(1, len(o.Outages))
-	next := &uiHistory{Leaderships: o.Leaderships, Outages: o.Outages[newest:]}
+	next := &uiLeadershipHistory{Leaderships: o.Leaderships, Outages: o.Outages[newest:]}
 	if v.history.equal(next) {
 		next.contentHash = v.history.contentHash
 	} else {
@@ -141,7 +141,7 @@ func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
 }
 
 // equal reports whether p and next have the same content.
-func (p *uiHistory) equal(next *uiHistory) bool {
+func (p *uiLeadershipHistory) equal(next *uiLeadershipHistory) bool {
 	return p != nil && slices.Equal(p.Leaderships, next.Leaderships) && reflect.DeepEqual(p.Outages, next.Outages)
 }
 

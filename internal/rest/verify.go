@@ -47,15 +47,15 @@ func (a *API) postVerify(x *exchange) *textResponse {
 	x.suspendWriteDeadline()
 	result := x.settings.Verify(x.req.Context(), options)
 	if hasVerdict := len(result.Damage) > 0 || result.Incomplete == ""; hasVerdict && !q.CheckpointOnly {
-		a.awaitVerdictPublished(x.req.Context(), len(result.Damage) > 0)
+		a.awaitVerificationPublished(x.req.Context(), len(result.Damage) > 0)
 	}
 	x.extendWriteDeadline()
 	return x.writeJSON(result)
 }
 
-// awaitVerdictPublished gives the HA loop time to publish the verdict, so that the caller's next command takes it into
-// account.
-func (a *API) awaitVerdictPublished(ctx context.Context, damaged bool) {
+// awaitVerificationPublished gives the HA loop time to publish whether the verification found damaged data, so that
+// the caller's next command takes it into account.
+func (a *API) awaitVerificationPublished(ctx context.Context, damaged bool) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.node.Report().TTL, responseTimeout))
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)

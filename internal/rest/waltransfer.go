@@ -10,7 +10,7 @@ import (
 // postWAL handles POST /wal. It responds when the standby's position includes the WAL.
 func (a *API) postWAL(x *exchange) *textResponse {
 	var q api.WALTransfer
-	return a.serveBulkRequest(x, wal.MaxTransfer, &q, func() *textResponse {
+	return a.serveLargeLeaderRequest(x, wal.MaxTransfer, &q, func() *textResponse {
 		if err := a.node.AppendWAL(x.req.Context(), q); err != nil {
 			return &textResponse{http.StatusServiceUnavailable, err.Error()}
 		}

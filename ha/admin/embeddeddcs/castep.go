@@ -56,7 +56,7 @@ var caSteps = []caStep{
 	{name: CARetire, effect: "reject the old CA", apply: pki.Dir.DistrustOldCAs, isDone: tlsServer.acceptsOnlyClientCA},
 }
 
-// caChange is a step together with the member's file from CreateCA.
+// caChange is a step in the replacement of the CA, together with the member's file from CreateCA.
 type caChange struct {
 	caStep
 	earlier     []caStep
@@ -69,7 +69,7 @@ type caChange struct {
 func (m *Member) PlanCAStep(ctx context.Context, step CAStep, file string) (admin.Plan, error) {
 	change, err := m.readCAChange(step, file)
 	if err == nil {
-		err = m.checkCAChange(ctx, change)
+		err = m.checkEarlierCAStepsDone(ctx, change)
 	}
 	if err != nil {
 		return admin.Plan{}, err
@@ -99,7 +99,7 @@ func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CA
 			return err
 		}
 	}
-	if err := m.checkCAChange(ctx, change); err != nil {
+	if err := m.checkEarlierCAStepsDone(ctx, change); err != nil {
 		return err
 	}
 	if err := apply(change.apply); err != nil {
@@ -139,8 +139,8 @@ func (m *Member) readCAChange(step CAStep, file string) (caChange, error) {
 	return change, nil
 }
 
-// checkCAChange returns an error unless all members are running and have completed the earlier steps.
-func (m *Member) checkCAChange(ctx context.Context, change caChange) error {
+// checkEarlierCAStepsDone returns an error unless all members are running and have completed the earlier steps.
+func (m *Member) checkEarlierCAStepsDone(ctx context.Context, change caChange) error {
 	if m.etcd != nil && !embedded.IsSupervised(*m.etcd) { // Nothing would restart its etcd.
 		return newError(admin.ErrRejected, "the agent of %s is not running; start it first", m.Name())
 	}

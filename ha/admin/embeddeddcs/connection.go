@@ -98,8 +98,8 @@ func (c *clusterConnection) Commit(ctx context.Context, txn dcs.Txn) error {
 	return err
 }
 
-// Ask implements ops.Cluster.
-func (c *clusterConnection) Ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+// PollMembers implements ops.Cluster.
+func (c *clusterConnection) PollMembers(ctx context.Context, members []cluster.Member) []api.PollResult {
 	return c.rest.Poll(ctx, members)
 }
 

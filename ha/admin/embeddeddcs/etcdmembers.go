@@ -74,13 +74,13 @@ func toOpsMembers(members embedded.Members) (converted []ops.EtcdMember) {
 	return converted
 }
 
-// localEtcd is the member's embedded DCS. It implements ops.Membership and ops.SurvivingMachine.
+// localEtcd is the member's embedded DCS. It implements ops.EtcdMembership and ops.SurvivingMachine.
 type localEtcd struct {
 	member     *Member
 	connection *clusterConnection
 }
 
-// EtcdMembers implements ops.Membership and ops.SurvivingMachine.
+// EtcdMembers implements ops.EtcdMembership and ops.SurvivingMachine.
 func (l localEtcd) EtcdMembers(ctx context.Context) ([]ops.EtcdMember, error) {
 	members, err := embedded.ListMembers(ctx, *l.member.etcd)
 	return toOpsMembers(members), err

@@ -78,7 +78,7 @@ func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *clusterConnect
 	if err := m.checkIsMemberConfig(); err != nil {
 		return ops.DCSRecovery{}, nil, err
 	}
-	if err := m.checkCanBeSoleSurvivor(); err != nil {
+	if err := m.checkCanRecoverDCS(); err != nil {
 		return ops.DCSRecovery{}, nil, fmt.Errorf("cannot recover on %s: %w", m.Name(), err)
 	}
 	c, err := m.newConnection()
@@ -86,7 +86,7 @@ func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *clusterConnect
 		APIURL: m.file.APIURL(), Lost: o.Lost}, c, err
 }
 
-func (m *Member) checkCanBeSoleSurvivor() error {
+func (m *Member) checkCanRecoverDCS() error {
 	switch {
 	case m.etcd == nil:
 		return ErrExternalDCS

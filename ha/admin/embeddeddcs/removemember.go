@@ -62,8 +62,8 @@ func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.Remo
 		Confirmed: o.ConfirmedSteps}, c, err
 }
 
-// CheckCredentials implements ops.Membership.
-func (l localEtcd) CheckCredentials(name string) error {
+// CheckRemovalCredentials implements ops.EtcdMembership.
+func (l localEtcd) CheckRemovalCredentials(name string) error {
 	switch f := l.member.file; {
 	case f.PKI.Dir == "": // The operator's own certificates need no admission.
 	case name == f.Name:
@@ -74,7 +74,7 @@ func (l localEtcd) CheckCredentials(name string) error {
 	return nil
 }
 
-// RemoveMember implements ops.Membership.
+// RemoveMember implements ops.EtcdMembership.
 func (l localEtcd) RemoveMember(ctx context.Context, name string, check func() error) error {
 	client, err := embedded.Dial(ctx, *l.member.etcd)
 	if err != nil {
@@ -84,12 +84,12 @@ func (l localEtcd) RemoveMember(ctx context.Context, name string, check func() e
 	return client.RemoveMemberIf(ctx, name, check)
 }
 
-// IsAdmitted implements ops.Membership.
-func (l localEtcd) IsAdmitted(ctx context.Context, name string) (bool, error) {
+// IsAdmittedToJoin implements ops.EtcdMembership.
+func (l localEtcd) IsAdmittedToJoin(ctx context.Context, name string) (bool, error) {
 	return embedded.HasAdmission(ctx, *l.member.etcd, name)
 }
 
-// RevokeAdmission implements ops.Membership.
+// RevokeAdmission implements ops.EtcdMembership.
 func (l localEtcd) RevokeAdmission(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()

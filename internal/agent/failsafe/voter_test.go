@@ -144,7 +144,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	require.True(t, v.HandleGrantRequest(grantRequest("n", 2)).Yes)
 }
 
-// Accept and BeginAcquire never both succeed, however they interleave.
+// HandlePatroniRequest and BeginAcquire never both succeed, however they interleave.
 func TestAcceptExcludesAcquire(t *testing.T) {
 	dir := t.TempDir()
 	for range 30 {

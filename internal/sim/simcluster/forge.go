@@ -22,7 +22,7 @@ func (s *Scenario) forgeFailsafeRequest(a *arguments) {
 		send = func(m *ha.Node) lease.VoterResponse { return m.Vote(q) }
 	case "failsafe":
 		send = func(m *ha.Node) lease.VoterResponse {
-			if _, err := m.Accept(sender); err != nil {
+			if _, err := m.AcceptPatroniFailsafe(sender); err != nil {
 				return lease.VoterResponse{Why: err.Error()}
 			}
 			return lease.VoterResponse{Yes: true}

@@ -110,7 +110,7 @@ func (a *agent) acceptFailsafe(leader string) bool {
 	if a.patroni != nil {
 		return a.patroni.acceptFailsafe(leader)
 	}
-	_, err := a.node.Accept(leader)
+	_, err := a.node.AcceptPatroniFailsafe(leader)
 	return err == nil
 }
 

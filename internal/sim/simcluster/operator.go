@@ -182,8 +182,8 @@ func describeTxn(txn dcs.Txn) string {
 	return strings.Join(parts, ", ")
 }
 
-// Ask implements ops.Cluster.
-func (c operatorClusterClient) Ask(ctx context.Context, members []cluster.Member) (results []api.PollResult) {
+// PollMembers implements ops.Cluster.
+func (c operatorClusterClient) PollMembers(ctx context.Context, members []cluster.Member) (results []api.PollResult) {
 	const timeout = 2 * time.Second
 	for _, m := range members {
 		call, cancel := c.o.host.WithTimeout(ctx, timeout)

@@ -13,8 +13,8 @@ import (
 // agentRestartDelay is how long the service manager waits before it starts an agent that has exited.
 const agentRestartDelay = time.Second
 
-// operatorMachine is the node on which a maintenance command runs. It implements ops.Membership, ops.MovingMachine and
-// ops.SurvivingMachine.
+// operatorMachine is the node on which a maintenance command runs. It implements ops.EtcdMembership, ops.MovingMachine
+// and ops.SurvivingMachine.
 type operatorMachine struct {
 	o           *operatorProcess
 	destination *store // of a move
@@ -46,7 +46,7 @@ func (m *operatorMachine) EtcdMembers(context.Context) (members []ops.EtcdMember
 	return members, nil
 }
 
-func (m *operatorMachine) CheckCredentials(name string) error {
+func (m *operatorMachine) CheckRemovalCredentials(name string) error {
 	if n := m.o.n; n.credential != nil && (n.name == name || n.isWitness) {
 		return errors.New("run the command on another data member")
 	}
@@ -62,7 +62,7 @@ func (m *operatorMachine) RemoveMember(ctx context.Context, name string, check f
 	})
 }
 
-func (m *operatorMachine) IsAdmitted(ctx context.Context, name string) (admitted bool, err error) {
+func (m *operatorMachine) IsAdmittedToJoin(ctx context.Context, name string) (admitted bool, err error) {
 	err = m.requestEtcd(ctx, func() { admitted = !m.o.w.nodeOf(name).etcd.isRevoked })
 	return admitted, err
 }

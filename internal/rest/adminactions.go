@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
-// Operator is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
+// AdminActions is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
 // is a task of the HA loop and continues if the caller stops waiting.
-type Operator interface {
+type AdminActions interface {
 	ops.Restarter
 	// CancelRestart cancels the scheduled restart and one that is being prepared, and reports whether there was either.
 	CancelRestart() bool
