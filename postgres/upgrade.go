@@ -92,10 +92,11 @@ type Upgrader interface {
 	// on, the error matches ErrUpgradeCommitted.
 	RollBackUpgrade(ctx context.Context) error
 
-	// FinishUpgrade upgrades a pgBackRest stanza, updates the extensions and collects planner statistics. Call it on
-	// the running primary of the new version, which need not be the member that ran UpgradePrimary. It can take long. It
-	// returns a sentence for each step that failed and is left to the operator. After an error it should be repeated.
-	FinishUpgrade(ctx context.Context) (warnings []string, err error)
+	// RunPostUpgradeMaintenance upgrades a pgBackRest stanza, updates the extensions and collects planner statistics.
+	// Call it on the running primary of the new version, which need not be the member that ran UpgradePrimary. It can
+	// take long. It returns a sentence for each step that failed and is left to the operator. After an error it should
+	// be repeated.
+	RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error)
 
 	// RemoveOldVersion deletes the files of the old version and the stream for the standbys. The server may be running.
 	// In UpgradeNone it removes the leftovers of an interrupted check. It fails in the other phases before

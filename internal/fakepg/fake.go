@@ -108,7 +108,7 @@ func (f *Fake) SetPaths(p postgres.Paths) {
 	f.paths = p
 }
 
-// UpdateState changes the state.
+// UpdateState calls change with the Fake's lock held, so change must not call the Fake's methods.
 func (f *Fake) UpdateState(change func(*FakeState)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

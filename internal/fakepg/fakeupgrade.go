@@ -124,9 +124,9 @@ func (f *Fake) RollBackUpgrade(ctx context.Context) error {
 	})
 }
 
-// FinishUpgrade implements postgres.Upgrader.
-func (f *Fake) FinishUpgrade(ctx context.Context) (warnings []string, err error) {
-	return nil, f.runServerCall(ctx, "FinishUpgrade", "", func(*FakeState) {})
+// RunPostUpgradeMaintenance implements postgres.Upgrader.
+func (f *Fake) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
+	return nil, f.runServerCall(ctx, "RunPostUpgradeMaintenance", "", func(*FakeState) {})
 }
 
 // RemoveOldVersion implements postgres.Upgrader.

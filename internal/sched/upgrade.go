@@ -62,9 +62,9 @@ func (p *Postgres) RollBackUpgrade(ctx context.Context) error {
 	return p.callUpgrader(func(u postgres.Upgrader) error { return u.RollBackUpgrade(ctx) })
 }
 
-// FinishUpgrade is the method of postgres.Upgrader.
-func (p *Postgres) FinishUpgrade(ctx context.Context) (warnings []string, err error) {
-	err = p.callUpgrader(func(u postgres.Upgrader) (err error) { warnings, err = u.FinishUpgrade(ctx); return err })
+// RunPostUpgradeMaintenance is the method of postgres.Upgrader.
+func (p *Postgres) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
+	err = p.callUpgrader(func(u postgres.Upgrader) (err error) { warnings, err = u.RunPostUpgradeMaintenance(ctx); return err })
 	return warnings, err
 }
 

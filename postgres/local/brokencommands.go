@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
-// commandsSQL returns the shell commands that the server runs in its current role or after a promotion.
-const commandsSQL = `(SELECT json_object_agg(name, setting) FROM pg_settings WHERE name = 'archive_command'
+// shellCommandsSQL returns the shell commands that the server runs in its current role or after a promotion.
+const shellCommandsSQL = `(SELECT json_object_agg(name, setting) FROM pg_settings WHERE name = 'archive_command'
 	OR name IN ('restore_command', 'recovery_end_command') AND pg_is_in_recovery())`
 
 var errArchiveHangs = errors.New("timed out examining the paths in archive_command and restore_command")

@@ -96,7 +96,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 		st.Problems = slices.Concat(s.loginAndSettingProblems(), st.Problems, s.archiver.PollForeignTimelines(s.observer.lifetimeCtx, st))
 		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
 	}
-	s.archiver.CheckForHungRestore(st)
+	s.archiver.BypassArchiveIfRestoreHangs(st)
 	if st.Responding && st.Role == postgres.RolePrimary {
 		s.wal.RecordFlushPosition(st.Position())
 	}

@@ -58,7 +58,7 @@ func (s *Server) observeDataDir() dataDirState {
 	s.cloner.CleanUpAfterCrashOnce()
 	var seen dataDirState
 	seen.data, seen.dataProblem, seen.control = s.dir.State()
-	seen.problems = rewind.MissingFileProblems(s.dir)
+	seen.problems = rewind.SourceLackedFileProblems(s.dir)
 	if seen.data == postgres.DataReady {
 		seen.problems = append(seen.problems, s.dir.UnwritableDirProblems(seen.control)...)
 		seen.missingParts = datadir.DescribeMissingParts(s.cfg.DataDir, seen.control)

@@ -65,7 +65,7 @@ const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'text_search_files', (SELECT json_agg(file ORDER BY file)
 		FROM (SELECT setting || '/tsearch_data/' AS dir FROM pg_config WHERE name = 'SHAREDIR') d, pg_ls_dir(dir, true, false) file
 		WHERE (pg_stat_file(dir || file, true)).size IS NOT NULL),
-	'commands', ` + commandsSQL + `,
+	'commands', ` + shellCommandsSQL + `,
 	'uses', (SELECT json_agg(u) FROM (
 		SELECT 'locale' AS kind, unnest(ARRAY[datcollate, datctype])::text AS name FROM pg_database WHERE datallowconn
 		UNION SELECT 'library', plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL

@@ -53,8 +53,8 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
-	defer s.archiver.WatchRestoreDuringPromotion(ctx)()
-	if err := s.archiver.ReserveArchivedTimelines(ctx, timelines.LatestInControl(c)); err != nil {
+	defer s.archiver.BypassHungRestoreDuringPromotion(ctx)()
+	if err := s.archiver.SkipArchivedTimelineNumbers(ctx, timelines.LatestInControl(c)); err != nil {
 		return err
 	}
 	if err := timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), id); err != nil {
@@ -107,7 +107,7 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go s.keepCheckpointerRunning(ctx)
+	go s.resumeCheckpointerWhenStopped(ctx)
 	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "0"})
 	if err != nil {
 		return err
@@ -119,8 +119,8 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	return err
 }
 
-// keepCheckpointerRunning resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
-func (s *Server) keepCheckpointerRunning(ctx context.Context) {
+// resumeCheckpointerWhenStopped resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
+func (s *Server) resumeCheckpointerWhenStopped(ctx context.Context) {
 	var checkpointers []pgproc.Child
 	for op.Sleep(ctx, shutdown.PhaseGrace) == nil {
 		// Listing the children reads every process of the machine, which is too costly to repeat during a long

@@ -326,7 +326,7 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 	promoteAgain("first")
 	b := newRig(t, "15", nil).follow(a)
 
-	a.must(timelines.ReserveNumber(a.dir, 3))
+	a.must(timelines.SkipTimelineNumber(a.dir, 3))
 	a.must(timelines.LabelNextPromotion(a.dir, 2, "aborted"))
 	promoteAgain("")
 	promoteAgain("third")

@@ -81,7 +81,7 @@ func TestBootstrapInPlace(t *testing.T) {
 
 	m := shellMethod(a, "mv ${PGDATA}_restored $PGDATA")
 	a.reconfigure(func(c *Config) { c.Bootstrap = m })
-	marker := filepath.Join(a.cfg.StateDir, datadir.SameFileSystemFile)
+	marker := filepath.Join(a.cfg.StateDir, datadir.SameFileSystemMarker)
 	a.must(os.Rename(marker, marker+".hidden"))
 	require.ErrorIs(t, a.Initdb(t.Context(), nil), postgres.ErrDataDir, "newer data may be on an unmounted file system")
 	a.must(os.Rename(marker+".hidden", marker))

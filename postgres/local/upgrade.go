@@ -58,9 +58,9 @@ func (s *Server) RollBackUpgrade(ctx context.Context) error {
 	return s.upgrader.RollBack(ctx)
 }
 
-// FinishUpgrade implements postgres.Upgrader. It finds the pgBackRest stanza in archive_command.
-func (s *Server) FinishUpgrade(ctx context.Context) (warnings []string, err error) {
-	return s.upgrader.Finish(ctx)
+// RunPostUpgradeMaintenance implements postgres.Upgrader. It finds the pgBackRest stanza in archive_command.
+func (s *Server) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
+	return s.upgrader.RunPostUpgradeMaintenance(ctx)
 }
 
 // RemoveOldVersion implements postgres.Upgrader.

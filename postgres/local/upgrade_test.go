@@ -234,7 +234,7 @@ func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget
 	require.NoError(t, err)
 	require.True(t, os.SameFile(oldFile, newFile))
 
-	warnings, err := a.FinishUpgrade(ctx)
+	warnings, err := a.RunPostUpgradeMaintenance(ctx)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	require.Equal(t, "2", a.sql("SELECT count(*) FROM pg_stats WHERE tablename = 'loaded'"))
@@ -468,7 +468,7 @@ func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.Upgrad
 	require.Empty(t, check.Blockers)
 	b.must(b.PrepareUpgrade(ctx, upgradeID, target))
 	a.upgradeAlone(target, s)
-	warnings, err := a.FinishUpgrade(ctx)
+	warnings, err := a.RunPostUpgradeMaintenance(ctx)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	require.True(t, fsutil.SameFile(moved, a.cfg.DataDir))
@@ -583,7 +583,7 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 	}
 	require.Empty(t, check.Blockers)
 	a.upgradeAlone(target, settings)
-	warnings, err := a.FinishUpgrade(ctx)
+	warnings, err := a.RunPostUpgradeMaintenance(ctx)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	repo.run("backup", "--type=full")

@@ -46,7 +46,7 @@ func testUpgradeIgnoresUserSettings(t *testing.T, from string, target postgres.U
 	require.NoError(t, err)
 	require.Empty(t, check.Blockers)
 	a.upgradeAlone(target, a.settings())
-	warnings, err := a.FinishUpgrade(t.Context())
+	warnings, err := a.RunPostUpgradeMaintenance(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	require.Equal(t, "1", a.sql("SELECT i FROM public.t"))

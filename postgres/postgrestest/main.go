@@ -57,7 +57,7 @@ func IsPrivilegedRun() bool { return os.Getenv(privilegedEnv) != "" }
 //	os.Exit(postgrestest.Main(m))
 //
 // It requires root and Linux. If the privileges are unavailable, it skips those tests, or fails if PGREGENT_REQUIRE is 1.
-// Privileged reports whether the current process was started this way.
+// IsPrivilegedRun reports whether the current process was started this way.
 func MainPrivileged(m *testing.M, p Privileges) int {
 	return mainPrivileged(m, p)
 }

@@ -167,7 +167,7 @@ func testRunPattern(args []string) string {
 	return ""
 }
 
-// lookUpUnprivilegedUser looks up the unprivileged user.
+// lookUpUnprivilegedUser returns the IDs of the user that runs the tests in place of root; see Main.
 func lookUpUnprivilegedUser() (*syscall.Credential, error) {
 	chosen := os.Getenv("PGREGENT_TEST_USER")
 	name := cmp.Or(chosen, "postgres")

@@ -52,7 +52,7 @@ func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, check
 		case policy.JobCheckpoint:
 			err = m.checkpointBeforeCutover(ctx, u, checkpointLimit)
 		case policy.JobFinish:
-			check.Warnings, err = m.postgres.FinishUpgrade(ctx)
+			check.Warnings, err = m.postgres.RunPostUpgradeMaintenance(ctx)
 		case policy.JobDiscard:
 			err = m.postgres.RollBackUpgrade(ctx)
 		case policy.JobCleanup:

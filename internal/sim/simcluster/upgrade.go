@@ -231,8 +231,8 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 	return nil
 }
 
-func (c *controller) FinishUpgrade(ctx context.Context) ([]string, error) {
-	c.a.checkSchedulerYielded("Controller.FinishUpgrade")
+func (c *controller) RunPostUpgradeMaintenance(ctx context.Context) ([]string, error) {
+	c.a.checkSchedulerYielded("Controller.RunPostUpgradeMaintenance")
 	return nil, c.upgradeStep(ctx, "upgrade-finish", time.Second)
 }
 

@@ -179,7 +179,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 			done(file)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case errors.Is(refusal, errCollision):
+		case errors.Is(refusal, errTimelineCollision):
 			return nil, fmt.Errorf("archive WAL file %s: %w", file, refusal)
 		case here && !a.isInArchive(ctx, file):
 			refused, why = append(refused, file), refusal
@@ -318,12 +318,12 @@ func (a *Archiver) archiveSettings() (command, library string, always bool) {
 	return conf.Parameters["archive_command"], conf.Parameters["archive_library"], always
 }
 
-var errCollision = errors.New("the archive has another server's timeline with the same number; move its files out of the archive")
+var errTimelineCollision = errors.New("the archive has another server's timeline with the same number; move its files out of the archive")
 
 // runArchiveCommand runs archive_command for a WAL file, as PostgreSQL does.
 func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) error {
 	if a.isOnForeignTimeline(ctx, file) {
-		return errCollision
+		return errTimelineCollision
 	}
 	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
 }

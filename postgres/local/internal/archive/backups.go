@@ -22,6 +22,6 @@ func (a *Archiver) hasBackupOnTimeline(timeline wal.Timeline) bool {
 		text, err := os.ReadFile(path)
 		_, label, hasLabel := strings.Cut(string(text), "\nLABEL: ")
 		isReadable := err == nil && hasLabel
-		return isReadable && !strings.HasPrefix(label, datadir.CloneLabel)
+		return isReadable && !strings.HasPrefix(label, datadir.CloneBackupLabel)
 	})
 }

@@ -43,9 +43,9 @@ type restoreWatch struct {
 	upstream    string
 }
 
-// CheckForHungRestore bypasses the archive for a while if restore_command hangs. Call it with every observation. It
-// does not block.
-func (a *Archiver) CheckForHungRestore(st postgres.Status) {
+// BypassArchiveIfRestoreHangs bypasses the archive for a while if restore_command hangs. Call it with every
+// observation. It does not block.
+func (a *Archiver) BypassArchiveIfRestoreHangs(st postgres.Status) {
 	w := &a.restoreWatch
 	if !a.conf.ArchiveAccess().HidesHistoryFiles() || !w.mu.TryLock() {
 		return
@@ -59,18 +59,18 @@ func (a *Archiver) CheckForHungRestore(st postgres.Status) {
 			w.upstream = upstream
 		}
 		if !st.Streaming && !st.RunsAsPrimary() {
-			a.bypassArchiveIfRestoreHangs(restoreIdleTimeout << w.hangs)
+			a.interruptIdleRestoreLocked(restoreIdleTimeout << w.hangs)
 		}
 	}()
 }
 
-// WatchRestoreDuringPromotion is like CheckForHungRestore, but makes no allowance for a slow archive. It runs until
-// stop is called.
-func (a *Archiver) WatchRestoreDuringPromotion(ctx context.Context) (stop func()) {
+// BypassHungRestoreDuringPromotion is like BypassArchiveIfRestoreHangs, but makes no allowance for a slow archive. It
+// runs until stop is called.
+func (a *Archiver) BypassHungRestoreDuringPromotion(ctx context.Context) (stop func()) {
 	return startPolling(ctx, func() {
 		if w := &a.restoreWatch; w.mu.TryLock() {
 			defer w.mu.Unlock()
-			a.bypassArchiveIfRestoreHangs(restoreIdleTimeout)
+			a.interruptIdleRestoreLocked(restoreIdleTimeout)
 		}
 	})
 }
@@ -96,8 +96,8 @@ func startPolling(ctx context.Context, poll func()) (stop func()) {
 	}
 }
 
-// bypassArchiveIfRestoreHangs interrupts a command that has been idle for timeout. The caller holds restoreWatch.mu.
-func (a *Archiver) bypassArchiveIfRestoreHangs(timeout time.Duration) {
+// interruptIdleRestoreLocked interrupts a command that has been idle for timeout. The caller holds restoreWatch.mu.
+func (a *Archiver) interruptIdleRestoreLocked(timeout time.Duration) {
 	w := &a.restoreWatch
 	command := a.findInterruptibleRestore()
 	if command.PID != w.command.PID || command.Transferred >= w.command.Transferred+pgproc.MinProgressRate {

@@ -31,8 +31,9 @@ const (
 	hangTimeout = 15 * time.Second
 )
 
-// ReserveArchivedTimelines makes the next promotion of a server on timeline current skip the numbers that the archive has.
-func (a *Archiver) ReserveArchivedTimelines(ctx context.Context, current wal.Timeline) error {
+// SkipArchivedTimelineNumbers makes the next promotion of a server on timeline current skip the numbers that the
+// archive has.
+func (a *Archiver) SkipArchivedTimelineNumbers(ctx context.Context, current wal.Timeline) error {
 	if !a.conf.ArchiveAccess().HidesHistoryFiles() {
 		return nil // PostgreSQL can see the archive's history files, and skips their numbers itself.
 	}
@@ -51,7 +52,7 @@ func (a *Archiver) ReserveArchivedTimelines(ctx context.Context, current wal.Tim
 			break
 		}
 		a.log.WarnContext(ctx, "skipping a timeline number that the WAL archive already has", "timeline", uint32(tl))
-		if err := timelines.ReserveNumber(a.dir, tl); err != nil {
+		if err := timelines.SkipTimelineNumber(a.dir, tl); err != nil {
 			return err
 		}
 	}
@@ -63,7 +64,7 @@ func (a *Archiver) archiveHasTimeline(ctx context.Context, tl wal.Timeline) bool
 	fetched := "pg_wal/pgregent." + rand.Text()
 	defer os.Remove(a.dir.Join(fetched))
 	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.ArchiveAccess().RestoreCommand,
-		"%p", fetched, "%f", wal.HistoryFileName(tl), "%r", timelines.NoRestartPoint)
+		"%p", fetched, "%f", wal.HistoryFileName(tl), "%r", timelines.ZeroRestartPointSegment)
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 

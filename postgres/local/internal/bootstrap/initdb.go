@@ -115,7 +115,7 @@ func (b *Bootstrapper) checkSafeToInitdb() error {
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
 	}
-	if _, found := b.dir.ReadMarker(datadir.SameFileSystemFile); found && b.bootstrapsFromBackup() {
+	if _, found := b.dir.ReadMarker(datadir.SameFileSystemMarker); found && b.bootstrapsFromBackup() {
 		return nil // The file system is mounted, so the data was removed to make room for the backup.
 	}
 	if id, found := b.dir.ReadMarker(datadir.SystemIDFile); found {

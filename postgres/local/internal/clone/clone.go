@@ -237,7 +237,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	info := cl.client.ConnInfo(cl.client.WorkingCredentials(pgclient.Replication), from.Host, from.Port, "").
 		With("application_name", "pg_basebackup")
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
-		"--label=" + datadir.CloneLabel}
+		"--label=" + datadir.CloneBackupLabel}
 	if programs.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
@@ -251,7 +251,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	env = append(env, pgclient.PGOptionsEnv(cl.client.SessionSettingsFor(pgclient.Target{Replication: true})))
 	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
 		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
-		return external, explainNoSpace(err, dir)
+		return external, addDiskFullAdvice(err, dir)
 	}
 	if err := cl.verifyBackup(ctx, dir); err != nil {
 		return external, err
@@ -286,8 +286,8 @@ func markSegmentsArchived(walDir string) error {
 	return nil
 }
 
-// explainNoSpace adds advice to a disk-full error.
-func explainNoSpace(err error, dir string) error {
+// addDiskFullAdvice adds the remedy to err if the disk is full, and returns any other error unchanged.
+func addDiskFullAdvice(err error, dir string) error {
 	if err == nil {
 		return nil
 	}

@@ -46,7 +46,7 @@ func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (Ext
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		source := locations[oid]
-		at := cmp.Or(cl.mappedTablespace(source), cl.currentExternalDir(filepath.Join("pg_tblspc", oid)), source)
+		at := cmp.Or(cl.mappedTablespaceLocation(source), cl.currentExternalDir(filepath.Join("pg_tblspc", oid)), source)
 		dirs = append(dirs, externalDir{path: filepath.Clean(at),
 			basebackupOption: "--tablespace-mapping=" + escapeEquals(source) + "="})
 	}
@@ -71,8 +71,8 @@ func (o ExternalDirs) overridesOption(option string) bool {
 	return slices.ContainsFunc(o, func(d externalDir) bool { return strings.HasPrefix(option, d.basebackupOption) })
 }
 
-// mappedTablespace returns the location to which the option tablespace-mapping moves a tablespace, or "".
-func (cl *Cloner) mappedTablespace(at string) string {
+// mappedTablespaceLocation returns the location to which the option tablespace-mapping moves a tablespace, or "".
+func (cl *Cloner) mappedTablespaceLocation(at string) string {
 	for _, option := range cl.cfg.BasebackupOptions {
 		if to, ok := strings.CutPrefix(option, "--tablespace-mapping="+escapeEquals(at)+"="); ok {
 			return strings.ReplaceAll(to, `\=`, "=")

@@ -43,9 +43,9 @@ func preservedLeftoverName(old string) string {
 	return old + "-" + time.Now().UTC().Format("20060102T150405.000Z")
 }
 
-// restoreWALLink moves the pg_wal directory that a script created to location, and links to it. It does nothing if the
-// script made a link itself, or if location is not empty.
-func (cl *Cloner) restoreWALLink(location string) error {
+// moveAndLinkWALDir moves the pg_wal directory that a script created to location, and links to it. It does nothing if
+// the script made a link itself, or if location is not empty.
+func (cl *Cloner) moveAndLinkWALDir(location string) error {
 	pgWAL := cl.dir.Join("pg_wal")
 	if location == "" || fsutil.IsSymlink(pgWAL) {
 		return nil

@@ -69,7 +69,7 @@ func (cl *Cloner) tablespacesOf(b pgbackrest.Method, last pgbackrest.Backup) (sp
 	all := programs.OptionValue(b.Options, "tablespace-map-all")
 	for _, t := range last.Tablespaces {
 		at := filepath.Clean(t.At)
-		at = cmp.Or(cl.mappedTablespace(at), at)
+		at = cmp.Or(cl.mappedTablespaceLocation(at), at)
 		if all != "" {
 			at = filepath.Join(all, t.Name)
 		}
@@ -104,7 +104,7 @@ func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last p
 	}
 	_, err := cl.programs.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("restore", more...), IsUserProgram: true, OnStderrLine: lines,
 		StallTimeout: cl.cfg.CopyStallTimeout})
-	return explainNoSpace(err, dir)
+	return addDiskFullAdvice(err, dir)
 }
 
 // moveWALToExternalDir moves pg_wal to the external WAL directory, if there is one.

@@ -26,12 +26,12 @@ import (
 // real data directory, after its old contents have been moved away. If the script fails or the agent dies, the old data
 // is moved back (docs/decisions/2026-12-21-replica-creation.md).
 
-// beforeScriptSuffix is appended to the name of the old data directory while a script creates the new one.
-const beforeScriptSuffix = ".before"
+// dataBeforeScriptSuffix is appended to the name of the old data directory while a script creates the new one.
+const dataBeforeScriptSuffix = ".before"
 
-// missingSuffix is appended to the target of a dangling link in the old data directory while a script runs, so that the
-// link does not lead to what the script creates. No file has that name.
-const missingSuffix = ".pgregent-missing"
+// danglingLinkSuffix is appended to the target of a dangling link in the old data directory while a script runs, so
+// that the link does not lead to what the script creates. No file has that name.
+const danglingLinkSuffix = ".pgregent-missing"
 
 // Texts of datadir.CloneMarker while a script fills the data directory.
 const (
@@ -70,7 +70,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 		err = cl.checkCopyComplete(cl.dir.Path)
 	}
 	if err == nil {
-		err = cl.restoreWALLink(walLocation)
+		err = cl.moveAndLinkWALDir(walLocation)
 	}
 	if err != nil {
 		err = errors.Join(err, cl.KillScriptProcesses())
@@ -86,7 +86,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	if err := os.RemoveAll(cl.oldDataDir()); err != nil {
 		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
 	}
-	if err := os.Rename(cl.dir.Path+beforeScriptSuffix, cl.oldDataDir()); err != nil {
+	if err := os.Rename(cl.dir.Path+dataBeforeScriptSuffix, cl.oldDataDir()); err != nil {
 		return err
 	}
 	cl.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", cl.oldDataDir())
@@ -143,7 +143,7 @@ func (cl *Cloner) MoveOldDataAside() error {
 	if err := cl.dir.WriteMarker(datadir.CloneMarker, markerScriptOldMoved); err != nil {
 		return err
 	}
-	aside := cl.dir.Path + beforeScriptSuffix
+	aside := cl.dir.Path + dataBeforeScriptSuffix
 	if err := os.Rename(cl.dir.Path, aside); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (cl *Cloner) MoveOldDataAside() error {
 // dataDir is changed first, so that it tells restoreExternalDir what to undo after an interruption.
 func moveExternalDirAside(dataDir, at string) error {
 	if !fsutil.Exists(at) {
-		return datadir.RetargetLinks(dataDir, at, at+missingSuffix)
+		return datadir.RetargetLinks(dataDir, at, at+danglingLinkSuffix)
 	}
 	old := at + ".old"
 	if err := os.RemoveAll(old); err != nil {
@@ -173,7 +173,7 @@ func moveExternalDirAside(dataDir, at string) error {
 
 // restoreExternalDir undoes moveExternalDirAside for the link of dataDir that points to target.
 func (cl *Cloner) restoreExternalDir(dataDir, target string) error {
-	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
+	if at, wasMissing := strings.CutSuffix(target, danglingLinkSuffix); wasMissing {
 		// The directory was missing before the script ran, so it probably holds the script's partial output, which the
 		// old data must not use. Rename it instead of deleting it, because it could also be the original, on a file
 		// system that was mounted in the meantime.
@@ -232,13 +232,13 @@ func (cl *Cloner) cleanUpAfterCrash() {
 	}
 	if err := errors.Join(cl.KillScriptProcesses(), cl.restoreOldData()); err != nil {
 		cl.log.Error("failed to restore the previous data directory after an interrupted replica creation script",
-			"path", cl.dir.Path+beforeScriptSuffix, "error", err)
+			"path", cl.dir.Path+dataBeforeScriptSuffix, "error", err)
 	}
 }
 
 // restoreOldData restores the data that was moved away. The next clone deletes the script's partial output.
 func (cl *Cloner) restoreOldData() error {
-	aside, half := cl.dir.Path+beforeScriptSuffix, cl.dir.Path+".new-"+rand.Text()[:12]
+	aside, half := cl.dir.Path+dataBeforeScriptSuffix, cl.dir.Path+".new-"+rand.Text()[:12]
 	if !fsutil.Exists(aside) { // it was never moved, or the new data is installed
 		return cl.dir.RemoveMarker(datadir.CloneMarker)
 	}

@@ -105,7 +105,7 @@ func TestOldDataIsRestored(t *testing.T) {
 	cl = scriptCloner(dir, 0)
 	cl.CleanUpAfterCrashOnce()
 	require.FileExists(t, cl.dir.Join("mine"))
-	require.NoFileExists(t, cl.dir.Path+beforeScriptSuffix)
+	require.NoFileExists(t, cl.dir.Path+dataBeforeScriptSuffix)
 	require.NoError(t, cl.MoveOldDataAside())
 	cl.CleanUpAfterCrashOnce()
 	require.NoFileExists(t, cl.dir.Join("mine"), "the old data must not be restored while this process runs the script")

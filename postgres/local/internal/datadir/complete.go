@@ -25,7 +25,7 @@ func DescribeMissingParts(dir string, c Control) string {
 		time.Sleep(dropTablespaceDelay)
 		missing = missingTablespaces(dir, c)
 	}
-	if why := DescribeMissingWAL(dir, c); why != "" {
+	if why := DescribeBrokenWALLink(dir, c); why != "" {
 		missing = append(missing, why)
 	}
 	// These directories are never empty in a cluster. Administrators sometimes move them and leave a link.
@@ -65,9 +65,9 @@ func missingTablespaces(dir string, c Control) []string {
 	return missing
 }
 
-// DescribeMissingWAL describes a pg_wal link whose target has no WAL. The pg_wal of a backup may be empty before its
+// DescribeBrokenWALLink describes a pg_wal link whose target has no WAL. The pg_wal of a backup may be empty before its
 // recovery.
-func DescribeMissingWAL(dir string, c Control) string {
+func DescribeBrokenWALLink(dir string, c Control) string {
 	isBackup := c.BackupLabel || c.Restore.Prepared
 	return describeBrokenLink(dir, "pg_wal", isBackup)
 }

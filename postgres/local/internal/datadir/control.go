@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Control extends postgres.Control with the pg_control fields that only this package needs.
+// Control extends postgres.Control with the pg_control fields that only the local controller needs.
 type Control struct {
 	postgres.Control
 	SegmentSize    uint64

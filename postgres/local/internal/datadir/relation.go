@@ -90,7 +90,7 @@ func (c Control) versionDir() string {
 
 var relationFilePattern = regexp.MustCompile(`^(t\d+_)?(\d+)(?:_(fsm|vm|init))?(?:\.\d+)?$`)
 
-// ParseRelationFile describes a segment of a relation.
+// RelationFile describes a segment file of a relation.
 type RelationFile struct {
 	Filenode string
 	Fork     string // "fsm", "vm" or "init"; empty for the main fork

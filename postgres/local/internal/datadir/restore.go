@@ -26,8 +26,8 @@ import (
 // The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
 // when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// CloneLabel is the label of the base backups from which pgregent creates a replica.
-const CloneLabel = "pgregent clone"
+// CloneBackupLabel is the label of the base backups from which pgregent creates a replica.
+const CloneBackupLabel = "pgregent clone"
 
 // CopiedSignalContent is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label
 // does not come from a restore.

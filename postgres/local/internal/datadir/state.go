@@ -76,9 +76,9 @@ func (d *Dir) RemoveStalePassFiles() {
 // SystemIDFile is the file in StateDir that holds the system identifier of this member's current or last cluster.
 const SystemIDFile = "system-id"
 
-// SameFileSystemFile exists in StateDir if the data directory was on the same file system when SystemIDFile was written.
-// The data directory then cannot be unmounted while the file is visible.
-const SameFileSystemFile = "same-file-system"
+// SameFileSystemMarker exists in StateDir if the data directory was on the same file system when SystemIDFile was
+// written. The data directory then cannot be unmounted while the file is visible.
+const SameFileSystemMarker = "same-file-system"
 
 // SaveSystemID records the member's system identifier, so that an unmounted data directory is not mistaken for that of a
 // new member (hazard D2).
@@ -91,7 +91,7 @@ func (d *Dir) SaveSystemID() error {
 		return err
 	}
 	if fsutil.OnDifferentFileSystems(d.Path, d.StateDir) {
-		return d.RemoveMarker(SameFileSystemFile)
+		return d.RemoveMarker(SameFileSystemMarker)
 	}
-	return d.WriteStateFile(SameFileSystemFile, nil)
+	return d.WriteStateFile(SameFileSystemMarker, nil)
 }

@@ -27,7 +27,7 @@ type UnwritablePath struct {
 // that state for as long as it writes to existing files, and then fails at its promotion. It is cheap enough for every
 // observation.
 func (d *Dir) UnwritableDirProblems(c Control) (found []problem.Problem) {
-	names := slices.Concat([]string{"."}, serverDirectories, otherDirectories)
+	names := slices.Concat([]string{"."}, serverWrittenDirectories, otherRequiredDirectories)
 	tablespaces, _ := os.ReadDir(d.Join("pg_tblspc"))
 	for _, t := range tablespaces {
 		names = append(names, filepath.Join("pg_tblspc", t.Name(), c.versionDir()))
@@ -46,12 +46,14 @@ func isWriteDenied(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)
 }
 
-// serverDirectories lists the directories all of whose content PostgreSQL writes. It omits those of the databases.
-var serverDirectories = []string{"global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot",
+// serverWrittenDirectories lists the directories all of whose content PostgreSQL writes. It omits those of the
+// databases.
+var serverWrittenDirectories = []string{"global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot",
 	"pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_twophase", "pg_wal", "pg_xact"}
 
-// otherDirectories completes serverDirectories to the list of those that initdb creates and that the server needs.
-var otherDirectories = []string{"base", "pg_tblspc", "pg_logical/mappings", "pg_logical/snapshots", "pg_multixact/members",
+// otherRequiredDirectories completes serverWrittenDirectories to the list of those that initdb creates and that the
+// server needs.
+var otherRequiredDirectories = []string{"base", "pg_tblspc", "pg_logical/mappings", "pg_logical/snapshots", "pg_multixact/members",
 	"pg_multixact/offsets", "pg_wal/archive_status"}
 
 // FindUnwritablePaths examines everything that PostgreSQL writes, except the files in the databases' directories, of
@@ -64,10 +66,10 @@ func (d *Dir) FindUnwritablePaths(socketDirs []string, logDir string) (found []U
 			found = append(found, UnwritablePath{path, err})
 		}
 	}
-	for _, name := range slices.Concat(serverDirectories, otherDirectories) {
+	for _, name := range slices.Concat(serverWrittenDirectories, otherRequiredDirectories) {
 		check(d.Join(name), true, true)
 	}
-	for _, name := range serverDirectories {
+	for _, name := range serverWrittenDirectories {
 		_ = filepath.WalkDir(d.Join(name)+"/", func(path string, e fs.DirEntry, err error) error {
 			switch {
 			case err != nil, path == d.Join(name)+"/": // Files come and go while the server runs.

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
-// StripPathFromError strips the path from a file error.
+// StripPathFromError returns the cause inside a file error, for a message that names the path itself.
 func StripPathFromError(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError

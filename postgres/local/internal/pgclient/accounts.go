@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Account identifies one of the accounts.
+// Account selects the superuser, the replication user or the rewind user.
 type Account int
 
 // The accounts.
@@ -59,7 +59,7 @@ type accountSet struct {
 	list     [accountCount]accountState
 	upstream postgres.Upstream // from the last Configure; zero: none
 
-	validUntil map[string]int64 // Unix time by user name; see RefreshPasswordExpiry
+	validUntil map[string]int64 // Unix time by user name; see RecordPasswordExpiryTimes
 
 	passwordChanges int           // number of password changes, in the configuration or on the server
 	serverDigest    string        // digest of these roles in pg_authid
@@ -236,7 +236,7 @@ func (cl *Client) loginTargets() [accountCount]Target {
 	}
 }
 
-// verifyLogins logs in with each account and gives the WAL receiver the password that works. connect records the
+// verifyLogins logs in with each account and gives the WAL receiver the password that works. Connect records the
 // results.
 func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	failed := map[Account]error{}
@@ -247,7 +247,7 @@ func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 			failed[t.Account] = err
 		}
 		if err == nil && t.Account == Superuser {
-			cl.RefreshPasswordExpiry(ctx, conn)
+			cl.RecordPasswordExpiryTimes(ctx, conn)
 		}
 		pgsql.Close(conn)
 	}
@@ -332,7 +332,7 @@ func (cl *Client) MaybeVerifyLogins(closed context.Context, st postgres.Status) 
 	}()
 }
 
-// scheduleLoginCheck schedules the next verification.
+// scheduleLoginCheck sets when MaybeVerifyLogins next tests the passwords.
 func (a *accountSet) scheduleLoginCheck(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -365,7 +365,7 @@ func (cl *Client) PollPasswordChanges(ctx context.Context, conn *pgconn.PgConn, 
 		cl.log.DebugContext(ctx, "failed to check for password changes", "error", err)
 		return
 	}
-	cl.RefreshPasswordExpiry(ctx, conn)
+	cl.RecordPasswordExpiryTimes(ctx, conn)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.digestLSN = at

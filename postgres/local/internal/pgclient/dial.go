@@ -60,6 +60,7 @@ func (s *reusingDialer) closeUnused() {
 	s.parkedConns = nil
 }
 
+// tlsRefusalDetectingConn stays open for reuse if it is closed right after the server has declined TLS.
 type tlsRefusalDetectingConn struct {
 	net.Conn
 	park        func() error

@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// RefreshPasswordExpiry records when the accounts' passwords expire. PostgreSQL tells a client only that authentication
-// failed, and once the superuser's password has expired, the agent cannot log in to find out why.
-func (cl *Client) RefreshPasswordExpiry(ctx context.Context, conn *pgconn.PgConn) {
+// RecordPasswordExpiryTimes records when the accounts' passwords expire. PostgreSQL tells a client only that
+// authentication failed, and once the superuser's password has expired, the agent cannot log in to find out why.
+func (cl *Client) RecordPasswordExpiryTimes(ctx context.Context, conn *pgconn.PgConn) {
 	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname,
 			extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint), '{}')
 		FROM pg_authid WHERE rolvaliduntil < 'infinity' AND rolname IN ($1, $2, $3)`,

@@ -63,7 +63,7 @@ func (w *Files) findEnd(ctx context.Context, scan endScanFunc) (_ wal.Position, 
 	if err != nil {
 		return wal.Position{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
-	if missing := datadir.DescribeMissingWAL(w.dir.Path, c); missing != "" {
+	if missing := datadir.DescribeBrokenWALLink(w.dir.Path, c); missing != "" {
 		return wal.Position{}, fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
 	}
 	return w.scanNewestTimeline(ctx, c, scan)

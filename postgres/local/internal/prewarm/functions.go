@@ -41,20 +41,20 @@ const (
 	dropTimeout   = 2 * time.Second
 )
 
-// guardType is the name of an empty SQL type that is created and dropped together with each temporary function. Callers
-// refer to its OID, so that they cannot call another user's function of the same name; see instance.
-const guardType = "pgregent_guard"
+// sentinelTypeName is the name of an empty SQL type that is created and dropped together with each temporary function.
+// Callers refer to its OID, so that they cannot call another user's function of the same name; see functionInstance.
+const sentinelTypeName = "pgregent_guard"
 
 // functionInstance is a temporary SQL function in the temporary schema of the session that created it.
 //
 // Its name alone is not safe to call. When that session ends, any user's session can get the same temporary schema and
 // define the name, and PostgreSQL resolves the names in a prepared statement again after such a change. Every statement
-// that calls the function therefore has a parameter whose type is given by the OID guard. A schema is emptied before it
-// is reused, so the statement then fails before it is planned.
+// that calls the function therefore has a parameter whose type is given by the OID sentinel. A schema is emptied before
+// it is reused, so the statement then fails before it is planned.
 type functionInstance struct {
-	schema string // quoted
-	name   string // qualified
-	guard  uint32 // OID of the guardType in the schema
+	schema   string // quoted
+	name     string // qualified
+	sentinel uint32 // OID of the sentinelTypeName in the schema
 }
 
 // isTempFunctionDropped reports whether a statement failed because the temporary function that it calls has been dropped. The
@@ -66,7 +66,7 @@ func isTempFunctionDropped(err error) bool {
 // create creates the function for the lifetime of the session.
 func (f tempFunction) create(ctx context.Context, conn *pgconn.PgConn) error {
 	sql := fmt.Sprintf("CREATE TYPE pg_temp.%s AS ENUM (); CREATE FUNCTION pg_temp.%s%s LANGUAGE c AS '$libdir/%s', '%s'",
-		guardType, f.name, f.signature, f.library, f.symbol)
+		sentinelTypeName, f.name, f.signature, f.library, f.symbol)
 	return f.explainMissingLibrary(pgsql.Exec(ctx, conn, sql))
 }
 
@@ -83,14 +83,14 @@ func (f tempFunction) explainMissingLibrary(err error) error {
 func (f tempFunction) find(ctx context.Context, conn *pgconn.PgConn) (in functionInstance, found bool, err error) {
 	const sql = `SELECT quote_ident(n.nspname), t.oid
 		FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
-			JOIN pg_type t ON t.typnamespace = n.oid AND t.typname = '` + guardType + `'
+			JOIN pg_type t ON t.typnamespace = n.oid AND t.typname = '` + sentinelTypeName + `'
 		WHERE p.proname = $1 AND p.prosrc = $2 AND l.lanname = 'c' AND starts_with(n.nspname, 'pg_temp_') LIMIT 1`
 	result := conn.ExecParams(ctx, sql, [][]byte{[]byte(f.name), []byte(f.symbol)}, nil, nil, []int16{0, 1}).Read()
 	if result.Err != nil || len(result.Rows) == 0 {
 		return functionInstance{}, false, result.Err
 	}
 	schema := string(result.Rows[0][0])
-	return functionInstance{schema: schema, name: schema + "." + f.name, guard: byteOrder.Uint32(result.Rows[0][1])}, true, nil
+	return functionInstance{schema: schema, name: schema + "." + f.name, sentinel: byteOrder.Uint32(result.Rows[0][1])}, true, nil
 }
 
 // findOrFail is like find, but a missing function is an error.
@@ -110,7 +110,7 @@ func (f tempFunction) dropAllInstances(ctx context.Context, conn *pgconn.PgConn)
 		if !found {
 			return err
 		}
-		if err := pgsql.Exec(ctx, conn, fmt.Sprintf("DROP FUNCTION %s; DROP TYPE %s.%s", in.name, in.schema, guardType)); err != nil {
+		if err := pgsql.Exec(ctx, conn, fmt.Sprintf("DROP FUNCTION %s; DROP TYPE %s.%s", in.name, in.schema, sentinelTypeName)); err != nil {
 			return err
 		}
 	}

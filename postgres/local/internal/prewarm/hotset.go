@@ -118,7 +118,7 @@ func decodeHotSet(data []byte) (s hotSet, err error) {
 
 // listBuffersSQL lists the shared buffers as extents, the most used first. In the select list the function returns its
 // rows one by one; in FROM they would be written to a temporary file. $1 makes the statement fail if the temporary
-// function has been dropped; see instance.
+// function has been dropped; see functionInstance.
 const listBuffersSQL = `SELECT (b).db, (b).spc, (b).filenode, (b).fork::int4, ((b).block / 64 * 64)::oid,
 		bit_or(1::int8 << ((b).block %% 64)::int4)
 	FROM (SELECT %s() AS b) buffers WHERE (b).db <> 0 AND (b).fork <= 2 AND $1::text IS NULL
@@ -130,7 +130,7 @@ func visitBufferedExtents(ctx context.Context, conn *pgconn.PgConn, visit func(e
 	if err != nil {
 		return err
 	}
-	rows := conn.ExecParams(ctx, fmt.Sprintf(listBuffersSQL, list.name), [][]byte{nil}, []uint32{list.guard}, nil, []int16{1})
+	rows := conn.ExecParams(ctx, fmt.Sprintf(listBuffersSQL, list.name), [][]byte{nil}, []uint32{list.sentinel}, nil, []int16{1})
 	for rows.NextRow() {
 		v := rows.Values()
 		var e extent

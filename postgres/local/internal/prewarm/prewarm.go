@@ -32,9 +32,9 @@ func New(client *pgclient.Client, database string) *Warmer {
 	return &Warmer{client: client, database: database, functionsSem: make(chan struct{}, 1)}
 }
 
-// freeSlotsSQL counts the connection slots that are free and not reserved for superusers. The result is negative if
-// reserved ones are in use.
-const freeSlotsSQL = `SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+// freeConnectionsSQL counts the connection slots that are free and not reserved for superusers. The result is negative
+// if reserved ones are in use.
+const freeConnectionsSQL = `SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 	- count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'`
 
 // connect opens a superuser session in a database of the local server. It does not keep a reserved connection slot,
@@ -55,7 +55,7 @@ func (w *Warmer) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 	if err != nil {
 		return nil, fmt.Errorf("connect to database %q: %w", database, err)
 	}
-	free, err := queryInt(ctx, conn, freeSlotsSQL)
+	free, err := queryInt(ctx, conn, freeConnectionsSQL)
 	if err == nil && free < 0 {
 		err = errors.New("only reserved connection slots are free; raise max_connections")
 	}

@@ -139,7 +139,7 @@ func nextBatch(extents []extent, limit int64) []extent {
 // the standby's old pages. Resident pages need that protection too.
 //
 // Unlogged relations are empty on a standby, and a fork may be shorter than it was on the primary. $6 makes the
-// statement fail if the temporary function has been dropped; see instance.
+// statement fail if the temporary function has been dropped; see functionInstance.
 const loadBatchSQL = `WITH rel AS MATERIALIZED (
 	SELECT oid, pg_relation_size(oid, $3) / current_setting('block_size')::int AS blocks FROM pg_class
 	WHERE oid = pg_filenode_relation($1, $2) AND relpersistence = 'p' AND pg_is_in_recovery())
@@ -158,7 +158,7 @@ func (w *Warmer) connectForLoading(ctx context.Context, database string) (*pgcon
 	}
 	load, err := loadFunction.findOrFail(ctx, conn)
 	if err == nil {
-		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, load.name), []uint32{5: load.guard})
+		_, err = conn.Prepare(ctx, loadStatement, fmt.Sprintf(loadBatchSQL, load.name), []uint32{5: load.sentinel})
 	}
 	if err == nil {
 		err = pgsql.Exec(ctx, conn, "SET statement_timeout = "+strconv.FormatInt(maxReplayDelay.Milliseconds(), 10))

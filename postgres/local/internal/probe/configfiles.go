@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// checkConfigFiles reports a line that makes the server ignore every reload, and fail at its next start.
-func (p prober) checkConfigFiles(c catalogFacts) postgres.ProbeResult {
+// checkConfigFileErrors reports a line that makes the server ignore every reload, and fail at its next start.
+func (p prober) checkConfigFileErrors(c catalogFacts) postgres.ProbeResult {
 	if c.FileError == "" {
 		return newResult(postgres.ProbeConfigFiles, "", nil, "")
 	}

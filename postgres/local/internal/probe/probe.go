@@ -51,7 +51,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	defer pgsql.Close(conn)
 	var before catalogFacts
 	if err == nil {
-		client.RefreshPasswordExpiry(ctx, conn)
+		client.RecordPasswordExpiryTimes(ctx, conn)
 		before, err = readCatalog(ctx, conn)
 	}
 	if err != nil {
@@ -74,7 +74,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if options.NextStart {
 		wg.Go(func() {
-			nextStart = append(nextStart, checkSuspendedProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkRecoveryFiles(ctx, dir, before),
+			nextStart = append(nextStart, checkSuspendedProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkFilesNeededForRecovery(ctx, dir, before),
 				probeStart(ctx, dryRun))
 		})
 	}
@@ -82,7 +82,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.probeAllDatabases(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFiles(before),
+	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFileErrors(before),
 		reportChecksumFailures(before, history))
 }
 

@@ -111,8 +111,8 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 
 var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
 
-// checkRecoveryFiles reports the result of describeMissingRecoveryFile.
-func (p prober) checkRecoveryFiles(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
+// checkFilesNeededForRecovery reports the result of describeMissingRecoveryFile.
+func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
 	type result struct {
 		missing string
 		err     error

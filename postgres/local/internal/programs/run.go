@@ -23,7 +23,7 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// Runner runs programs. It is safe for concurrent use.
+// Runner locates and runs the PostgreSQL programs, and runs the user's commands. It is safe for concurrent use.
 type Runner struct {
 	// RemoteStallTimeout is the Invocation.StallTimeout of pg_rewind and of the commands that access the WAL archive. It
 	// must be set before the Runner is used.

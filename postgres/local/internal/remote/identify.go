@@ -27,7 +27,7 @@ type Inspector struct {
 	client   *pgclient.Client
 	log      *slog.Logger
 
-	lastMatch atomic.Pointer[timelineMatch] // see conflictingTimeline
+	lastMatch atomic.Pointer[matchedTimelineStart] // see conflictingTimeline
 }
 
 // New returns an Inspector. It does no I/O.

@@ -30,7 +30,7 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 		if mine.PromotionID(tl.Timeline) != "" || remote.PromotionID(tl.Timeline) != "" {
 			return 0, nil // The caller can compare the promotion IDs in the histories instead.
 		}
-		at := timelineMatch{host: from.Host, port: from.Port, start: wal.Position{Timeline: tl.Timeline, LSN: begin}}
+		at := matchedTimelineStart{host: from.Host, port: from.Port, start: wal.Position{Timeline: tl.Timeline, LSN: begin}}
 		if last := in.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
@@ -71,8 +71,8 @@ func (in *Inspector) timelineStartMatches(ctx context.Context, from postgres.Sou
 	return err == nil && slices.Equal(own, other[:first]), err
 }
 
-// timelineMatch identifies a timeline start that was found to match on another server.
-type timelineMatch struct {
+// matchedTimelineStart identifies a timeline start that was found to match on another server.
+type matchedTimelineStart struct {
 	host  string
 	port  int
 	start wal.Position

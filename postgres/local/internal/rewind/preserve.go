@@ -26,8 +26,9 @@ const (
 // spaceReserve is what copies must leave free, because the agent and the embedded DCS need space in the state directory.
 const spaceReserve = 256 << 20
 
-// MissingFileProblems reports relation files that the source of a rewind lacked, until an operator removes their copies.
-func MissingFileProblems(dir *datadir.Dir) []problem.Problem {
+// SourceLackedFileProblems reports relation files that the source of a rewind lacked, until an operator removes their
+// copies.
+func SourceLackedFileProblems(dir *datadir.Dir) []problem.Problem {
 	path := filepath.Join(dir.StateDir, missingDir)
 	if !fsutil.Exists(path) || fsutil.IsEmptyExcept(path) {
 		return nil

@@ -31,7 +31,7 @@ func (m *Manager) ArchiveAccess() ArchiveAccess {
 // installHistoryAndArchiveFilter writes the leader's history files, and routes restore_command and archive_command in f
 // through timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a
 // timeline that a server outside the cluster has archived.
-func (m *Manager) installHistoryAndArchiveFilter(c *configChange, f postgresqlConfInputs) error {
+func (m *Manager) installHistoryAndArchiveFilter(c *configureCall, f postgresqlConfInputs) error {
 	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
 	maps.Copy(effective, f.parameters)
 	maps.Copy(effective, f.recovery)

@@ -36,7 +36,7 @@ func (m *Manager) alterSystemParameters() (map[string]string, error) {
 
 // installAutoConf is like writeAutoConf but preserves what ALTER SYSTEM has changed since c was prepared. The dry run in
 // between can take seconds. Like any other ALTER SYSTEM, such a change is checked by the next call of Configure.
-func (m *Manager) installAutoConf(c *configChange, usable map[string]string) (changed bool, err error) {
+func (m *Manager) installAutoConf(c *configureCall, usable map[string]string) (changed bool, err error) {
 	current, err := m.alterSystemParameters()
 	if err != nil {
 		return false, err

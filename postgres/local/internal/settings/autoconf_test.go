@@ -67,7 +67,7 @@ func TestAlterSystemDuringDryRunIsPreserved(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte("work_mem = '5MB'\njit = 'off'\n"), 0o600))
 	altered, err := m.alterSystemParameters()
 	require.NoError(t, err)
-	c := &configChange{alterSystem: altered}
+	c := &configureCall{alterSystem: altered}
 
 	const concurrent = "work_mem = '6MB'\nlock_timeout = '1s'\n" // changed, added, and jit is reset
 	require.NoError(t, os.WriteFile(path, []byte(concurrent), 0o600))

@@ -38,7 +38,7 @@ type Config struct {
 }
 
 // Manager manages the configuration files. Configure, RecordStartSuccess, RecordStartFailure and RevertLockoutSettings
-// must be serialized. Applied is safe for concurrent use.
+// must be serialized. LastApplied is safe for concurrent use.
 type Manager struct {
 	cfg          Config
 	dir          *datadir.Dir
@@ -85,7 +85,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 type AppliedConfig struct {
 	Parameters map[string]string
 	items      configItems
-	change     *configChange
+	change     *configureCall
 }
 
 // Settings returns the settings that were requested.
@@ -101,8 +101,8 @@ func (m *Manager) LastApplied() *AppliedConfig {
 	return m.lastApplied
 }
 
-// configChange holds the state of one Configure call.
-type configChange struct {
+// configureCall holds the state of one Configure call.
+type configureCall struct {
 	paths           configPaths
 	settings        postgres.Settings
 	role            postgres.Role
@@ -131,10 +131,10 @@ func (m *Manager) Configure(ctx context.Context, settings postgres.Settings, rol
 		return postgres.ConfigureResult{}, errors.New("invalid role: expected primary or replica")
 	}
 	m.client.SetUpstream(up)
-	return m.configure(ctx, &configChange{settings: settings, role: role, upstream: up})
+	return m.configure(ctx, &configureCall{settings: settings, role: role, upstream: up})
 }
 
-func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres.ConfigureResult, err error) {
+func (m *Manager) configure(ctx context.Context, c *configureCall) (done postgres.ConfigureResult, err error) {
 	if c.role == postgres.RoleReplica {
 		if c.restoreParameters, err = m.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
 			return done, err
@@ -183,7 +183,7 @@ func (m *Manager) configure(ctx context.Context, c *configChange) (done postgres
 // selectUsableItems returns the subset of wanted with which the server would start. Results are cached. Rejected items
 // are retried when the same configuration is requested again, because a missing file may exist by now, but not if that
 // would delay a start.
-func (m *Manager) selectUsableItems(ctx context.Context, c *configChange, wanted configItems) (configItems, []rejectedItem, error) {
+func (m *Manager) selectUsableItems(ctx context.Context, c *configureCall, wanted configItems) (configItems, []rejectedItem, error) {
 	l, key := m.history, c.requestedDigest
 	if version := m.client.AccountsVersion(); version != m.retriedAccountsVersion && m.dir.MayBeRunning() {
 		m.retriedAccountsVersion = version
@@ -200,7 +200,7 @@ func (m *Manager) selectUsableItems(ctx context.Context, c *configChange, wanted
 		usable, refused := l.revertFailedItems(wanted, l.Usable, l.Refused)
 		return usable, refused, nil
 	}
-	if ran := m.configAfterCrash(c, wanted); ran != nil {
+	if ran := m.configForCrashRestart(c, wanted); ran != nil {
 		return ran, nil, nil
 	}
 	var r *dryRun
@@ -209,7 +209,7 @@ func (m *Manager) selectUsableItems(ctx context.Context, c *configChange, wanted
 		return err
 	})
 	if err != nil {
-		return m.configWithoutDryRun(c, wanted, err)
+		return m.chooseConfigWithoutDryRun(c, wanted, err)
 	}
 	defer r.close()
 	var why string
@@ -219,7 +219,7 @@ func (m *Manager) selectUsableItems(ctx context.Context, c *configChange, wanted
 			return nil, nil, fmt.Errorf("preflight check of the settings: %w", err)
 		}
 		if err != nil {
-			return m.configWithoutDryRun(c, wanted, err)
+			return m.chooseConfigWithoutDryRun(c, wanted, err)
 		}
 		if !ok {
 			why = refused[0].Reason
@@ -262,10 +262,10 @@ func keepWorkingTLS(lastWorking, wanted, usable configItems, refused []rejectedI
 	return usable, stillRefused
 }
 
-// configAfterCrash returns the last working configuration for restarting a crashed primary, or nil if that does not apply.
-// Clients are waiting, so untested settings are applied only once the server runs. The exception is changes in files
-// that would be overwritten: they exist nowhere else and are tested first.
-func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configItems {
+// configForCrashRestart returns the last working configuration for restarting a crashed primary, or nil if that does
+// not apply. Clients are waiting, so untested settings are applied only once the server runs. The exception is changes
+// in files that would be overwritten: they exist nowhere else and are tested first.
+func (m *Manager) configForCrashRestart(c *configureCall, wanted configItems) configItems {
 	l := m.history
 	if c.role != postgres.RolePrimary || l.LastWorking == nil || l.StartFailed || m.dir.MayBeRunning() {
 		return nil
@@ -282,7 +282,7 @@ func (m *Manager) configAfterCrash(c *configChange, wanted configItems) configIt
 
 // lastWorkingConfig returns the last working configuration, with port, listen_addresses and cluster_name from wanted.
 // onlyCopies names the ALTER SYSTEM changes and manual edits that exist nowhere else, and that reverting would destroy.
-func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran configItems, onlyCopies []string) {
+func (m *Manager) lastWorkingConfig(c *configureCall, wanted configItems) (ran configItems, onlyCopies []string) {
 	ran = m.history.LastWorking.withValuesFrom(wanted, "port", "listen_addresses", "cluster_name")
 	if c.role == postgres.RolePrimary {
 		ran = ran.withoutRecoveryParameters()
@@ -292,9 +292,9 @@ func (m *Manager) lastWorkingConfig(c *configChange, wanted configItems) (ran co
 	})
 }
 
-// configWithoutDryRun chooses the configuration when no dry run is possible, for example on a full disk: the last working one, or
-// wanted if there is none.
-func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why error) (configItems, []rejectedItem, error) {
+// chooseConfigWithoutDryRun chooses the configuration when no dry run is possible, for example on a full disk: the last
+// working one, or wanted if there is none.
+func (m *Manager) chooseConfigWithoutDryRun(c *configureCall, wanted configItems, why error) (configItems, []rejectedItem, error) {
 	if m.history.LastWorking == nil {
 		m.log.Warn("applying settings without a preflight check", "error", why)
 		return wanted, nil, nil
@@ -309,7 +309,7 @@ func (m *Manager) configWithoutDryRun(c *configChange, wanted configItems, why e
 }
 
 // userFileModTimes returns the modification times of the files that users edit, in nanoseconds.
-func (m *Manager) userFileModTimes(c *configChange) (times [4]int64) {
+func (m *Manager) userFileModTimes(c *configureCall) (times [4]int64) {
 	for i, path := range []string{m.dir.Join("postgresql.auto.conf"), c.paths.baseConf, c.paths.hba, c.paths.ident} {
 		if info, err := os.Stat(path); err == nil {
 			times[i] = info.ModTime().UnixNano()
@@ -320,7 +320,7 @@ func (m *Manager) userFileModTimes(c *configChange) (times [4]int64) {
 
 // applyConfig writes the files and reloads a running server. If the agent can then no longer log in, it reverts the
 // responsible changes, provided that this restores access.
-func (m *Manager) applyConfig(ctx context.Context, c *configChange, usable configItems) (effective configItems, refused []rejectedItem, changed bool,
+func (m *Manager) applyConfig(ctx context.Context, c *configureCall, usable configItems) (effective configItems, refused []rejectedItem, changed bool,
 	err error) {
 	l := m.history
 	install := func(p configItems) error {

@@ -42,7 +42,7 @@ type dryRun struct {
 }
 
 // newDryRun creates the scratch directory. close removes it.
-func (m *Manager) newDryRun(c *configChange, name string) (*dryRun, error) {
+func (m *Manager) newDryRun(c *configureCall, name string) (*dryRun, error) {
 	r := &dryRun{m: m, role: c.role, paths: c.paths, name: name, dir: filepath.Join(m.dir.StateDir, name),
 		timeout: m.DryRunTimeout}
 	r.close() // remove the leftovers of a killed agent
@@ -154,7 +154,7 @@ func (r *dryRun) loadLibraries(ctx context.Context, p configItems, parameters ma
 		variable = "config_file"
 	}
 	out, reason, err := r.runPostgres(ctx, parameters, "-C", variable)
-	if libraries := sessionLibraries(p); libraries != "" && reason == "" && err == nil {
+	if libraries := sessionPreloadLibraries(p); libraries != "" && reason == "" && err == nil {
 		_, reason, err = r.runPostgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C", variable)
 	}
 	megabytes, _ := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40)
@@ -173,8 +173,8 @@ func (r *dryRun) needsHugePages(ctx context.Context, p configItems, parameters m
 	return strings.TrimSpace(out.Stdout) == "on"
 }
 
-// sessionLibraries returns the libraries that every new session would load.
-func sessionLibraries(p configItems) string {
+// sessionPreloadLibraries returns the libraries that every new session would load.
+func sessionPreloadLibraries(p configItems) string {
 	var all []string
 	for _, name := range []string{"session_preload_libraries", "local_preload_libraries"} {
 		for library := range strings.SplitSeq(p.effectiveValue(name), ",") {

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
-// postgresqlConfInputs holds the inputs for postgresql.conf.
+// postgresqlConfInputs holds the values from which renderConf generates postgresql.conf.
 type postgresqlConfInputs struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths

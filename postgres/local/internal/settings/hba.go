@@ -45,7 +45,8 @@ func (m *Manager) checkHBALockout(p configItems) string {
 	return ""
 }
 
-// restrictHBAToOwnAccounts restricts hba to the cluster's own accounts.
+// restrictHBAToOwnAccounts rewrites the pg_hba.conf text hba so that it admits no application users, only the cluster's
+// own accounts.
 func (m *Manager) restrictHBAToOwnAccounts(hba string) string {
 	own := []string{m.client.WorkingCredentials(pgclient.Superuser).Username,
 		m.client.WorkingCredentials(pgclient.Rewind).Username,

@@ -140,7 +140,7 @@ func (m *Manager) saveSettingsHistory() {
 }
 
 // toRejectedSettings converts rejected items to their user-facing form.
-func (m *Manager) toRejectedSettings(c *configChange, refused []rejectedItem) []postgres.RejectedSetting {
+func (m *Manager) toRejectedSettings(c *configureCall, refused []rejectedItem) []postgres.RejectedSetting {
 	var out []postgres.RejectedSetting
 	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
 	for _, r := range refused {
@@ -155,7 +155,7 @@ func (m *Manager) toRejectedSettings(c *configChange, refused []rejectedItem) []
 }
 
 // remedyFor returns postgres.RejectedSetting.Remedy for an item.
-func (m *Manager) remedyFor(c *configChange, item string) string {
+func (m *Manager) remedyFor(c *configureCall, item string) string {
 	reload := fmt.Sprintf("`pgregent reload %s %s --force`", m.cfg.Scope, m.cfg.Name)
 	if name, ok := strings.CutPrefix(item, itemAlterSystem); ok {
 		return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and %s", m.cfg.Name, name, reload)

@@ -26,8 +26,8 @@ type configPaths struct {
 	hba, ident  string
 }
 
-// requestedItems returns the requested configuration and the items that fail static validation. It fills in c.layout.
-func (m *Manager) requestedItems(c *configChange) (configItems, []rejectedItem, error) {
+// requestedItems returns the requested configuration and the items that fail static validation. It fills in c.paths.
+func (m *Manager) requestedItems(c *configureCall) (configItems, []rejectedItem, error) {
 	parameters, recovery, refused := m.serverParameters(c.settings)
 	c.requestedRecovery = recovery
 	c.paths = configPaths{baseConf: m.dir.BaseConfigFile(), includePath: filepath.Base(m.dir.BaseConfigFile())}
@@ -98,14 +98,14 @@ func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) 
 
 // isManuallyEdited reports whether an item is an access file at its default path that the settings do not define, so that the
 // operator edits it manually.
-func (m *Manager) isManuallyEdited(c *configChange, part string) bool {
+func (m *Manager) isManuallyEdited(c *configureCall, part string) bool {
 	_, own := m.accessFileParameterAndPath(part)
 	return part == itemHBA && c.paths.hba == own && len(c.settings.HBA) == 0 ||
 		part == itemIdent && c.paths.ident == own && len(c.settings.Ident) == 0
 }
 
 // installFiles writes the configuration files that have changed.
-func (m *Manager) installFiles(c *configChange, p configItems) (changed bool, err error) {
+func (m *Manager) installFiles(c *configureCall, p configItems) (changed bool, err error) {
 	note := func(written bool, e error) {
 		changed = changed || written
 		err = errors.Join(err, e)
@@ -180,12 +180,12 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 
 // itemsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
 // best guess at the last working configuration if none is recorded.
-func (m *Manager) itemsOnDisk(c *configChange) configItems {
+func (m *Manager) itemsOnDisk(c *configureCall) configItems {
 	content, err := os.ReadFile(m.dir.ConfigFile())
 	if err != nil || !pgconf.HasGeneratedHeader(string(content)) || !fsutil.Exists(m.dir.Join("postmaster.opts")) {
 		return nil
 	}
-	p, _, err := m.requestedItems(&configChange{role: postgres.RolePrimary})
+	p, _, err := m.requestedItems(&configureCall{role: postgres.RolePrimary})
 	if err != nil {
 		return nil
 	}
@@ -220,7 +220,7 @@ func (m *Manager) itemsOnDisk(c *configChange) configItems {
 
 // baselinesForBisection returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and
 // the defaults with a minimal pg_hba.conf.
-func (m *Manager) baselinesForBisection(c *configChange) []configItems {
+func (m *Manager) baselinesForBisection(c *configureCall) []configItems {
 	var all []configItems
 	if ran := m.history.LastWorking; ran != nil {
 		if c.role == postgres.RolePrimary {

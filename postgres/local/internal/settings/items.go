@@ -92,7 +92,7 @@ func (p configItems) effectiveValue(name string) string {
 	return p[name]
 }
 
-// rejectedItem is a rejected configuration item.
+// rejectedItem names an entry of configItems that is not applied, and gives the reason.
 type rejectedItem struct {
 	Item   string `json:"item"`
 	Reason string `json:"reason"`

@@ -19,7 +19,7 @@ import (
 
 // pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
 // the existing configuration, and saves them. The configuration files may be rewritten after that.
-func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configChange) (map[string]string, error) {
+func (m *Manager) pendingRestoreParameters(ctx context.Context, c *configureCall) (map[string]string, error) {
 	kept, _, ok := datadir.ReadPendingRecovery(m.dir.Path)
 	_, notRunning := m.dir.PostmasterPID()
 	if errors.Is(notRunning, postgres.ErrNotRunning) {

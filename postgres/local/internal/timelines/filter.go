@@ -48,14 +48,14 @@ var filterTemplate string
 // InstallFilterScript writes FilterScript for a restore_command. followArchive lets the archive supply the history
 // files that pg_wal lacks. A running server needs no reload.
 func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
-	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", NoRestartPoint).Replace(quoteShell(restoreCommand))
+	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(quoteShell(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
 	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
 }
 
-// NoRestartPoint is what PostgreSQL substitutes for %r when it restores a history file. It allows no cleanup.
-const NoRestartPoint = "000000000000000000000000"
+// ZeroRestartPointSegment is what PostgreSQL substitutes for %r when it restores a history file. It allows no cleanup.
+const ZeroRestartPointSegment = "000000000000000000000000"
 
 // WrapRestoreCommand returns a restore_command that runs command through FilterScript.
 func WrapRestoreCommand(command string) string {

@@ -31,8 +31,8 @@ func LatestInWALDir(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
 	return tl
 }
 
-// ReserveNumber makes the next promotion skip a timeline number.
-func ReserveNumber(dir *datadir.Dir, tl wal.Timeline) error {
+// SkipTimelineNumber makes the next promotion skip a timeline number.
+func SkipTimelineNumber(dir *datadir.Dir, tl wal.Timeline) error {
 	_, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
 	return err
 }
@@ -48,7 +48,7 @@ func InstallLeaderHistory(dir *datadir.Dir, leader wal.HistoryFile, archive bool
 	if err != nil {
 		return err
 	}
-	// An aborted promotion may have left placeholder history files (see ReserveNumber). Remove them, or PostgreSQL
+	// An aborted promotion may have left placeholder history files (see SkipTimelineNumber). Remove them, or PostgreSQL
 	// would take one for the latest timeline and not follow the leader's.
 	if err := removeHistoryFilesAbove(dir, max(leader.Timeline, LatestInControl(c)), isPlaceholder); err != nil {
 		return err

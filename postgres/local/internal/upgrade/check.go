@@ -31,7 +31,7 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 		return result, ctx.Err()
 	}
 	result.BinDir = record.BinDir
-	p, err := u.queryPlan(ctx)
+	p, err := u.queryOldClusterInfo(ctx)
 	if err != nil {
 		return result, err
 	}
@@ -44,7 +44,7 @@ func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (re
 		return result, err
 	}
 	l := layoutOf(record)
-	result.Blockers = slices.Concat(findHardLinkBlockers(l), checkSpace(l, p, inv), checkArchiveNotShared(inv))
+	result.Blockers = slices.Concat(findHardLinkBlockers(l), checkSpace(l, p, inv), checkVersionsUseSeparateArchives(inv))
 	if p.InRecovery {
 		result.Warnings = u.checkStandbySlots(l, p, inv)
 	} else {
@@ -110,7 +110,7 @@ func isInside(path, dir string) bool {
 // checkSpace checks the free space next to the data directory. At its peak, in the dry run, the upgrade holds the
 // catalogs four times: in the old and the new scratch cluster, in their WAL, and in the archive that is built for the
 // standbys.
-func checkSpace(l layout, p plan, inv serverInventory) (blockers []string) {
+func checkSpace(l layout, p oldClusterInfo, inv serverInventory) (blockers []string) {
 	transactions := fsutil.TreeSize(filepath.Join(l.data, "pg_xact")) + fsutil.TreeSize(filepath.Join(l.data, "pg_multixact"))
 	need := 4*inv.catalogSize + 2*transactions + 8*p.SegmentSize
 	if free, err := fsutil.FreeSpace(filepath.Dir(l.data)); err == nil && free < need {
@@ -121,7 +121,7 @@ func checkSpace(l layout, p plan, inv serverInventory) (blockers []string) {
 }
 
 // checkStandbySlots returns a warning for each logical slot that is needed on a standby and is not carried over.
-func (u *Upgrader) checkStandbySlots(l layout, p plan, inv serverInventory) (warnings []string) {
+func (u *Upgrader) checkStandbySlots(l layout, p oldClusterInfo, inv serverInventory) (warnings []string) {
 	for _, slot := range inv.slots {
 		isFailoverSlot := slot.Synced || l.from < 17 && l.to >= 17 // see logicalReplicationState.restore
 		isInstalled := isFailoverSlot && slices.Contains(p.SyncedSlots, slot.Name)
@@ -138,7 +138,7 @@ func (u *Upgrader) checkStandbySlots(l layout, p plan, inv serverInventory) (war
 }
 
 // checkPrimary checks the state of a primary that its schema does not show.
-func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv serverInventory) (blockers, warnings []string, err error) {
+func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serverInventory) (blockers, warnings []string, err error) {
 	if len(inv.Prepared) > 0 {
 		blockers = append(blockers, fmt.Sprintf("pg_upgrade refuses prepared transactions: commit or roll back %s",
 			strings.Join(inv.Prepared, ", ")))
@@ -152,7 +152,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv serverInventory
 		} else if !slot.Active {
 			warnings = append(warnings, fmt.Sprintf("logical slot %s has no consumer, and the upgrade is rolled back if "+
 				"it has unconfirmed changes: start the consumer, or drop the slot", slot.Name))
-		} else if u.programs.Major() < migratesLogicalState { // see DrainSlots
+		} else if u.programs.Major() < firstMajorKeepingLogicalState { // see DrainSlots
 			warnings = append(warnings, fmt.Sprintf("this version does not save the position of logical slot %s when it stops, so "+
 				"the upgrade is rolled back if database %s is written to during the cutover: stop the clients that bypass the "+
 				"poolers, and disable its subscriptions", slot.Name, slot.Database))
@@ -185,10 +185,10 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p plan, inv serverInventory
 	return blockers, warnings, nil
 }
 
-// checkArchiveNotShared refuses an archive that both versions would share. The new cluster starts on timeline 1 again.
-// Its standbys would fetch the history files of the old cluster and fail to start, and its own files would collide with
-// those that old backups need. pgBackRest separates versions itself.
-func checkArchiveNotShared(inv serverInventory) (blockers []string) {
+// checkVersionsUseSeparateArchives refuses an archive that both versions would share. The new cluster starts on
+// timeline 1 again. Its standbys would fetch the history files of the old cluster and fail to start, and its own files
+// would collide with those that old backups need. pgBackRest separates versions itself.
+func checkVersionsUseSeparateArchives(inv serverInventory) (blockers []string) {
 	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
 		name, command := setting[0], timelines.UnwrapCommand(setting[1])
 		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")

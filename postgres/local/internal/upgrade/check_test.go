@@ -15,6 +15,6 @@ func TestCheckArchive(t *testing.T) {
 		"cp %p /archive/%f":                     2,
 		"wal-g wal-push %p":                     2,
 	} {
-		require.Len(t, checkArchiveNotShared(serverInventory{ArchiveCommand: command, RestoreCommand: command}), blockers, command)
+		require.Len(t, checkVersionsUseSeparateArchives(serverInventory{ArchiveCommand: command, RestoreCommand: command}), blockers, command)
 	}
 }

@@ -23,7 +23,7 @@ import (
 //
 // pg_upgrade --check is not enough, because it does not restore the schema, and some pairs of minor versions fail only
 // there. It also needs a Unix socket of the running server, which may have none.
-func (u *Upgrader) dryRun(ctx context.Context, real layout, p plan, inv serverInventory) (outage time.Duration, blockers []string, err error) {
+func (u *Upgrader) dryRun(ctx context.Context, real layout, p oldClusterInfo, inv serverInventory) (outage time.Duration, blockers []string, err error) {
 	work := real.data + checkSuffix
 	l := layout{from: real.from, to: real.to, newBin: real.newBin, work: work, old: filepath.Join(work, "old")}
 	if err := os.Mkdir(work, 0o700); err != nil {
@@ -132,7 +132,7 @@ func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand s
 // copySchema creates the cluster c with the schema of the running server, in the way that pg_upgrade copies a schema.
 // It omits tablespaces, whose directories it would otherwise share with the server, and passwords of roles.
 func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFile string) error {
-	if err := u.initdb(ctx, s.plan, c); err != nil {
+	if err := u.initdb(ctx, s.oldInfo, c); err != nil {
 		return err
 	}
 	account := u.client.WorkingCredentials(pgclient.Superuser)
@@ -145,7 +145,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	env = append(env, pgclient.PGOptionsEnv(u.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
 	_, err = u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
 		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
-		"--lock-wait-timeout=30000", "--role=" + s.plan.InstallUser, "--file=" + dumpFile,
+		"--lock-wait-timeout=30000", "--role=" + s.oldInfo.InstallUser, "--file=" + dumpFile,
 		"--dbname=" + u.client.ConnInfo(account, host, port, "").With("application_name", "pg_dumpall").String(),
 	}})
 	if err != nil {
@@ -155,7 +155,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		env := []string{pgclient.PGOptionsEnv(pgclient.SessionSettings(c.major))} // the dump restores the settings of databases
 		_, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
-			"--host=" + s.dir, "--port=" + privatePort, "--username=" + s.plan.InstallUser, "--dbname=template1",
+			"--host=" + s.dir, "--port=" + sandboxPort, "--username=" + s.oldInfo.InstallUser, "--dbname=template1",
 			"--file=" + dumpFile,
 		}})
 		if err != nil {

@@ -43,9 +43,9 @@ func layoutOf(record datadir.UpgradeRecord) layout {
 
 func oldDirSuffix(major int) string { return ".pg" + strconv.Itoa(major) }
 
-func (l layout) newDir() string     { return filepath.Join(l.work, "new") }
-func (l layout) streamFile() string { return filepath.Join(l.work, "standby.tar.gz") }
-func (l layout) planFile() string   { return filepath.Join(l.work, "plan.json") }
+func (l layout) newDir() string             { return filepath.Join(l.work, "new") }
+func (l layout) streamFile() string         { return filepath.Join(l.work, "standby.tar.gz") }
+func (l layout) oldClusterInfoFile() string { return filepath.Join(l.work, "plan.json") }
 
 // clusterTopLevelNames returns the names in a data directory that make up the cluster itself, as opposed to configuration
 // files, logs and the like.

@@ -6,8 +6,9 @@ import (
 	"strconv"
 )
 
-// migratesLogicalState is the first old version whose logical slots and subscription state pg_upgrade carries over.
-const migratesLogicalState = 17
+// firstMajorKeepingLogicalState is the first old version whose logical slots and subscription state pg_upgrade carries
+// over.
+const firstMajorKeepingLogicalState = 17
 
 // logicalReplicationState is the state of logical replication that pg_upgrade would lose.
 type logicalReplicationState struct {
@@ -19,11 +20,11 @@ type logicalReplicationState struct {
 // new one. It starts a server only if the files show that there is something to do.
 func (u *Upgrader) drainAndReadLogicalState(ctx context.Context, s *sandbox, old cluster) (logicalReplicationState, error) {
 	var state logicalReplicationState
-	lost := old.major < migratesLogicalState
+	lost := old.major < firstMajorKeepingLogicalState
 	if !mayHaveLogicalSlots(old.dataDir) && !(lost && mayHaveSubscriptions(old.dataDir)) {
 		return state, nil
 	}
-	maxSlots, _ := strconv.Atoi(s.plan.ProtectedSettings["max_replication_slots"])
+	maxSlots, _ := strconv.Atoi(s.oldInfo.ProtectedSettings["max_replication_slots"])
 	err := s.withTemporaryServer(ctx, old, func(connect connector) error {
 		slots, err := u.advanceIdleSlots(ctx, connect)
 		if err != nil || !lost {

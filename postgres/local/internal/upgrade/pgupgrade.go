@@ -25,10 +25,10 @@ func (s *sandbox) runPgUpgrade(ctx context.Context, l layout, old cluster) error
 	env := []string{pgclient.PGOptionsEnv(pgclient.SessionSettings(old.major))} // Both servers must know the settings.
 	out, err := s.u.runTagged(ctx, programs.Invocation{Program: filepath.Join(l.newBin, "pg_upgrade"), Dir: l.work, Env: env, Args: []string{
 		"--link", "--no-sync", "--jobs=" + strconv.Itoa(min(runtime.GOMAXPROCS(0), maxJobs)),
-		"--username=" + s.plan.InstallUser, "--socketdir=" + s.dir,
-		"--old-bindir=" + old.binDir, "--old-datadir=" + old.dataDir, "--old-port=" + privatePort,
+		"--username=" + s.oldInfo.InstallUser, "--socketdir=" + s.dir,
+		"--old-bindir=" + old.binDir, "--old-datadir=" + old.dataDir, "--old-port=" + sandboxPort,
 		"--old-options=" + strings.Join(s.serverOptions(old), " "),
-		"--new-bindir=" + l.newBin, "--new-datadir=" + l.newDir(), "--new-port=" + privatePort,
+		"--new-bindir=" + l.newBin, "--new-datadir=" + l.newDir(), "--new-port=" + sandboxPort,
 		"--new-options=" + strings.Join(s.serverOptions(l.newCluster()), " "),
 	}})
 	if err == nil {

@@ -18,7 +18,7 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	defer op.WrapError(&err, "prepare upgrade")
 	switch earlier := u.currentRecord(); earlier.Phase {
 	case postgres.UpgradeNone, postgres.UpgradePrepared:
-		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).planFile()) {
+		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).oldClusterInfoFile()) {
 			return nil
 		}
 	default:
@@ -39,7 +39,7 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	if blockers := findHardLinkBlockers(l); len(blockers) > 0 {
 		return errors.New(strings.Join(blockers, "; "))
 	}
-	p, err := u.queryPlan(ctx)
+	p, err := u.queryOldClusterInfo(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,9 +49,9 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	return u.enterPhase(record, postgres.UpgradePrepared)
 }
 
-// createWorkDir creates the work directory with the plan and, on a primary, the empty new cluster. The plan is written
-// last, so it exists only if the rest is complete.
-func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p plan) error {
+// createWorkDir creates the work directory with oldClusterInfoFile and, on a primary, the empty new cluster.
+// That file is written last, so it exists only if the rest is complete.
+func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p oldClusterInfo) error {
 	if err := os.Mkdir(l.work, 0o700); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p plan) error {
 	if err := fsutil.SyncFileSystem(l.work); err != nil {
 		return err
 	}
-	return p.save(l.planFile())
+	return p.save(l.oldClusterInfoFile())
 }
 
 func errEarlierUpgrade(record datadir.UpgradeRecord) error {

@@ -24,7 +24,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 		return record.Result, err
 	}
 	l := layoutOf(record)
-	p, err := loadPlan(l.planFile())
+	p, err := loadOldClusterInfo(l.oldClusterInfoFile())
 	if err != nil {
 		return record.Result, fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
@@ -85,7 +85,7 @@ const _ = uint(19 - datadir.MaxMajor)
 
 // runLinkUpgrade upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The
 // result is on disk when it returns. A dry run takes the same path.
-func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p plan, old cluster) (postgres.UpgradeResult, error) {
+func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p oldClusterInfo, old cluster) (postgres.UpgradeResult, error) {
 	var none postgres.UpgradeResult
 	before, err := datadir.ReadControl(old.dataDir) // every start of the old server adds a checkpoint
 	if err != nil {

@@ -65,7 +65,7 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 	if err := linkRelations(ctx, l, m.Relations); err != nil {
 		return err
 	}
-	p, err := loadPlan(l.planFile())
+	p, err := loadOldClusterInfo(l.oldClusterInfoFile())
 	if err != nil {
 		return fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
@@ -239,7 +239,7 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 // initializeAsStandby runs the new cluster as a standby for a moment, without an upstream. Until then its pg_control is
 // that of a stopped primary, and a start as a primary would write WAL that diverges from the real primary's on the same
 // timeline.
-func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m streamManifest) error {
+func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p oldClusterInfo, m streamManifest) error {
 	if err := datadir.WriteStandbySignal(l.newDir(), ""); err != nil {
 		return err
 	}
@@ -264,7 +264,7 @@ func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p plan, m 
 // its own, and invalidates one if the primary has removed catalog rows that it needs.
 //
 // It must follow initializeAsStandby, because a server without hot_standby refuses to start with a logical slot.
-func installSyncedSlots(l layout, p plan, m streamManifest, fileMode fs.FileMode) error {
+func installSyncedSlots(l layout, p oldClusterInfo, m streamManifest, fileMode fs.FileMode) error {
 	for _, name := range p.SyncedSlots {
 		state, ok := m.Slots[name]
 		if !ok {

@@ -31,7 +31,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := atomicfile.Remove(l.planFile()); err != nil {
+	if err := atomicfile.Remove(l.oldClusterInfoFile()); err != nil {
 		return err
 	}
 	if err := u.stopLeftoverProcesses(ctx); err != nil {

@@ -43,7 +43,7 @@ type Upgrader struct {
 	confirmed map[string]string
 }
 
-// New returns an Upgrader. It does no I/O. Load must be called next.
+// New returns an Upgrader. It does no I/O. LoadStateAndPrograms must be called next.
 func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slotManager *slots.Manager, useUnixSocket bool,
 	log *slog.Logger) *Upgrader {
 	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, useUnixSocket: useUnixSocket, log: log}

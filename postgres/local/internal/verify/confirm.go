@@ -51,7 +51,7 @@ func (r *verificationRun) refreshLocalWALEnd(ctx context.Context) error {
 	return r.walEnd.UnmarshalText(text)
 }
 
-const unlockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
+const notExclusivelyLockedSQL = `NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND database IN (0, $1::oid)
 	AND relation = $2 AND mode = 'AccessExclusiveLock' AND granted)`
 
 // confirmPageOutdated returns a damageError if the peer's version of a page proves that the local one has lost a
@@ -76,7 +76,7 @@ func (r *verificationRun) confirmPageOutdated(ctx context.Context, rel relation,
 	if err := p.awaitCatchUpWith(ctx, r.local, awaitTimeout); err != nil {
 		return err
 	}
-	if err := p.awaitCondition(ctx, awaitTimeout, "release its lock on "+rel.Name, unlockedSQL, rel.DatabaseOID, rel.OID); err != nil {
+	if err := p.awaitCondition(ctx, awaitTimeout, "release its lock on "+rel.Name, notExclusivelyLockedSQL, rel.DatabaseOID, rel.OID); err != nil {
 		return err
 	}
 	if err := r.checkPeerHasLocalHistory(ctx, p); err != nil {

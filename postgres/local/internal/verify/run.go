@@ -14,12 +14,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// maxDamage is the number of damaged relations at which a verification stops. More would not change the remedy.
-const maxDamage = 5
+// maxDamagedRelations is the number of damaged relations at which a verification stops. More would not change the
+// remedy.
+const maxDamagedRelations = 5
 
 const checksumsSQL = "current_setting('data_checksums') = 'on'"
 
-// verificationRun is one verification.
+// verificationRun holds the sessions and the accumulating result of one call of Verify.
 type verificationRun struct {
 	*Verifier
 	options   postgres.VerifyOptions
@@ -33,6 +34,7 @@ type verificationRun struct {
 	result    postgres.Verification
 }
 
+// peer is a session on another member with whose files the local ones are compared.
 type peer struct {
 	*session
 	checksums bool
@@ -129,8 +131,8 @@ func (r *verificationRun) verifyDatabases(ctx context.Context) error {
 			if err := r.verifyRelation(ctx, rel); err != nil {
 				return err
 			}
-			if len(r.result.Damage) == maxDamage {
-				return fmt.Errorf("the verification stopped after %d damaged relations", maxDamage)
+			if len(r.result.Damage) == maxDamagedRelations {
+				return fmt.Errorf("the verification stopped after %d damaged relations", maxDamagedRelations)
 			}
 		}
 	}

@@ -21,6 +21,7 @@ import (
 // it from the data directory without repairing the damage.
 const verdictFile = "verification"
 
+// verdict is the content of verdictFile: when the data was last verified, and what damage is known.
 type verdict struct {
 	At       time.Time `json:"at"`
 	Damage   []string  `json:"damage,omitempty"`

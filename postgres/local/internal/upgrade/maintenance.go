@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
-// Finish implements postgres.Upgrader.FinishUpgrade. The steps are in the order of their urgency.
-func (u *Upgrader) Finish(ctx context.Context) (warnings []string, err error) {
+// RunPostUpgradeMaintenance implements postgres.Upgrader. The steps are in the order of their urgency.
+func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
 	defer op.WrapError(&err, "finish upgrade")
 	connect := connector(u.connectToRunningServer)
 	var server struct {

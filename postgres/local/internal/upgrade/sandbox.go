@@ -25,9 +25,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
 
-// privatePort is the port of the temporary servers of an upgrade. It only names their socket; they do not listen on
+// sandboxPort is the port of the temporary servers of an upgrade. It only names their socket; they do not listen on
 // TCP.
-const privatePort = "50432"
+const sandboxPort = "50432"
 
 // cluster is a data directory with the programs that run it.
 type cluster struct {
@@ -47,9 +47,9 @@ func (l layout) newCluster() cluster {
 // They have the member's settings, but listen only on a socket in a directory that no other user can enter, and neither
 // archive nor replicate.
 type sandbox struct {
-	u    *Upgrader
-	plan plan
-	dir  string // holds the socket and the configuration files
+	u       *Upgrader
+	oldInfo oldClusterInfo
+	dir     string // holds the socket and the configuration files
 }
 
 // safePathPattern matches a path that is short enough for a socket, and that survives the two shells through which
@@ -57,7 +57,7 @@ type sandbox struct {
 var safePathPattern = regexp.MustCompile(`^[\w/.+-]{1,60}$`)
 
 // newSandbox creates the directory of a sandbox, in work if possible. close removes it.
-func (u *Upgrader) newSandbox(p plan, work string) (*sandbox, error) {
+func (u *Upgrader) newSandbox(p oldClusterInfo, work string) (*sandbox, error) {
 	parent := work
 	if !safePathPattern.MatchString(parent) {
 		parent = os.TempDir()
@@ -69,7 +69,7 @@ func (u *Upgrader) newSandbox(p plan, work string) (*sandbox, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a socket directory: %w", err)
 	}
-	s := &sandbox{u: u, plan: p, dir: dir}
+	s := &sandbox{u: u, oldInfo: p, dir: dir}
 	settings := maps.Clone(p.FileSettings)
 	delete(settings, "data_directory")
 	delete(settings, "max_slot_wal_keep_size") // early releases of 17 reject it in binary upgrade mode
@@ -95,7 +95,7 @@ func (s *sandbox) serverOptions(c cluster) []string {
 		"config_file": filepath.Join(s.dir, "postgresql.conf"),
 		"hba_file":    filepath.Join(s.dir, "pg_hba.conf"),
 		"ident_file":  filepath.Join(s.dir, "pg_ident.conf"),
-		"port":        privatePort, "listen_addresses": "", "unix_socket_directories": s.dir, "unix_socket_group": "",
+		"port":        sandboxPort, "listen_addresses": "", "unix_socket_directories": s.dir, "unix_socket_group": "",
 		"ssl": "off", "external_pid_file": "",
 		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C",
 		"shared_buffers": "128MB", "huge_pages": "off", "min_dynamic_shared_memory": "0",
@@ -104,7 +104,7 @@ func (s *sandbox) serverOptions(c cluster) []string {
 		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
 		"synchronous_standby_names": "", "max_slot_wal_keep_size": "-1",
 	}
-	maps.Copy(settings, s.plan.ProtectedSettings)
+	maps.Copy(settings, s.oldInfo.ProtectedSettings)
 	// Nothing may write to a table. Before version 17, an apply worker commits even in binary upgrade mode, and so can the
 	// worker of an extension. The standbys would lack its rows, and the new cluster would reuse its transaction IDs.
 	settings["max_logical_replication_workers"] = "0"
@@ -134,11 +134,11 @@ func (s *sandbox) serverOptions(c cluster) []string {
 
 // connect connects to the temporary server that runs on the cluster c.
 func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + privatePort + " sslmode=disable target_session_attrs=any")
+	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + sandboxPort + " sslmode=disable target_session_attrs=any")
 	if err != nil {
 		return nil, err
 	}
-	config.User = s.plan.InstallUser
+	config.User = s.oldInfo.InstallUser
 	config.Database = cmp.Or(database, "template1")
 	config.RuntimeParams = pgclient.SessionSettings(c.major)
 	config.RuntimeParams["client_encoding"] = "UTF8"

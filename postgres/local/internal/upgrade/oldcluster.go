@@ -18,9 +18,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// plan holds what the upgrade must know about the old cluster to create and run servers for it. It is read from the
-// running server.
-type plan struct {
+// oldClusterInfo holds what the upgrade must know about the old cluster to create and run servers for it. It is read
+// from the running server.
+type oldClusterInfo struct {
 	InRecovery bool `json:"in_recovery"`
 	// InstallUser is the bootstrap superuser. pg_upgrade accepts no other, and it need not be the agent's account.
 	InstallUser string `json:"install_user"`
@@ -39,7 +39,7 @@ type plan struct {
 	SyncedSlots []string `json:"synced_slots,omitempty"`
 }
 
-const planSQL = `SELECT json_build_object(
+const oldClusterInfoSQL = `SELECT json_build_object(
 	'in_recovery', pg_is_in_recovery(),
 	'install_user', (SELECT rolname FROM pg_roles WHERE oid = 10),
 	'encoding', pg_encoding_to_char(encoding), 'collate', datcollate, 'ctype', datctype,
@@ -50,14 +50,14 @@ const planSQL = `SELECT json_build_object(
 	'protected_settings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN (%s)))
 FROM pg_database WHERE datname = 'template0'`
 
-// queryPlan reads the plan from the running server.
-func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
+// queryOldClusterInfo reads the oldClusterInfo from the running server.
+func (u *Upgrader) queryOldClusterInfo(ctx context.Context) (oldClusterInfo, error) {
 	var names []string
 	for _, p := range postgres.ProtectedParameters() {
 		names = append(names, pgsql.QuoteLiteral(p.Name))
 	}
-	var p plan
-	if err := connector(u.connectToRunningServer).queryJSON(ctx, "", fmt.Sprintf(planSQL, strings.Join(names, ",")), &p); err != nil {
+	var p oldClusterInfo
+	if err := connector(u.connectToRunningServer).queryJSON(ctx, "", fmt.Sprintf(oldClusterInfoSQL, strings.Join(names, ",")), &p); err != nil {
 		return p, fmt.Errorf("query the settings of the old cluster: %w", err)
 	}
 	if p.InstallUser == "" {
@@ -70,14 +70,14 @@ func (u *Upgrader) queryPlan(ctx context.Context) (plan, error) {
 	return p, nil
 }
 
-func (p plan) save(path string) error {
+func (p oldClusterInfo) save(path string) error {
 	content, _ := json.Marshal(p) // it has only strings and numbers
 	_, err := atomicfile.WriteIfChanged(path, content, 0o600)
 	return err
 }
 
-func loadPlan(path string) (plan, error) {
-	var p plan
+func loadOldClusterInfo(path string) (oldClusterInfo, error) {
+	var p oldClusterInfo
 	content, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(content, &p)
@@ -87,7 +87,7 @@ func loadPlan(path string) (plan, error) {
 
 // initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It is not synced to disk.
 // initdb's configuration files are removed, so that they can never stand in for the member's own.
-func (u *Upgrader) initdb(ctx context.Context, p plan, c cluster) error {
+func (u *Upgrader) initdb(ctx context.Context, p oldClusterInfo, c cluster) error {
 	args := []string{"--pgdata=" + c.dataDir, "--username=" + p.InstallUser, "--encoding=" + p.Encoding,
 		"--lc-collate=" + p.Collate, "--lc-ctype=" + p.CType, "--wal-segsize=" + strconv.FormatUint(p.SegmentSize>>20, 10),
 		"--auth=trust", "--no-sync"}
