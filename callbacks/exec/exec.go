@@ -124,7 +124,7 @@ func parseCommandLine(line string) ([]string, error) {
 	}
 	if err != nil {
 		// Omit the command line: it may contain a password, and errors are visible without authentication.
-		return nil, fmt.Errorf("invalid command line: %w", err)
+		return nil, fmt.Errorf("invalid script command: %w", err)
 	}
 	return words, nil
 }

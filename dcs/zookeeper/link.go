@@ -159,12 +159,13 @@ func (l *zkClient) backOff() error {
 
 // recordHostFailure records that a host granted no session. It stops a client that does not reconnect.
 func (l *zkClient) recordHostFailure(host string, err error) {
+	err = fmt.Errorf("no session from %s: %w", host, err)
 	l.mu.Lock()
 	l.failures++
-	l.lastErrByHost[host] = fmt.Errorf("%s: %w", host, err)
+	l.lastErrByHost[host] = err
 	l.mu.Unlock()
 	if !l.reconnect {
-		l.stop(fmt.Errorf("%s: %w", host, err))
+		l.stop(err)
 	}
 }
 

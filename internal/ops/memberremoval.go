@@ -111,7 +111,8 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 	}
 	result, err := r.dropSlotAfterKeyExpiry(ctx, s)
 	if err != nil {
-		return result, errorAfterPartialChange(ctx, fmt.Errorf("%w; its vote is removed, so run the command again to drop its slot", err))
+		return result, errorAfterPartialChange(ctx, fmt.Errorf("%w; the member has left the embedded DCS, so run the command "+
+			"again to drop its replication slot", err))
 	}
 	return result, nil
 }

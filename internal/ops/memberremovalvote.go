@@ -124,7 +124,7 @@ func (r MemberRemoval) removeFromEtcd(ctx context.Context, plan RemovalPlan) err
 	err := Retry(ctx, r.Host, DCSTimeout, func() error { return r.Etcd.RevokeAdmission(ctx, r.Member) })
 	switch {
 	case err != nil && plan.Vote:
-		return errorAfterPartialChange(ctx, fmt.Errorf("%w; its vote is removed, so run the command again", err))
+		return errorAfterPartialChange(ctx, fmt.Errorf("%w; the member has left the embedded DCS, so run the command again", err))
 	case err != nil:
 		return errorAfterPartialChange(ctx, err)
 	case !plan.Vote:

@@ -216,7 +216,7 @@ func setCompositeFromJSON(v reflect.Value, from any) error {
 			list = append(list, entry)
 		}
 	case v.Kind() != reflect.Slice || !listed:
-		return fmt.Errorf("cannot decode %T into %v", from, v.Type())
+		return fmt.Errorf("recorded decision: cannot decode %T into %v", from, v.Type())
 	}
 	v.Set(reflect.MakeSlice(v.Type(), len(list), len(list)))
 	for i, value := range list {

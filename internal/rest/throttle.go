@@ -25,7 +25,7 @@ const (
 type loginThrottle struct {
 	mu                 sync.Mutex
 	failuresByNetwork  map[netip.Prefix]*loginFailures
-	authenticatedPeers map[peerLogin]bool
+	authenticatedPeers map[authenticatedPeer]bool
 }
 
 // loginFailures is the token bucket of one client.
@@ -37,8 +37,8 @@ type loginFailures struct {
 	recentDigests [][sha256.Size]byte
 }
 
-// peerLogin is an address and a user name that have authenticated a request between members.
-type peerLogin struct {
+// authenticatedPeer is an address and a user name that have authenticated a request between members.
+type authenticatedPeer struct {
 	addr netip.Addr
 	user string
 }
@@ -104,16 +104,16 @@ func (t *loginThrottle) trackClient(network netip.Prefix, now time.Time) *loginF
 }
 
 // recordPeerLogin records that a request between members was authenticated.
-func (t *loginThrottle) recordPeerLogin(p peerLogin) {
+func (t *loginThrottle) recordPeerLogin(p authenticatedPeer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.authenticatedPeers == nil || len(t.authenticatedPeers) >= maxTrackedClients {
-		t.authenticatedPeers = map[peerLogin]bool{}
+		t.authenticatedPeers = map[authenticatedPeer]bool{}
 	}
 	t.authenticatedPeers[p] = true
 }
 
-func (t *loginThrottle) isKnownPeerLogin(p peerLogin) bool {
+func (t *loginThrottle) isKnownPeerLogin(p authenticatedPeer) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.authenticatedPeers[p]
@@ -148,7 +148,7 @@ func (a *API) authenticateThrottled(x *exchange) loginResult {
 
 	addr, _ := clientAddr(x.req.RemoteAddr)
 	user, _, _ := x.req.BasicAuth()
-	peer := peerLogin{addr: addr, user: user}
+	peer := authenticatedPeer{addr: addr, user: user}
 	betweenMembers := x.endpoint.isPeerTraffic || x.endpoint.Path == "/patroni"
 	throttled, exhausted := a.loginThrottle.recordAttempt(addr, credentials, valid, x.now)
 	if exhausted {

@@ -104,7 +104,7 @@ func TestTLSGuide(t *testing.T) {
 	rig.Eventually(t, time.Minute, "the change is applied", func() bool { return inFiles("work_mem", "7MB") })
 	require.False(t, inFiles("archive_command", "true canary"))
 	rig.Eventually(t, time.Minute, "the change is logged and the command is reported", func() bool {
-		logged := regexp.MustCompile(`\(edit-config\).*work_mem`).MatchString(first.LogTail())
+		logged := regexp.MustCompile(`author="\S+ on \S+".*work_mem`).MatchString(first.LogTail())
 		return logged && strings.Contains(get(first, "/patroni"), "postgresql.parameters.archive_command")
 	})
 	require.NotContains(t, first.LogTail()+get(first, "/config")+get(first, "/store")+get(first, "/decisions"), "canary")

@@ -208,7 +208,7 @@ func (s *Scenario) maintenanceCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"remove-member":  removeMemberCommand,
 		"move-dcs":       moveDCSCommand,
-		"abort-move":     abortMoveCommand,
+		"abort-move":     abortDCSMoveCommand,
 		"recover-dcs":    recoverDCSCommand,
 		"kill-operator":  killOperatorCommand,
 		"await-operator": awaitOperatorCommand,
@@ -256,7 +256,7 @@ func moveDCSCommand(a *arguments) {
 	})
 }
 
-func abortMoveCommand(a *arguments) {
+func abortDCSMoveCommand(a *arguments) {
 	n := a.nextNode()
 	n.startOperator(func(ctx context.Context, o *operatorProcess) error {
 		return ops.DCSMoveAbort{Operator: o.asOps(), From: o.access(n.configuredStore)}.Run(ctx)

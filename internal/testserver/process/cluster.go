@@ -135,6 +135,6 @@ func (c *Cluster) RestartWithin(timeout time.Duration, i int) {
 
 func (c *Cluster) reportError(what string, i int, err error) {
 	if err != nil {
-		c.T.Errorf("%s: %s %s: %v", c.spec.Name, what, c.Members[i].Name, err)
+		c.T.Errorf("%s: failed to %s member %s: %v", c.spec.Name, what, c.Members[i].Name, err)
 	}
 }

@@ -25,7 +25,7 @@ const scriptServerStopTimeout = 30 * time.Minute
 func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
 	words, err := exec.Split(line)
 	if err != nil || len(words) == 0 {
-		return fmt.Errorf("invalid command line: %w", err)
+		return fmt.Errorf("invalid script command: %w", err)
 	}
 	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
 		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
