@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/postgres"
@@ -90,7 +91,32 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 	})
 }
 
-// A later timeline shows that the cluster is in use, even if a Patroni member was promoted and the promotion is
+// A member that loses its lease before it has created the users restarts as a standby, and is then promoted. It must still
+// create them, or no other member can ever join.
+func TestUnpreparedResumesAfterOwnPromotion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})
+		defer b.stop()
+		b.make("a")
+		a := b.nodes["a"]
+		a.fake.DelayMethod("PrepareCluster", 20*time.Second) // longer than the lease
+		a.fake.FailMethod("PrepareCluster", errors.New("the server was stopped"))
+		b.start("a")
+		b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
+		a.store.Inject(memory.Hang, 0)
+		b.until("the member is a standby", time.Minute, func() bool {
+			s := a.node.Report().Server
+			return s.Responding && s.Role == postgres.RoleReplica
+		})
+		a.fake.DelayMethod("PrepareCluster", 0)
+		a.fake.FailMethod("PrepareCluster", nil)
+		a.store.Clear()
+		b.until("user creation resumes", time.Minute, func() bool { return calls(a, "PrepareCluster") == 2 })
+		require.Equal(t, 1, calls(a, "Promote"))
+	})
+}
+
+// A timeline of another member shows that the cluster is in use, even if a Patroni member was promoted and the promotion is
 // unidentified.
 func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -22,8 +22,8 @@ type persistentState struct {
 	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
 	SystemID string `json:"system_id,omitempty"`
 	// BootstrapIncomplete reports whether this node created the cluster and has not created all its users yet. It is
-	// cleared by a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is
-	// in use.
+	// cleared by a clone, a rewind, another member's promotion or another system identifier, which show that the data was
+	// replaced or is in use.
 	BootstrapIncomplete bool `json:"bootstrap_incomplete,omitempty"`
 	// InitialTimeline is the timeline on which this node created the cluster.
 	InitialTimeline wal.Timeline `json:"initial_timeline,omitempty"`

@@ -168,7 +168,7 @@ func (p *Tracker) ClearRestartDue() {
 func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
-		if p.ResetIfSystemIDChanged(s.Control.SystemID) || p.endBootstrapIfPromoted() {
+		if p.ResetIfSystemIDChanged(s.Control.SystemID) || p.endBootstrapIfTakenOver() {
 			p.persist()
 		}
 	}
@@ -182,11 +182,21 @@ func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 	}
 }
 
-// endBootstrapIfPromoted ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it
-// did. Such a cluster has been in use, so post_bootstrap must not run in it.
-func (p *Tracker) endBootstrapIfPromoted() bool {
+// endBootstrapIfTakenOver ends an incomplete bootstrap if another member has been promoted since, and reports whether it
+// did. Such a cluster has been in use, so post_bootstrap must not run in it. A promotion of this member does not count: it
+// follows a lost lease, and without the users no other member could ever join.
+func (p *Tracker) endBootstrapIfTakenOver() bool {
+	if !p.BootstrapIncomplete {
+		return false
+	}
+	ownTip := max(p.InitialTimeline, 1)
+	for _, promotion := range p.LocalBranch().Promotions {
+		if promotion.Timeline == ownTip+1 && promotion.Member() == p.self.Name {
+			ownTip++
+		}
+	}
 	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)
-	if !p.BootstrapIncomplete || tip <= max(p.InitialTimeline, 1) {
+	if tip <= ownTip {
 		return false
 	}
 	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
