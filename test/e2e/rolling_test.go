@@ -116,7 +116,7 @@ func TestRollingMinorUpgrade(t *testing.T) {
 	install(first, newer, "exit 1")
 	install(second, newer, ":")
 	rig.Eventually(t, 60*time.Second, "list shows the new binaries", func() bool {
-		return strings.Count(list(t, leader), "PostgreSQL 15.99 is installed") == 3
+		return strings.Count(list(t, leader), "needs a restart: PostgreSQL 15.99 is installed") == 3
 	})
 	out, _, _ := tool("", rig.ProgramPath("pgregent"), "check", "-c", leader.ConfigFile)
 	require.Contains(t, out, "new_binaries_installed")
@@ -138,6 +138,10 @@ func TestRollingMinorUpgrade(t *testing.T) {
 		return m.ReplicationState == "streaming" && !m.NewBinaries.Pending()
 	})
 	repaired := first.PostmasterPID()
+	// After a real upgrade, the started server has the installed version. The script achieves that by dropping its pretense.
+	const dropPretense = `sed -i '/^case/d' "$0"`
+	install(leader, newer, dropPretense)
+	install(second, newer, dropPretense)
 	runPgregent(t, leader, "restart", "--rolling", "--pending", "--force", "--no-wait")
 	t.Log(list(t, leader))
 	rig.Eventually(t, 120*time.Second, "the rolling restart completes without the command", func() bool {

@@ -32,7 +32,10 @@ func TestLatentFaults(t *testing.T) {
 		i := -1
 		initrig.Await(func() bool {
 			result = checkResult(pg1)
-			i = slices.IndexFunc(result.Findings, func(f check.Finding) bool { return strings.Contains(f.Cause, evidence) })
+			i = slices.IndexFunc(result.Findings, func(f check.Finding) bool {
+				// The forecast repeats the cause of another finding, and refers to that finding's remedy.
+				return strings.Contains(f.Cause, evidence) && f.Code != "failover_impossible"
+			})
 			return i >= 0
 		})
 		require.GreaterOrEqual(t, i, 0, result.Text())
