@@ -7,7 +7,7 @@ import (
 )
 
 // A Controller applies the settings for the server's current role.
-func ExampleSettings_For() {
+func ExampleSettings_ForRole() {
 	settings := postgres.Settings{
 		Parameters: map[string]string{"work_mem": "4MB"},
 		Roles:      map[string]postgres.RoleSettings{"replica": {Parameters: map[string]string{"work_mem": "64MB"}}},
