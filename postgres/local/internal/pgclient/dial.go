@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -65,21 +66,21 @@ type tlsRefusalDetectingConn struct {
 	net.Conn
 	park        func() error
 	bytesRead   int
-	tlsDeclined bool
+	tlsDeclined atomic.Bool // Close may be called during a Read
 }
 
 // Read detects a declined SSLRequest, which pgconn reads as a single byte (PostgreSQL documentation, "SSL Session
 // Encryption").
 func (a *tlsRefusalDetectingConn) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
-	a.tlsDeclined = err == nil && a.bytesRead == 0 && len(b) == 1 && n == 1 && b[0] == 'N'
+	isFirstByte := err == nil && a.bytesRead == 0 && len(b) == 1 && n == 1
+	a.tlsDeclined.Store(isFirstByte && b[0] == 'N')
 	a.bytesRead += n
 	return n, err
 }
 
 func (a *tlsRefusalDetectingConn) Close() error {
-	if a.tlsDeclined {
-		a.tlsDeclined = false
+	if a.tlsDeclined.Swap(false) {
 		return a.park()
 	}
 	return a.Conn.Close()
