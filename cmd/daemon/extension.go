@@ -142,7 +142,7 @@ func (o Options) createExtensionCallbacks(c *config.Config, log *slog.Logger) ([
 		}
 		callback, err := e.newCallback(settings, newEnv(c, log))
 		if err != nil {
-			return nil, fmt.Errorf("create the callback of section %s: %w", e.section.Name, err)
+			return nil, fmt.Errorf("%s: %w", e.section.Name, err)
 		}
 		all = append(all, callback)
 	}
