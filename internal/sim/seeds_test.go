@@ -25,8 +25,10 @@ const (
 )
 
 // TestSeeds runs the fixed seeds of every configuration. Exactly those in testdata/failing_seeds.txt must fail. With
-// -rewrite it updates that list, which it can do only for failures that a file in testdata/known explains.
+// -rewrite it updates that list, which it can do only for failures that a file in testdata/known explains. With -short
+// it runs the first third of each configuration's seeds.
 func TestSeeds(t *testing.T) {
+	require.False(t, *rewrite && testing.Short(), "-rewrite needs all seeds; omit -short")
 	known := loadKnownFailures(t)
 	text, err := os.ReadFile(failingSeedsFile)
 	require.NoError(t, err)
@@ -34,8 +36,16 @@ func TestSeeds(t *testing.T) {
 
 	var actual []string
 	for _, c := range sim.Configurations() {
-		isOwn := func(line string) bool { return strings.HasPrefix(line, c.Name+" ") }
-		want := slices.DeleteFunc(slices.Clone(recorded), func(line string) bool { return !isOwn(line) })
+		if testing.Short() {
+			c.Seeds = (c.Seeds + 2) / 3
+		}
+		want := slices.DeleteFunc(slices.Clone(recorded), func(line string) bool {
+			var name string
+			var seed uint64
+			_, err := fmt.Sscan(line, &name, &seed)
+			require.NoError(t, err, "%s: %s", failingSeedsFile, line)
+			return name != c.Name || testing.Short() && seed > c.Seeds
+		})
 		got := want // for a configuration that -run excludes
 		t.Run(c.Name, func(t *testing.T) {
 			lines := make([]string, c.Seeds)
