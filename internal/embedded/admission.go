@@ -115,8 +115,7 @@ func DialAsAdministrator(ctx context.Context, c Config, dir pki.Dir, urls []stri
 		return DialURLs(ctx, c, urls)
 	}
 	if id.Witness {
-		return nil, fmt.Errorf("a witness %w; move its configuration file and the directories %s* away, and "+
-			"run pgregent join --witness with a new token", ErrCannotAdmit, c.DataDir)
+		return nil, fmt.Errorf("a witness %w; %s", ErrCannotAdmit, witnessRejoinRemedy(c))
 	}
 	ca, err := dir.LoadAuthority()
 	if err != nil {

@@ -24,7 +24,17 @@ var ErrRemoved = errors.New("this member was removed from the cluster")
 const confirmRemovalTimeout = time.Second
 
 func removedError(c Config) error {
-	return fmt.Errorf("%w, so %s does not start; to use this machine again, run pgregent member rejoin", ErrRemoved, c.Name)
+	remedy := "run pgregent member rejoin"
+	if c.Witness {
+		remedy = witnessRejoinRemedy(c)
+	}
+	return fmt.Errorf("%w, so %s does not start; to use this machine again, %s", ErrRemoved, c.Name, remedy)
+}
+
+// witnessRejoinRemedy says how a witness joins again. It lacks the CA's key, with which a data member admits itself.
+func witnessRejoinRemedy(c Config) string {
+	return fmt.Sprintf("move its configuration file and the directories %s* away, and run pgregent join --witness with a new token",
+		c.DataDir)
 }
 
 func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }

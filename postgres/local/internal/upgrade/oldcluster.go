@@ -50,7 +50,6 @@ const oldClusterInfoSQL = `SELECT json_build_object(
 	'protected_settings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN (%s)))
 FROM pg_database WHERE datname = 'template0'`
 
-// queryOldClusterInfo reads the oldClusterInfo from the running server.
 func (u *Upgrader) queryOldClusterInfo(ctx context.Context) (oldClusterInfo, error) {
 	var names []string
 	for _, p := range postgres.ProtectedParameters() {
