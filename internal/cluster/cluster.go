@@ -50,6 +50,7 @@ type Cluster struct {
 	History    History
 	Failsafe   Failsafe
 	Members    []Member // sorted by name
+	Backups    Backups  `json:",omitzero"`
 
 	// The records of the multi-step operations.
 	RollingRestart RollingRestart

@@ -107,6 +107,9 @@ func decodeItem(it Item) func(*Cluster) {
 	case KeyUpgrade:
 		v := decodeOperation[Upgrade](KindUpgrade, k, it.Value)
 		return func(c *Cluster) { c.Upgrade = v }
+	case KeyBackups:
+		v := decodeBackups(k, it.Value)
+		return func(c *Cluster) { c.Backups = v }
 	case KeyFailsafe:
 		v := decodeFailsafe(k, it.Value)
 		return func(c *Cluster) { c.Failsafe = v }

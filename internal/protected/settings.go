@@ -1,0 +1,57 @@
+// Package protected holds the settings that belong to the whole cluster but are too dangerous for the dynamic configuration:
+// those that run code, grant access, or decide the fate of backups. They are stored in the DCS, encrypted and authenticated
+// with a key that only data members have.
+package protected
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// Settings is one version of the protected settings.
+type Settings struct {
+	// Generation increases with every change. A member never returns to a lower one.
+	Generation uint64    `json:"generation"`
+	Author     string    `json:"author,omitempty"`
+	ChangedAt  time.Time `json:"changed_at,omitzero"`
+
+	// HBA and Ident are the lines of pg_hba.conf and pg_ident.conf. Parameters are PostgreSQL's parameters, such as
+	// shared_preload_libraries. A member's own file takes precedence.
+	HBA        []string          `json:"pg_hba,omitempty"`
+	Ident      []string          `json:"pg_ident,omitempty"`
+	Parameters map[string]string `json:"parameters,omitempty"`
+
+	// Backups is nil unless backups are enabled.
+	Backups *Backups `json:"backups,omitempty"`
+	// Restore is nil unless a restore in place is in progress.
+	Restore *Restore `json:"restore,omitempty"`
+}
+
+// Backups are the settings of the cluster's backups.
+type Backups struct {
+	Location backup.Location `json:"location"`
+	Policy   backup.Policy   `json:"policy"`
+	// ReadOnly keeps a cluster that was restored from the repository from writing to it, until an operator confirms that the
+	// original cluster is gone.
+	ReadOnly bool `json:"read_only,omitempty"`
+}
+
+// Restore authorizes a restore in place. Its progress is a record in the DCS, which authorizes nothing.
+type Restore struct {
+	ID       string          `json:"id"`
+	Recovery backup.Recovery `json:"recovery"`
+	// Confirmed reports that an operator has confirmed the cutover.
+	Confirmed bool `json:"confirmed,omitempty"`
+}
+
+// Source is a member's access to the protected settings. Its methods are safe for concurrent use.
+type Source interface {
+	// Current returns the settings that are in effect on this member, which the caller must not modify, and a channel that is
+	// closed when they are replaced.
+	Current() (Settings, <-chan struct{})
+	// Update stores the result of change as the next generation, and returns it once it is in effect on this member. change
+	// receives a copy of the latest settings, and is called again after a concurrent update.
+	Update(ctx context.Context, author string, change func(*Settings) error) (Settings, error)
+}

@@ -1,0 +1,118 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Target is a point in a cluster's history. At most one of Time, LSN, XID and Name is set. If none is, the target is the end
+// of the archive.
+type Target struct {
+	// Time includes the commits up to that time.
+	Time time.Time `json:"time,omitzero"`
+	// LSN includes the WAL records that begin before it.
+	LSN wal.LSN `json:"lsn,omitempty"`
+	// XID includes the commits that precede the end of this transaction, and not the transaction itself.
+	XID uint64 `json:"xid,omitempty"`
+	// Name is a restore point of pg_create_restore_point.
+	Name string `json:"name,omitempty"`
+	// Timeline selects a branch that the cluster has left. Zero means the cluster's current history.
+	Timeline wal.Timeline `json:"timeline,omitempty"`
+}
+
+// Branch is a line of descent in the WAL of one system identifier.
+type Branch struct {
+	SystemID string `json:"system_id"`
+	// HistoryFiles are the history files of the branch's timelines as the cluster wrote them, oldest first. It is empty on
+	// timeline 1. The files in the archive do not count, because any server that archives there can replace them.
+	HistoryFiles []wal.HistoryFile `json:"history_files,omitempty"`
+	// End and EndedAt say where and when the cluster left the branch, by a restore in place or a major upgrade. They are zero
+	// for the current branch.
+	End     wal.LSN   `json:"end,omitempty"`
+	EndedAt time.Time `json:"ended_at,omitzero"`
+}
+
+// Recovery says how to reach a target: restore Backup, and replay the WAL of Branch.
+type Recovery struct {
+	Backup Backup `json:"backup"`
+	Branch Branch `json:"branch"`
+	Target Target `json:"target"`
+	// ArchiveEnd is the end of the branch's archived WAL. A recovery without a target fails unless it gets there, because
+	// PostgreSQL cannot tell a missing segment from the end of the archive.
+	ArchiveEnd wal.LSN `json:"archive_end"`
+}
+
+// Purpose says why a copy is made.
+type Purpose string
+
+// Purposes of a copy.
+const (
+	// PurposeTest is a restore test. The copy runs at low priority and accepts only local connections.
+	PurposeTest Purpose = "test"
+	// PurposeInspect is a read-only server next to the cluster, to which the cluster's users can connect.
+	PurposeInspect Purpose = "inspect"
+	// PurposeReplace is like PurposeInspect, but the copy is laid out so that it can replace the member's data directory.
+	PurposeReplace Purpose = "replace"
+)
+
+// Copier runs restored copies of the cluster next to a member's server. A copy stays in recovery, so it cannot archive,
+// subscribe or run jobs. It is stopped and removed before it fills a file system that the member uses. The methods are safe
+// for concurrent use.
+type Copier interface {
+	// CurrentBranch returns the branch that the member's server is on.
+	CurrentBranch(ctx context.Context) (Branch, error)
+	// MarkWAL commits a transaction on the primary and switches to a new WAL segment. Once that commit is archived, every
+	// earlier time can be restored. It returns the position and the time of the commit.
+	MarkWAL(ctx context.Context) (wal.Position, time.Time, error)
+	// ScanWAL calls yield for the commits and restore points in the archived WAL of branch between from and to, in order,
+	// until it returns false.
+	ScanWAL(ctx context.Context, repo Repository, b Branch, major int, from, to wal.LSN, yield func(Record) bool) error
+
+	// FreeSpace returns how many bytes a copy may occupy.
+	FreeSpace(ctx context.Context) (int64, error)
+	// CreateCopy restores a backup, and returns when the copy has reached the target and accepts connections. After an error,
+	// nothing is left. id consists of letters, digits and hyphens. progress may be nil.
+	CreateCopy(ctx context.Context, id string, purpose Purpose, repo Repository, r Recovery, progress func(string)) (Copy, error)
+	// Copies returns the copies that exist, including those that an earlier process has completed.
+	Copies(ctx context.Context) ([]Copy, error)
+	// RemoveCopy stops a copy and removes its files. It does nothing if the copy does not exist.
+	RemoveCopy(ctx context.Context, id string) error
+
+	// VerifyCopy checks all databases of a copy with amcheck, and then runs the query, if there is one. It returns the
+	// corruption that it found, or why the query failed. An error means that the result is unknown.
+	VerifyCopy(ctx context.Context, id string, q Query) (findings []string, err error)
+	// DumpTables writes an SQL script that creates and fills the given tables of a copy.
+	DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) error
+}
+
+// Record is a commit or a restore point in the WAL.
+type Record struct {
+	LSN  wal.LSN // where the record begins
+	Time time.Time
+	XID  uint32 // zero for a restore point
+	Name string // the name of a restore point
+}
+
+// Query is a user's test of a restored copy. It passes if it returns a row whose first column is true.
+type Query struct {
+	Database string `json:"database,omitempty"`
+	SQL      string `json:"sql,omitempty"`
+}
+
+// Copy is a restored copy that has reached its target.
+type Copy struct {
+	ID        string    `json:"id"`
+	Purpose   Purpose   `json:"purpose"`
+	Recovery  Recovery  `json:"recovery"`
+	CreatedAt time.Time `json:"created_at"`
+	// Position is the end of the last replayed record, and LastCommitAt the time of the last replayed commit.
+	Position     wal.Position `json:"position"`
+	LastCommitAt time.Time    `json:"last_commit_at,omitzero"`
+	// ConnString is a libpq connection string without a user or a password. It is empty while the copy is not running.
+	ConnString string `json:"conn_string,omitempty"`
+	// RecoveryTime is how long the restore and the replay took.
+	RecoveryTime time.Duration `json:"recovery_time_ns"`
+}

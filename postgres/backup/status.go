@@ -1,0 +1,122 @@
+package backup
+
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Policy says when backups are taken and tested, and how long they are kept. A zero field selects its default.
+type Policy struct {
+	// Retention is how far back the cluster can be restored. The default is 7 days.
+	Retention time.Duration `json:"retention_ns,omitempty"`
+	// Interval is the time between two backups, by default one day. FullInterval is that between two full backups, by
+	// default 7 days.
+	Interval     time.Duration `json:"interval_ns,omitempty"`
+	FullInterval time.Duration `json:"full_interval_ns,omitempty"`
+	// TestInterval is the longest time between two restore tests, by default 7 days. Every full backup is also tested.
+	TestInterval time.Duration `json:"test_interval_ns,omitempty"`
+	TestQuery    Query         `json:"test_query,omitzero"`
+	// FromStandby makes backups read their files from a standby while one is available.
+	FromStandby bool `json:"from_standby,omitempty"`
+	// CloneFromRepository makes new replicas restore a backup instead of copying the primary.
+	CloneFromRepository bool `json:"clone_from_repository,omitempty"`
+}
+
+// Status is the state of a cluster's backups, as the leader has last seen it. It contains no secrets.
+type Status struct {
+	// Repository is the URL of the repository. It is empty if backups are not enabled.
+	Repository string `json:"repository,omitempty"`
+	Encrypted  bool   `json:"encrypted,omitempty"`
+	Policy     Policy `json:"policy,omitzero"`
+
+	// ObservedAt is when the repository was last read. RepositoryError says why a later attempt has failed.
+	ObservedAt      time.Time `json:"observed_at,omitzero"`
+	RepositoryError string    `json:"repository_error,omitempty"`
+
+	Backups []Entry `json:"backups,omitempty"` // oldest first
+	Ranges  []Range `json:"ranges,omitempty"`  // oldest first
+	// ArchivedAt is when the latest WAL segment of the current branch reached the repository.
+	ArchivedAt time.Time `json:"archived_at,omitzero"`
+	// Defects describe damage, gaps in the archive and stray timelines.
+	Defects []Defect `json:"defects,omitempty"`
+
+	// Running is the backup, expiry or restore test in progress. LastFailure is the latest one that failed, unless one of the
+	// same kind has succeeded since.
+	Running      *Job      `json:"running,omitempty"`
+	LastFailure  *Job      `json:"last_failure,omitempty"`
+	NextBackupAt time.Time `json:"next_backup_at,omitzero"`
+	LastTest     *Test     `json:"last_test,omitempty"`
+}
+
+// Entry is a backup, and what is known about its value.
+type Entry struct {
+	Backup
+	// Unusable says why the cluster cannot be restored from the backup. It is empty if it can.
+	Unusable string `json:"unusable,omitempty"`
+	// TestedAt is when a restore test last succeeded with the backup.
+	TestedAt time.Time `json:"tested_at,omitzero"`
+}
+
+// Range is a period in which every point can be restored.
+type Range struct {
+	From     time.Time `json:"from"`
+	To       time.Time `json:"to"`
+	FromLSN  wal.LSN   `json:"from_lsn"`
+	ToLSN    wal.LSN   `json:"to_lsn"`
+	SystemID string    `json:"system_id"`
+	Major    int       `json:"major"`
+	// Timeline is the value for [Target.Timeline] if a restore in place has abandoned the range, and otherwise zero.
+	Timeline wal.Timeline `json:"timeline,omitempty"`
+}
+
+// DefectKind classifies a [Defect].
+type DefectKind string
+
+// Kinds of defects.
+const (
+	DefectDamagedBackup DefectKind = "damaged_backup"
+	DefectArchiveGap    DefectKind = "archive_gap" // a WAL segment is missing or damaged
+	DefectStrayTimeline DefectKind = "stray_timeline"
+)
+
+// Defect is something wrong in a repository.
+type Defect struct {
+	Kind   DefectKind `json:"kind"`
+	Detail string     `json:"detail"`
+	// Superseded reports that a later backup does not depend on what is wrong, so that only older times are affected.
+	Superseded bool `json:"superseded,omitempty"`
+}
+
+// JobKind classifies a [Job].
+type JobKind string
+
+// Kinds of jobs.
+const (
+	JobBackup JobKind = "backup"
+	JobExpiry JobKind = "expiry"
+	JobTest   JobKind = "restore test"
+)
+
+// Job is a piece of work on the repository.
+type Job struct {
+	Kind      JobKind   `json:"kind"`
+	Member    string    `json:"member"`
+	Reason    string    `json:"reason,omitempty"` // why it was started
+	StartedAt time.Time `json:"started_at"`
+	Error     string    `json:"error,omitempty"`
+}
+
+// Test is the result of a restore test.
+type Test struct {
+	Label     string    `json:"label"` // the backup that was restored
+	Member    string    `json:"member"`
+	StartedAt time.Time `json:"started_at"`
+	// RecoveryTime is how long it took to restore the backup and replay the WAL up to Position.
+	RecoveryTime time.Duration `json:"recovery_time_ns"`
+	Position     wal.Position  `json:"position,omitzero"`
+	// Failures say why the test failed. It passed if there are none.
+	Failures []string `json:"failures,omitempty"`
+	// Damage is what [Repository.Verify] found, also in other backups.
+	Damage []Damage `json:"damage,omitempty"`
+}

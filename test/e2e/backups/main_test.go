@@ -1,0 +1,14 @@
+// Package backups tests backups and restores with pgBackRest, on clusters that init and join create.
+package backups
+
+import (
+	"os"
+	"testing"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+func TestMain(m *testing.M) {
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return postgrestest.Main(m) }))
+}
