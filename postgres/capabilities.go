@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -63,6 +64,8 @@ type Capabilities struct {
 	StandbySignal StandbySignaler
 	// Upgrade is not needed by any setting. Without it, the node refuses major upgrades.
 	Upgrade Upgrader
+	// Copies is not needed by any setting. Without it, the node can neither take backups nor restore them.
+	Copies backup.Copier
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its

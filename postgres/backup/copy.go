@@ -70,6 +70,10 @@ type Copier interface {
 	// ScanWAL calls yield for the commits and restore points in the archived WAL of branch between from and to, in order,
 	// until it returns false.
 	ScanWAL(ctx context.Context, repo Repository, b Branch, major int, from, to wal.LSN, yield func(Record) bool) error
+	// FindDrop returns the target just before the latest commit that dropped a table, and the time of that commit. It searches
+	// the WAL from the end of r.Backup to r.ArchiveEnd, and ignores r.Target. table is a name as in SQL, with or without a
+	// schema. It returns ErrNotFound if that WAL has no such commit. It needs as much space as a copy. progress may be nil.
+	FindDrop(ctx context.Context, repo Repository, r Recovery, database, table string, progress func(string)) (Target, time.Time, error)
 
 	// FreeSpace returns how many bytes a copy may occupy.
 	FreeSpace(ctx context.Context) (int64, error)
