@@ -20,6 +20,7 @@ var helpGroups = []struct {
 	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
 	{"Configure:", []string{"show-config", "edit-config", "config"}},
 	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
+	{"Back up and restore:", []string{"backup", "restore"}},
 	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "ca", "demo", "remove"}},
 }
 
@@ -229,6 +230,15 @@ pgregent dsn --role replica`,
 pgregent query -U postgres -c "SELECT count(*) FROM pg_stat_activity"
 # Query the leader every second, following it through a switchover.
 pgregent query -U postgres --watch 1 -c "SELECT inet_server_addr()"`,
+
+	"pgregent restore": `
+# Bring back a dropped table. The cluster keeps running.
+pgregent restore --before-drop orders
+pgregent restore --load orders.sql
+# Start a read-only copy with the data of ten minutes ago.
+pgregent restore --to "10 minutes ago"
+# Write two tables to a file, as they were before a mistaken UPDATE.
+pgregent restore --to "2026-12-24 08:07:16" --database shop --table orders --table items --output before.sql`,
 
 	"pgregent upgrade": `
 # Check all members and predict the outage.

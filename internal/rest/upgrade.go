@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -135,44 +134,5 @@ func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.R
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	req, _, err := c.newRequest(ctx, http.MethodPost, url, body)
-	if err != nil {
-		cancel(nil)
-		return nil, err
-	}
-	stalled := time.AfterFunc(upgradeStreamStallTimeout, func() {
-		cancel(fmt.Errorf("the member sent nothing for %v", upgradeStreamStallTimeout))
-	})
-	defer stalled.Stop()
-	res, err := c.http.Do(req)
-	if err != nil {
-		cancel(nil)
-		return nil, fmt.Errorf("rest: %w", err)
-	}
-	stream := &stallDetectingBody{body: res.Body, stalled: stalled, cancel: cancel}
-	if res.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(stream, maxRequestSize))
-		_ = stream.Close()
-		return nil, fmt.Errorf("rest: request the upgrade stream from %s: HTTP status %d: %s", url, res.StatusCode, truncate(string(text)))
-	}
-	return stream, nil
-}
-
-// stallDetectingBody is a response body whose request is canceled if a read stalls.
-type stallDetectingBody struct {
-	body    io.ReadCloser
-	stalled *time.Timer
-	cancel  context.CancelCauseFunc
-}
-
-func (s *stallDetectingBody) Read(p []byte) (int, error) {
-	s.stalled.Reset(upgradeStreamStallTimeout)
-	defer s.stalled.Stop()
-	return s.body.Read(p)
-}
-
-func (s *stallDetectingBody) Close() error {
-	defer s.cancel(nil)
-	return s.body.Close()
+	return c.openStream(ctx, url, body, upgradeStreamStallTimeout)
 }

@@ -67,6 +67,11 @@ func Commands(env Env, patronictlMode bool) []*cobra.Command {
 		a.addGlobalFlags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
+	restore := a.withOutcomeReporting(a.restoreCommand())
+	restore.SetFlagErrorFunc(FlagError)
+	markUsageErrors([]*cobra.Command{restore})
+	a.addGlobalFlags(restore)
+	cmds = append(cmds, restore)
 	upgrade := a.withOutcomeReporting(a.upgradeCommand())
 	upgrade.SetFlagErrorFunc(FlagError)
 	markUsageErrors([]*cobra.Command{upgrade})

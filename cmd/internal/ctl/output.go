@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/ha/admin"
 )
 
 // jsonFormat is the value of a --format flag that chooses between text and JSON.
@@ -90,6 +92,9 @@ type commandOutcome struct {
 	DryRunLines []string `json:"plan,omitempty"`
 	// Warnings says what the operation ends, or has not achieved.
 	Warnings []string `json:"warnings,omitempty"`
+	// Copies and File are the copies that restore has created or listed, and the file that it has written.
+	Copies []admin.Copy `json:"copies,omitempty"`
+	File   string       `json:"file,omitempty"`
 }
 
 // memberOutcome is the last result of a request to one member.

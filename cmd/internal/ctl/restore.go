@@ -1,0 +1,213 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/ha/admin"
+)
+
+// restoreFlags holds the flags of the restore command.
+type restoreFlags struct {
+	restoreTargetFlags
+	target admin.RestoreTarget // the result of parsing them
+
+	member string
+	keep   time.Duration
+	tables []string
+	output string
+	dryRun bool
+
+	list          bool
+	discard, load string
+}
+
+const restoreHelp = `Restore the cluster's data as of an earlier time.
+
+By default, a member restores a read-only copy next to its own server, and the cluster keeps running. With --table or
+--before-drop, the tables are then written to a file and the copy is removed. --load loads that file into the cluster.
+
+The member does the work. If this command is interrupted, repeat it to wait for the same copy.`
+
+func (a *app) restoreCommand() *cobra.Command {
+	var o restoreFlags
+	c := a.newCommandWithClusterArg("restore", "Restore a table or the whole cluster as of an earlier time",
+		func(ctx context.Context, s *session) error { return withoutHTTPStatus(s.restore(ctx, o)) })
+	c.Long = restoreHelp
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if err := o.validate(c); err != nil {
+			return usageError{err}
+		}
+		return nil
+	}
+	f := c.Flags()
+	f.SortFlags = false
+	o.addFlags(f)
+	f.StringVar(&o.member, "member", "", "`name` of the member that runs the copy (default: the standby with the most space)")
+	f.DurationVar(&o.keep, "keep", 0, "`time` until the copy is removed (default: 24h, or at once after --table)")
+	f.StringArrayVar(&o.tables, "table", nil, "write this `table` to a file; may be repeated (default: that of --before-drop)")
+	f.StringVarP(&o.output, "output", "o", "", "`file` for the tables, or - for standard output (default: TABLE.sql)")
+	f.BoolVar(&o.dryRun, "dry-run", false, "only show which backup would be restored, and up to which point")
+	f.StringVar(&o.load, "load", "", "load this `file` of tables into the primary, in one transaction")
+	f.BoolVar(&o.list, "list", false, "list the copies")
+	f.StringVar(&o.discard, "discard", "", "remove the copy with this `ID`, or cancel its restore")
+	return c
+}
+
+// validate checks the combination of flags, and sets the target and the defaults that depend on it.
+func (o *restoreFlags) validate(c *cobra.Command) (err error) {
+	isSet := c.Flags().Changed
+	if i := slices.IndexFunc(restoreActions, isSet); i >= 0 {
+		return checkSoleRestoreAction(restoreActions[i], c)
+	}
+	if o.target, err = o.parse(time.Now()); err != nil {
+		return err
+	}
+	if len(o.tables) == 0 && o.beforeDrop != "" {
+		o.tables = []string{o.beforeDrop}
+	}
+	switch dumps := len(o.tables) > 0; {
+	case isSet("keep") && o.keep <= 0:
+		return errors.New("--keep must be positive, for example 2h")
+	case !dumps && o.output != "":
+		return errors.New("--output requires --table or --before-drop")
+	case !dumps && o.database != "":
+		return errors.New("--database requires --table or --before-drop; a copy has all databases")
+	case o.output == "-" && isSet("format"):
+		return errors.New("--format cannot be combined with --output -")
+	}
+	return nil
+}
+
+// restoreActions are the flags that make the command do something other than a restore.
+var restoreActions = []string{"list", "discard", "load"}
+
+func checkSoleRestoreAction(action string, c *cobra.Command) error {
+	others := slices.Concat(restoreActions, []string{"to", "to-lsn", "to-xid", "to-name", "before-drop", "timeline", "member",
+		"keep", "table", "output", "dry-run"})
+	if action != "load" {
+		others = append(others, "database")
+	}
+	for _, other := range others {
+		if other != action && c.Flags().Changed(other) {
+			return fmt.Errorf("--%s cannot be combined with --%s", action, other)
+		}
+	}
+	if value := c.Flags().Lookup(action).Value.String(); value == "" || value == "false" {
+		return fmt.Errorf("--%s is %q", action, value)
+	}
+	return nil
+}
+
+// withoutHTTPStatus replaces a member's refusal by its message.
+func withoutHTTPStatus(err error) error {
+	if refusal := (*admin.ResponseError)(nil); errors.As(err, &refusal) {
+		return fmt.Errorf("%s refused the request: %s", refusal.Member, refusal.Message)
+	}
+	return err
+}
+
+func (s *session) restore(ctx context.Context, o restoreFlags) error {
+	switch {
+	case o.list:
+		return s.listCopies(ctx)
+	case o.discard != "":
+		err := s.admin.DiscardCopy(ctx, o.discard)
+		if err == nil {
+			s.app.printAndRecordOutcome("Copy %s is removed.", o.discard)
+		}
+		return err
+	case o.load != "":
+		return s.loadTables(ctx, o.load, o.database)
+	case o.dryRun:
+		return s.planCopy(ctx, o)
+	case len(o.tables) > 0:
+		return s.restoreTables(ctx, o)
+	}
+	restored, err := s.createCopy(ctx, o)
+	if err == nil {
+		s.app.printCopy(restored)
+	}
+	return err
+}
+
+// copyOptions returns the options for a copy, whose progress is printed.
+func (a *app) copyOptions(o restoreFlags) admin.CopyOptions {
+	return admin.CopyOptions{Target: o.target, Member: o.member, Keep: o.keep, Temporary: len(o.tables) > 0 && o.keep == 0,
+		Progress: a.printRestoreProgress}
+}
+
+func (a *app) printRestoreProgress(p admin.Progress) {
+	if p.Warning {
+		a.printPlanWarning(p.Message)
+	} else {
+		a.printLine("%s %s: %s", time.Now().Format(time.TimeOnly), p.Member, p.Message)
+	}
+}
+
+func (s *session) planCopy(ctx context.Context, o restoreFlags) error {
+	plan, err := s.admin.PlanCreateCopy(ctx, s.app.copyOptions(o))
+	for _, step := range plan.Steps {
+		s.app.printDryRun("%s", step)
+	}
+	return err
+}
+
+// createCopy waits for a copy, and prints what it contains.
+func (s *session) createCopy(ctx context.Context, o restoreFlags) (admin.Copy, error) {
+	a := s.app
+	a.printLine("Restoring a copy of cluster %s as of %s. The cluster keeps running.", s.config.Scope, describeRestoreTarget(o.target))
+	restored, err := s.admin.CreateCopy(ctx, a.copyOptions(o))
+	if errors.Is(err, admin.ErrOutcomeUnknown) {
+		err = fmt.Errorf("%w\nRepeat the command to wait for it, or see pgregent restore --list", err)
+	}
+	if err != nil {
+		return restored, err
+	}
+	a.outcome.Copies = []admin.Copy{restored}
+	if !restored.DroppedAt.IsZero() {
+		a.printLine("%s was dropped at %s.", o.beforeDrop, formatPreciseTime(restored.DroppedAt))
+	}
+	if restored.LastCommitAt.IsZero() {
+		a.printLine("There was no commit between the start of the backup and the target.")
+	} else {
+		a.printLine("The last commit in the copy is from %s.", formatPreciseTime(restored.LastCommitAt))
+	}
+	return restored, nil
+}
+
+func (a *app) printCopy(c admin.Copy) {
+	a.printAndRecordOutcome("Copy %s is ready on %s. It is read-only, and has the roles and passwords of that time.", c.ID, c.Member)
+	a.printLine("Connect with:\n  psql %s", quoteForShell(c.ConnString))
+	a.printLine("It is removed at %s, or by:\n  %s", formatTime(c.ExpiresAt), a.restoreCommandLine("--discard", c.ID))
+}
+
+func (s *session) listCopies(ctx context.Context) error {
+	a := s.app
+	copies, err := s.admin.Copies(ctx)
+	a.outcome.Copies = copies
+	if len(copies) == 0 {
+		if err == nil {
+			a.printAndRecordOutcome("There are no copies.")
+		}
+		return err
+	}
+	t := table{columns: []string{"ID", "Member", "Target", "State", "Expires", "Details"}}
+	for _, c := range copies {
+		target, expires := c.Target, ""
+		if target.Ago != 0 {
+			target.Time = c.RequestedAt.Add(-target.Ago)
+		}
+		if !c.ExpiresAt.IsZero() {
+			expires = formatTime(c.ExpiresAt)
+		}
+		t.rows = append(t.rows, []any{c.ID, c.Member, describeRestoreTarget(target), c.State, expires, cmp.Or(c.Error, c.ConnString, c.Progress)})
+	}
+	return errors.Join(t.print(a.Out, "pretty", ""), err)
+}

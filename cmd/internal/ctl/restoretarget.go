@@ -1,0 +1,146 @@
+package ctl
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// restoreTargetFlags holds the flags that name a point in the cluster's history.
+type restoreTargetFlags struct {
+	to, lsn, xid, name, beforeDrop string
+	database                       string
+	timeline                       uint32
+}
+
+const restoreTargetFlagNames = "--to, --to-lsn, --to-xid, --to-name and --before-drop"
+
+func (o *restoreTargetFlags) addFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.to, "to", "", "restore the commits up to this `time`, such as \"2026-12-24 08:07:16\", \"10 minutes ago\" or latest")
+	f.StringVar(&o.lsn, "to-lsn", "", "restore the WAL that precedes this `LSN`")
+	f.StringVar(&o.xid, "to-xid", "", "restore the commits that precede the transaction with this `ID`")
+	f.StringVar(&o.name, "to-name", "", "restore up to the restore point with this `name`")
+	f.StringVar(&o.beforeDrop, "before-drop", "", "restore up to the moment before this `table` was last dropped")
+	f.StringVar(&o.database, "database", "", "`name` of the database that has the tables (default: postgres)")
+	f.Uint32Var(&o.timeline, "timeline", 0, "`ID` of a timeline that a restore in place has abandoned; see pgregent backup list")
+}
+
+// count returns how many flags name a point.
+func (o restoreTargetFlags) count() int {
+	return len(slices.DeleteFunc([]string{o.to, o.lsn, o.xid, o.name, o.beforeDrop}, func(value string) bool { return value == "" }))
+}
+
+// parse returns the target. A time without a zone is in the zone of now.
+func (o restoreTargetFlags) parse(now time.Time) (t admin.RestoreTarget, err error) {
+	t.Timeline = wal.Timeline(o.timeline)
+	switch {
+	case o.count() != 1:
+		return t, errors.New("specify exactly one of " + restoreTargetFlagNames)
+	case o.beforeDrop != "":
+		t.BeforeDrop = o.beforeDrop
+		t.Database = o.database
+	case o.name != "":
+		t.Name = o.name
+	case o.lsn != "":
+		if t.LSN, err = wal.ParseLSN(o.lsn); err != nil || t.LSN == 0 {
+			return t, fmt.Errorf("--to-lsn is %q, expected an LSN such as 16/B374D848", o.lsn)
+		}
+	case o.xid != "":
+		if t.XID, err = strconv.ParseUint(o.xid, 10, 64); err != nil || t.XID == 0 {
+			return t, fmt.Errorf("--to-xid is %q, expected a transaction ID such as 7341", o.xid)
+		}
+	case o.to != "latest":
+		var isRelative bool
+		if t.Ago, isRelative = parseTimeAgo(o.to); !isRelative {
+			t.Time, err = parseRestoreTime(o.to, now)
+		}
+	}
+	return t, err
+}
+
+var timeAgoPattern = regexp.MustCompile(`^(\d{1,5}) *(second|sec|minute|min|hour|day)s? +ago$`)
+
+// parseTimeAgo parses "10 minutes ago", "1h30m ago" and "-10m". The result is positive.
+func parseTimeAgo(text string) (time.Duration, bool) {
+	if m := timeAgoPattern.FindStringSubmatch(text); m != nil {
+		n, _ := strconv.Atoi(m[1])
+		unit := map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour}[m[2][0]]
+		return time.Duration(n) * unit, n > 0
+	}
+	duration, isRelative := strings.CutPrefix(text, "-")
+	if !isRelative {
+		duration, isRelative = strings.CutSuffix(text, " ago")
+	}
+	ago, err := time.ParseDuration(duration)
+	if !isRelative || err != nil || ago <= 0 {
+		return 0, false
+	}
+	return ago, true
+}
+
+// parseRestoreTime parses a timestamp of RFC 3339, of PostgreSQL or of its log. The zone and the date default to those of now.
+func parseRestoreTime(text string, now time.Time) (time.Time, error) {
+	if at, err := cluster.ParseTime(text); err == nil {
+		return at, nil
+	}
+	zone := now.Location()
+	for _, clock := range []string{time.TimeOnly, "15:04"} {
+		if at, err := time.ParseInLocation(time.DateOnly+" "+clock, now.Format(time.DateOnly)+" "+text, zone); err == nil {
+			return at, nil
+		}
+		for _, separator := range []string{" ", "T"} {
+			layout := time.DateOnly + separator + clock
+			if at, err := time.ParseInLocation(layout, text, zone); err == nil {
+				return at, nil
+			}
+			at, err := time.ParseInLocation(layout+" MST", text, zone)
+			if err != nil {
+				continue
+			}
+			// Package time takes an abbreviation that the zone does not have for UTC, which could be off by hours.
+			if name, _ := at.Zone(); at.Location() != zone && name != "UTC" && name != "GMT" {
+				return time.Time{}, fmt.Errorf("--to has the time zone %s, which is not this machine's; give its offset, such as +01", name)
+			}
+			return at, nil
+		}
+	}
+	return time.Time{}, fmt.Errorf(`--to is %q, expected a time such as "2026-12-24 08:07:16", 2026-12-24T08:07:16Z, `+
+		`"10 minutes ago" or latest`, text)
+}
+
+// formatPreciseTime formats a time like formatTime, with the fraction that tells two commits apart. --to accepts the result.
+func formatPreciseTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.999999 MST") }
+
+// describeRestoreTarget completes "as of".
+func describeRestoreTarget(t admin.RestoreTarget) (text string) {
+	switch {
+	case !t.Time.IsZero():
+		text = formatPreciseTime(t.Time)
+	case t.Ago != 0:
+		text = t.Ago.String() + " ago"
+	case t.LSN != 0:
+		text = "LSN " + t.LSN.String()
+	case t.XID != 0:
+		text = fmt.Sprintf("just before transaction %d", t.XID)
+	case t.Name != "":
+		text = fmt.Sprintf("restore point %q", t.Name)
+	case t.BeforeDrop != "":
+		text = "just before " + t.BeforeDrop + " was dropped"
+	default:
+		text = "the latest commit"
+	}
+	if t.Timeline != 0 {
+		text += fmt.Sprintf(" on timeline %d", t.Timeline)
+	}
+	return text
+}

@@ -1,0 +1,337 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// DefaultCopyLifetime is how long a copy is kept unless [CopyOptions.Keep] is set.
+const DefaultCopyLifetime = api.DefaultCopyLifetime
+
+const (
+	copyPollInterval = 200 * time.Millisecond
+	// memberRestartTimeout is how long the client waits for a member that has stopped responding while it works on a copy.
+	memberRestartTimeout = 5 * time.Minute
+	// discardTimeout limits the removal of a copy's files.
+	discardTimeout = 5 * time.Minute
+)
+
+// Copy is a read-only server with the cluster's data as of an earlier point. It runs on a member, next to that member's server.
+type Copy struct {
+	ID          string        `json:"id"`
+	Member      string        `json:"member"`
+	Target      RestoreTarget `json:"target"` // as it was requested
+	RequestedAt time.Time     `json:"requested_at"`
+	// State is "planning", "restoring", "ready", "refused" or "failed".
+	State string `json:"state"`
+	// Progress describes the current step, and Error says why the request was refused or has failed.
+	Progress string `json:"progress,omitempty"`
+	Error    string `json:"error,omitempty"`
+	// Recovery and DroppedAt are as in [ResolvedTarget]. They are zero until the planning has succeeded.
+	Recovery  backup.Recovery `json:"recovery,omitzero"`
+	DroppedAt time.Time       `json:"dropped_at,omitzero"`
+	// Position is the end of the last replayed record. LastCommitAt is the time of the last replayed commit, or zero if the
+	// backup already contains that commit.
+	Position     wal.Position `json:"position,omitzero"`
+	LastCommitAt time.Time    `json:"last_commit_at,omitzero"`
+	// ConnString is a libpq connection string without a user or a password. The roles and passwords are those of the target.
+	ConnString string `json:"conn_string,omitempty"`
+	// ExpiresAt is when the member removes the copy. It is zero while the restore is in progress.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+}
+
+func newCopy(c api.Copy) Copy {
+	return Copy{ID: c.ID, Member: c.Member, Target: RestoreTarget(c.Request.RestoreTarget), RequestedAt: c.RequestedAt,
+		State: string(c.State), Progress: c.Progress, Error: c.Error, Recovery: c.Recovery, DroppedAt: c.DroppedAt,
+		Position: c.Position, LastCommitAt: c.LastCommitAt, ConnString: c.ConnString, ExpiresAt: c.ExpiresAt}
+}
+
+// CopyOptions configures [Client.CreateCopy].
+type CopyOptions struct {
+	Target RestoreTarget
+	// Member names the member that runs the copy. By default it is the standby with the most free space, or the leader if
+	// the backup fits only there.
+	Member string
+	// Keep is how long the copy is kept once it is ready. The default is [DefaultCopyLifetime].
+	Keep time.Duration
+	// Temporary announces that the caller will discard the copy when it is done with it. Until then, a repeated call returns
+	// the same copy whatever the target is.
+	Temporary bool
+	Progress  ProgressFunc
+}
+
+// CreateCopy restores a read-only copy next to the cluster, which keeps running, and returns when the copy accepts
+// connections. It needs the admin role.
+//
+// The member does the work, and begins it again after a restart. If ctx is done first, or the member is unreachable for five
+// minutes, the error wraps [ErrOutcomeUnknown], and another call with the same target waits for the same copy. A copy of a time,
+// an LSN or a transaction is also returned again after a call has succeeded.
+//
+// The error wraps [ErrRejected] if the target cannot be restored, and [ErrFailed] if the restore has failed. Nothing is left then.
+func (c *Client) CreateCopy(ctx context.Context, o CopyOptions) (Copy, error) {
+	ctx, release := c.withCancelOnClose(ctx)
+	defer release()
+	m, ready, err := c.requestCopy(ctx, api.CopyRequest{RestoreTarget: api.RestoreTarget(o.Target), Keep: o.Keep}, o.Member, o.Progress)
+	if err == nil && !o.Temporary {
+		err = c.callCopies(ctx, m, http.MethodPatch, "", api.CopyClaim{ID: ready.ID, Keep: o.Keep}, &ready)
+		err = markOutcomeUnknownIf(true, err)
+	}
+	if err != nil {
+		return Copy{}, err
+	}
+	return newCopy(ready), nil
+}
+
+// PlanCreateCopy returns what [Client.CreateCopy] would do. It resolves the target like [Client.ResolveRestoreTarget].
+func (c *Client) PlanCreateCopy(ctx context.Context, o CopyOptions) (Plan, error) {
+	resolved, err := c.ResolveRestoreTarget(ctx, ResolveOptions{Target: o.Target, Member: o.Member, Progress: o.Progress})
+	if err != nil {
+		return Plan{}, err
+	}
+	return Plan{Steps: []string{fmt.Sprintf("restore backup %s to a read-only copy on %s, and replay the WAL up to %s",
+		resolved.Recovery.Backup.Label, resolved.Member, describeRecoveryEnd(resolved.Recovery))}}, nil
+}
+
+func describeRecoveryEnd(r backup.Recovery) string {
+	switch t := r.Target; {
+	case !t.Time.IsZero():
+		return t.Time.Local().Format("2006-01-02 15:04:05.999999 MST")
+	case t.XID != 0:
+		return fmt.Sprintf("just before transaction %d", t.XID)
+	case t.Name != "":
+		return fmt.Sprintf("restore point %q", t.Name)
+	default:
+		return "LSN " + cmp.Or(t.LSN, r.ArchiveEnd).String()
+	}
+}
+
+// Copies returns the copies on all members, oldest first. If some members do not respond, it returns the others' copies
+// together with an error that names them.
+func (c *Client) Copies(ctx context.Context) ([]Copy, error) {
+	_, hosts, err := c.surveyCopyHosts(ctx)
+	var copies []Copy
+	for _, h := range hosts {
+		err = errors.Join(err, h.err)
+		for _, one := range h.Copies.Copies {
+			if !one.Request.PlanOnly {
+				copies = append(copies, newCopy(one))
+			}
+		}
+	}
+	slices.SortFunc(copies, func(a, b Copy) int { return a.RequestedAt.Compare(b.RequestedAt) })
+	return copies, err
+}
+
+// DiscardCopy cancels the restore of a copy or stops the copy, and removes its files. It needs the admin role. The error wraps
+// [ErrRejected] if no member has the copy.
+func (c *Client) DiscardCopy(ctx context.Context, id string) error {
+	m, err := c.findCopy(ctx, id)
+	if err != nil {
+		return err
+	}
+	return c.discardCopyOn(ctx, m, id)
+}
+
+func (c *Client) discardCopyOn(ctx context.Context, m cluster.Member, id string) error {
+	r, err := c.callMember(ctx, m, http.MethodDelete, api.CopiesPath+"?id="+url.QueryEscape(id), nil, discardTimeout)
+	if err != nil {
+		return err
+	}
+	return r.err()
+}
+
+// findCopy returns the member that has a copy.
+func (c *Client) findCopy(ctx context.Context, id string) (cluster.Member, error) {
+	_, hosts, err := c.surveyCopyHosts(ctx)
+	for _, h := range hosts {
+		if slices.ContainsFunc(h.Copies.Copies, func(one api.Copy) bool { return one.ID == id }) {
+			return h.member, nil
+		}
+		err = errors.Join(err, h.err)
+	}
+	if err != nil {
+		return cluster.Member{}, fmt.Errorf("cannot find copy %s: %w", id, err)
+	}
+	return cluster.Member{}, newError(ErrRejected, "no member has a copy with the ID %q; it may have expired", id)
+}
+
+// copyHost is a member's response to GET /copies.
+type copyHost struct {
+	api.Copies
+	member cluster.Member
+	err    error
+}
+
+// surveyCopyHosts asks all members for their copies and their free space.
+func (c *Client) surveyCopyHosts(ctx context.Context) (cluster.Cluster, []copyHost, error) {
+	s, err := c.readStateUnlessMoved(ctx)
+	if err != nil {
+		return cluster.Cluster{}, nil, err
+	}
+	members := withoutPatroni(leaderFirst(s.Cluster))
+	hosts := make([]copyHost, len(members))
+	var requests sync.WaitGroup
+	for i, m := range members {
+		h := &hosts[i]
+		h.member = m
+		requests.Go(func() { h.err = c.callCopies(ctx, m, http.MethodGet, "", nil, &h.Copies) })
+	}
+	requests.Wait()
+	return s.Cluster, hosts, nil
+}
+
+// callCopies sends a request to a member's /copies, and decodes the response into result.
+func (c *Client) callCopies(ctx context.Context, m cluster.Member, method, query string, body, result any) error {
+	r, err := c.callMember(ctx, m, method, api.CopiesPath+query, body, memberTimeout)
+	if err != nil {
+		return err
+	}
+	if err := r.err(); err != nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(r.text), result); err != nil {
+		return newError(ErrOutcomeUnknown, "the response of %s is invalid: %w", m.Name, err)
+	}
+	return nil
+}
+
+// chooseCopyHost returns the member that has already received the request, or else the best one for it. name, if not empty,
+// is the only candidate.
+func chooseCopyHost(c cluster.Cluster, hosts []copyHost, r api.CopyRequest, name string) (cluster.Member, error) {
+	var candidates []copyHost
+	var failures error
+	for _, h := range hosts {
+		switch {
+		case name != "" && h.member.Name != name:
+		case h.err != nil:
+			failures = errors.Join(failures, h.err)
+		case slices.ContainsFunc(h.Copies.Copies, func(one api.Copy) bool { return one.Satisfies(r) }):
+			return h.member, nil
+		default:
+			candidates = append(candidates, h)
+		}
+	}
+	switch {
+	case len(candidates) > 0:
+	case failures != nil:
+		return cluster.Member{}, failures
+	case name != "":
+		return cluster.Member{}, newError(ErrRejected, "the cluster has no member %q that runs pgregent", name)
+	default:
+		return cluster.Member{}, newError(ErrRejected, "the cluster has no member that runs pgregent")
+	}
+
+	// The size is only a hint from the DCS. The member checks its space against the backup that it chooses.
+	var size int64
+	if backups := c.Backups.Backups; len(backups) > 0 {
+		size = backups[len(backups)-1].Size
+	}
+	slices.SortStableFunc(candidates, func(a, b copyHost) int { return cmp.Compare(b.FreeSpace, a.FreeSpace) })
+	for _, h := range candidates {
+		isRunningStandby := h.member.Name != c.Leader.Name && h.member.State == cluster.StateRunning
+		if isRunningStandby && h.FreeSpace > size {
+			return h.member, nil
+		}
+	}
+	return candidates[0].member, nil
+}
+
+// requestCopy sends the request to a member, and waits until that has carried it out.
+func (c *Client) requestCopy(ctx context.Context, r api.CopyRequest, member string, progress ProgressFunc) (cluster.Member, api.Copy, error) {
+	if err := r.Validate(); err != nil {
+		return cluster.Member{}, api.Copy{}, err
+	}
+	state, hosts, err := c.surveyCopyHosts(ctx)
+	if err != nil {
+		return cluster.Member{}, api.Copy{}, err
+	}
+	m, err := chooseCopyHost(state, hosts, r, member)
+	if err != nil {
+		return m, api.Copy{}, err
+	}
+	var accepted api.Copy
+	if err := c.callCopies(ctx, m, http.MethodPost, "", r, &accepted); err != nil {
+		return m, api.Copy{}, err
+	}
+	isEarlier := func(h copyHost) bool {
+		return slices.ContainsFunc(h.Copies.Copies, func(one api.Copy) bool { return one.ID == accepted.ID })
+	}
+	if slices.ContainsFunc(hosts, isEarlier) {
+		progress.report(Progress{Member: m.Name, Message: fmt.Sprintf("using copy %s, which was requested at %s", accepted.ID,
+			accepted.RequestedAt.Local().Format("2006-01-02 15:04:05 MST"))})
+	}
+	outcome, err := c.awaitCopy(ctx, m, accepted, progress)
+	if err != nil {
+		return m, api.Copy{}, err
+	}
+	class := map[api.CopyState]error{api.CopyRefused: ErrRejected, api.CopyFailed: ErrFailed}[outcome.State]
+	if class != nil {
+		_ = c.discardCopyOn(ctx, m, outcome.ID) // Only the record is left, and it expires.
+		return m, api.Copy{}, newError(class, "%s: %s", m.Name, outcome.Error)
+	}
+	return m, outcome, nil
+}
+
+// awaitCopy polls a member until its work on a copy has ended, and reports what changes.
+func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Copy, progress ProgressFunc) (api.Copy, error) {
+	tick := time.NewTicker(copyPollInterval)
+	defer tick.Stop()
+	var reported api.Copy
+	var unreachableSince time.Time
+	for {
+		reportCopyChanges(progress, reported, current)
+		reported = current
+		if !current.State.InProgress() {
+			return current, nil
+		}
+		select {
+		case <-ctx.Done():
+			return current, newError(ErrOutcomeUnknown, "%w; %s continues to work on copy %s", c.contextErr(ctx), m.Name, current.ID)
+		case <-tick.C:
+		}
+		var list api.Copies
+		err := c.callCopies(ctx, m, http.MethodGet, "?id="+url.QueryEscape(current.ID), nil, &list)
+		switch {
+		case ctx.Err() != nil:
+		case err == nil && len(list.Copies) == 0:
+			return current, newError(ErrFailed, "copy %s was discarded before it was ready", current.ID)
+		case err == nil:
+			current = list.Copies[0]
+			unreachableSince = time.Time{}
+		case unreachableSince.IsZero():
+			unreachableSince = time.Now()
+			progress.report(unreachableMemberWarning(m, err))
+		case time.Since(unreachableSince) > memberRestartTimeout:
+			return current, newError(ErrOutcomeUnknown, "%s has not responded for %v, and continues with copy %s if it returns: %v",
+				m.Name, memberRestartTimeout, current.ID, err)
+		}
+	}
+}
+
+func reportCopyChanges(progress ProgressFunc, old, current api.Copy) {
+	for _, warning := range current.Warnings {
+		if !slices.Contains(old.Warnings, warning) {
+			progress.report(Progress{Member: current.Member, Message: warning, Warning: true})
+		}
+	}
+	if label := current.Recovery.Backup.Label; label != old.Recovery.Backup.Label && label != "" {
+		progress.report(Progress{Member: current.Member,
+			Message: fmt.Sprintf("the target is %s, from backup %s", describeRecoveryEnd(current.Recovery), label)})
+	}
+	if current.Progress != old.Progress && current.Progress != "" {
+		progress.report(Progress{Member: current.Member, Message: current.Progress})
+	}
+}

@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// DumpEnd is the text with which a complete script of [Client.DumpTables] ends.
+const DumpEnd = api.DumpEnd
+
+// DumpOptions configures [Client.DumpTables].
+type DumpOptions struct {
+	// Copy is the ID of a copy that is ready.
+	Copy string
+	// Database is the database of the tables, by default postgres.
+	Database string
+	// Tables are names as in SQL, with or without a schema. At least one is required.
+	Tables []string
+}
+
+// DumpTables returns a psql script that creates and fills tables as they are in a copy. It needs the admin role, and a member
+// that authenticates its clients. The caller must close the result.
+//
+// A read returns io.EOF only after the complete script. The script is a single transaction, so psql commits nothing of a part.
+func (c *Client) DumpTables(ctx context.Context, o DumpOptions) (io.ReadCloser, error) {
+	if len(o.Tables) == 0 {
+		return nil, newError(ErrInvalid, "DumpOptions.Tables is empty")
+	}
+	m, err := c.findCopy(ctx, o.Copy)
+	if err != nil {
+		return nil, err
+	}
+	dump, err := c.rest.OpenDump(ctx, m.APIURL, api.DumpRequest{ID: o.Copy, Database: o.Database, Tables: o.Tables})
+	if refusal := (*rest.ResponseError)(nil); errors.As(err, &refusal) {
+		return nil, response{member: m.Name, code: refusal.Code, text: refusal.Text}.err()
+	}
+	if err != nil {
+		return nil, newError(ErrUnavailable, "%w", err)
+	}
+	return dump, nil
+}

@@ -1,0 +1,151 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Paths of the endpoints for restored copies.
+const (
+	CopiesPath   = "/copies"
+	DumpPath     = "/dump"
+	FlushWALPath = "/flush-wal"
+)
+
+// DefaultCopyLifetime is how long a copy is kept unless the request says otherwise.
+const DefaultCopyLifetime = 24 * time.Hour
+
+// RestoreTarget is a point in the cluster's history, as an operator names it. At most one of the target's points, Ago and
+// BeforeDrop is set. If none is, the target is the latest commit.
+type RestoreTarget struct {
+	backup.Target
+	// Ago selects the time that precedes the request by this much.
+	Ago time.Duration `json:"ago_ns,omitempty"`
+	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL.
+	BeforeDrop string `json:"before_drop,omitempty"`
+	// Database is the database of BeforeDrop, by default postgres.
+	Database string `json:"database,omitempty"`
+}
+
+// Validate returns an error that wraps ErrInvalid if the target is invalid in any cluster.
+func (t RestoreTarget) Validate() error {
+	points := []bool{!t.Time.IsZero(), t.LSN != 0, t.XID != 0, t.Name != "", t.Ago != 0, t.BeforeDrop != ""}
+	switch points = slices.DeleteFunc(points, func(isSet bool) bool { return !isSet }); {
+	case len(points) > 1:
+		return invalidCopyRequest("set only one of time, lsn, xid, name, ago_ns and before_drop")
+	case t.Ago < 0:
+		return invalidCopyRequest("ago_ns is negative; a restore cannot go to the future")
+	case t.Database != "" && t.BeforeDrop == "":
+		return invalidCopyRequest("database requires before_drop")
+	}
+	return nil
+}
+
+// IsFixed reports whether the target means the same point whenever it is requested.
+func (t RestoreTarget) IsFixed() bool { return !t.Time.IsZero() || t.LSN != 0 || t.XID != 0 }
+
+// CopyRequest is the body of POST /copies.
+type CopyRequest struct {
+	RestoreTarget
+	// Keep is how long the copy is kept once it is ready, by default 24 hours.
+	Keep time.Duration `json:"keep_ns,omitempty"`
+	// PlanOnly ends the work when the backup and the point are known.
+	PlanOnly bool `json:"plan_only,omitempty"`
+}
+
+// Validate returns an error that wraps ErrInvalid if the request is invalid in any cluster.
+func (r CopyRequest) Validate() error {
+	if r.Keep < 0 {
+		return invalidCopyRequest("keep_ns is negative")
+	}
+	return r.RestoreTarget.Validate()
+}
+
+func invalidCopyRequest(format string, args ...any) error {
+	return &Refusal{Text: fmt.Sprintf(format, args...), Err: ErrInvalid}
+}
+
+// CopyState is the state of a [Copy].
+type CopyState string
+
+// States of a copy.
+const (
+	CopyPlanning  CopyState = "planning"  // the member is choosing the backup and the point
+	CopyPlanned   CopyState = "planned"   // the outcome of a request with PlanOnly
+	CopyRefused   CopyState = "refused"   // the target cannot be restored, and nothing was created
+	CopyRestoring CopyState = "restoring" // the member is restoring the backup or replaying WAL
+	CopyReady     CopyState = "ready"     // the copy accepts connections
+	CopyFailed    CopyState = "failed"    // the restore has failed, or the copy has stopped
+)
+
+// InProgress reports whether the member is still working.
+func (s CopyState) InProgress() bool { return s == CopyPlanning || s == CopyRestoring }
+
+// Copy is a request for a read-only copy of the cluster's past, and its outcome.
+type Copy struct {
+	ID          string      `json:"id"`
+	Member      string      `json:"member"`
+	Request     CopyRequest `json:"request"`
+	RequestedAt time.Time   `json:"requested_at"`
+	// State is planning, planned, refused, restoring, ready or failed.
+	State CopyState `json:"state"`
+	// Progress describes the current step, and Error says why the request was refused or has failed.
+	Progress string   `json:"progress,omitempty"`
+	Error    string   `json:"error,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+
+	// Recovery is set when the planning has succeeded. DroppedAt is then the time of the commit that before_drop has found.
+	Recovery  backup.Recovery `json:"recovery,omitzero"`
+	DroppedAt time.Time       `json:"dropped_at,omitzero"`
+
+	// Position is the end of the last replayed record, and LastCommitAt the time of the last replayed commit.
+	Position     wal.Position `json:"position,omitzero"`
+	LastCommitAt time.Time    `json:"last_commit_at,omitzero"`
+	// ConnString is a libpq connection string without a user or a password.
+	ConnString string `json:"conn_string,omitempty"`
+	// ExpiresAt is when the member removes the copy. It is zero while the work is in progress.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Claimed reports that PATCH /copies has been called for the copy.
+	Claimed bool `json:"claimed,omitempty"`
+}
+
+// Satisfies reports whether r is a repetition of the request for c, and should get the same copy. A target such as the latest
+// commit moves, so it gets an older copy only if the first requester has never claimed that.
+func (c Copy) Satisfies(r CopyRequest) bool {
+	have, want := c.Request.RestoreTarget, r.RestoreTarget
+	isSameTime := have.Time.Equal(want.Time)
+	have.Time, want.Time = time.Time{}, time.Time{}
+	isSameRequest := isSameTime && have == want && c.Request.PlanOnly == r.PlanOnly
+	isUsable := c.State.InProgress() || c.State == CopyReady
+	return isSameRequest && isUsable && (r.IsFixed() || !c.Claimed)
+}
+
+// Copies is the body of GET /copies.
+type Copies struct {
+	Copies []Copy `json:"copies"` // oldest first
+	// FreeSpace is how many bytes another copy may occupy. It is 0 if that is unknown.
+	FreeSpace int64 `json:"free_space"`
+}
+
+// CopyClaim is the body of PATCH /copies.
+type CopyClaim struct {
+	ID string `json:"id"`
+	// Keep is how long the copy is kept from now on, by default 24 hours.
+	Keep time.Duration `json:"keep_ns,omitempty"`
+}
+
+// DumpRequest is the body of POST /dump.
+type DumpRequest struct {
+	ID string `json:"id"` // of a copy that is ready
+	// Database is the database of the tables, by default postgres.
+	Database string `json:"database,omitempty"`
+	// Tables are names as in SQL, with or without a schema.
+	Tables []string `json:"tables"`
+}
+
+// DumpEnd is how a complete dump ends. The dump is one transaction, so loading a part of it changes nothing.
+const DumpEnd = "\nCOMMIT;\n-- End of the dump by pgregent.\n"

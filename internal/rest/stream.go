@@ -1,0 +1,53 @@
+package rest
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+)
+
+// openStream posts a JSON body and returns the body of the response, which the caller must close. The request fails if the
+// member sends nothing for stallTimeout. Any status but 200 is a *ResponseError.
+func (c *Client) openStream(ctx context.Context, url string, body []byte, stallTimeout time.Duration) (io.ReadCloser, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	req, _, err := c.newRequest(ctx, http.MethodPost, url, body)
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+	stalled := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("the member sent nothing for %v", stallTimeout)) })
+	defer stalled.Stop()
+	res, err := c.http.Do(req)
+	if err != nil {
+		cancel(nil)
+		return nil, fmt.Errorf("rest: %w", err)
+	}
+	stream := &stallDetectingBody{body: res.Body, timeout: stallTimeout, stalled: stalled, cancel: cancel}
+	if res.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(stream, maxRequestSize))
+		_ = stream.Close()
+		return nil, &ResponseError{URL: url, Code: res.StatusCode, Text: string(text)}
+	}
+	return stream, nil
+}
+
+// stallDetectingBody is a response body whose request is canceled if a read stalls.
+type stallDetectingBody struct {
+	body    io.ReadCloser
+	timeout time.Duration
+	stalled *time.Timer
+	cancel  context.CancelCauseFunc
+}
+
+func (s *stallDetectingBody) Read(p []byte) (int, error) {
+	s.stalled.Reset(s.timeout)
+	defer s.stalled.Stop()
+	return s.body.Read(p)
+}
+
+func (s *stallDetectingBody) Close() error {
+	defer s.cancel(nil)
+	return s.body.Close()
+}
