@@ -51,8 +51,13 @@ type Config struct {
 	// Local holds this member's PostgreSQL settings. They override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes the node ignore, and report as a problem, settings of the dynamic configuration that run
-	// commands (such as archive_command). Only Local and Scripts can then supply them.
+	// commands (such as archive_command). Only Local, Scripts and the protected settings can then supply them.
 	ForbidDCSCommands bool
+	// ClusterKeys returns the secret keys of the cluster's protected settings, such as pg_hba and the backup repository. Each
+	// has at least 32 random bytes, and all members need the same ones. The first key encrypts, and all are tried to
+	// decrypt, so that a key can be replaced on one member at a time. It is called concurrently, whenever the keys are
+	// needed. If it is nil, the protected settings cannot be changed.
+	ClusterKeys func() ([][]byte, error)
 
 	// Bootstrap is the dynamic configuration of a new cluster, like bootstrap.dcs in Patroni. Durations are whole
 	// seconds. The defaults for ttl, loop_wait and retry_timeout are 8, 2 and 3.

@@ -2,14 +2,17 @@ package ha
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 )
@@ -17,6 +20,7 @@ import (
 // Node is one member of a cluster. Its methods are safe for concurrent use.
 type Node struct {
 	agent       *agent.Node
+	services    *services
 	subscribers *subscribers
 	started     atomic.Bool
 }
@@ -25,7 +29,15 @@ type Node struct {
 // or invalid field of c.
 func New(c Config) (*Node, error) {
 	subscribers := newSubscribers()
+	var s *services // The agent calls it only after New has returned.
+	if reload := c.OnReload; reload != nil {
+		c.OnReload = func(ctx context.Context) (ReloadResult, error) {
+			defer s.protected.Refresh() // The cluster's keys may have changed.
+			return reload(ctx)
+		}
+	}
 	config := c.agentConfig()
+	config.OnSnapshot = func(snap dcs.Snapshot, c *cluster.Cluster) { s.protected.Observe(snap, c) }
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
 	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {
@@ -35,8 +47,9 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	s = newServices(c, a, config.Peers.(*peerClient))
 	exposeAgents()
-	return &Node{agent: a, subscribers: subscribers}, nil
+	return &Node{agent: a, services: s, subscribers: subscribers}, nil
 }
 
 // Run runs the member until ctx is done. It then hands leadership over, stops PostgreSQL unless the cluster is paused,
@@ -46,9 +59,15 @@ func New(c Config) (*Node, error) {
 // continue: another member has its name ([ErrNameTaken]), the state directory or the guard is unusable, or the store
 // was closed (dcs.ErrClosed, after stopping PostgreSQL).
 func (n *Node) Run(ctx context.Context) error {
-	if n.started.CompareAndSwap(false, true) { // a second call fails and must not end the subscriptions
-		defer n.subscribers.closeAll()
+	if !n.started.CompareAndSwap(false, true) {
+		return errors.New("ha: Run was already called: create a new Node after the first one has returned")
 	}
+	defer n.subscribers.closeAll()
+	stopServices, err := n.services.start(ctx)
+	if err != nil {
+		return err
+	}
+	defer stopServices()
 	return n.agent.Run(ctx)
 }
 
@@ -72,7 +91,9 @@ func (n *Node) Reload(ctx context.Context) (messages []string, err error) { retu
 //	err := rest.NewServer(handler, logger).Serve(listener)
 //
 // Call it once, because each handler has its own caches and limits. It may be served before Run is called.
-func (n *Node) Handler(o rest.Options) rest.Handler { return internalrest.NewHandler(n.agent, o) }
+func (n *Node) Handler(o rest.Options) rest.Handler {
+	return internalrest.NewHandler(n.agent, o).WithServices(n.services.rest)
+}
 
 // exposeAgents lets other packages of this project reach the agent of a node.
 var exposeAgents = sync.OnceFunc(func() {

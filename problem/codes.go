@@ -114,6 +114,9 @@ const (
 	CapabilityMissing      Code = "capability_missing"
 	ForbiddenSettings      Code = "forbidden_settings"
 	InsecureConfig         Code = "insecure_config"
+
+	ProtectedSettingsUnreadable Code = "protected_settings_unreadable"
+	ProtectedSettingsNotApplied Code = "protected_settings_not_applied"
 )
 
 // Problems of the agent.

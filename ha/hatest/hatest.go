@@ -52,6 +52,8 @@ const (
 	prefix = "/service/" + scope
 	// apiUser is the name and password with which members call each other. They have no addresses that would identify them.
 	apiUser = "member"
+	// clusterKey is the key of the protected settings.
+	clusterKey = "the key of a cluster in package hatest"
 	// stableCycles is the number of HA cycles without a change after which the cluster counts as stable.
 	stableCycles = 3
 
@@ -156,6 +158,8 @@ func (c *Cluster) startMember(m *member) {
 		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
 		Guard:     m.guard,
 		Clock:     c.clock,
+
+		ClusterKeys: func() ([][]byte, error) { return [][]byte{[]byte(clusterKey)}, nil },
 	}
 	if c.options.Configure != nil {
 		c.options.Configure(&config)

@@ -136,6 +136,8 @@ type Config struct {
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
+	// OnSnapshot, if not nil, is called from the HA loop with each read of the DCS. It must neither block nor retain c.
+	OnSnapshot func(snap dcs.Snapshot, c *cluster.Cluster)
 	// Judge, if not nil, evaluates the health of the cluster for the metrics and the overview.
 	Judge Judge
 

@@ -30,6 +30,7 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Node is one member of a cluster. Create it with New and start it with Run. Its other exported methods are safe for
@@ -37,18 +38,19 @@ import (
 //
 // A Node owns its components and coordinates them. No component refers to the Node.
 type Node struct {
-	cfg          Config // the configuration at startup; config has the settings that a reload can change
-	deps         Deps
-	host         sched.Host
-	log          *slog.Logger
-	inbox        *component.Inbox
-	problems     *component.Problems
-	counters     component.Counters
-	logLimiter   component.LogLimiter
-	stateDir     *statedir.Dir
-	dataDisk     dataDiskMonitor
-	tracer       *journal.OperationTracer
-	writeTracker *journal.WriteTracker
+	cfg             Config // the configuration at startup; config has the settings that a reload can change
+	deps            Deps
+	host            sched.Host
+	log             *slog.Logger
+	inbox           *component.Inbox
+	problems        *component.Problems
+	counters        component.Counters
+	serviceProblems map[string][]problem.Problem // by service; see ReportProblems
+	logLimiter      component.LogLimiter
+	stateDir        *statedir.Dir
+	dataDisk        dataDiskMonitor
+	tracer          *journal.OperationTracer
+	writeTracker    *journal.WriteTracker
 
 	// The DCS, the configuration and the local processes.
 	store    *dcsstate.Store
@@ -131,6 +133,8 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		dataDisk:     dataDiskMonitor{host: env.Host, write: deps.ProbeDataDisk},
 		tracer:       journal.NewOperationTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
+
+		serviceProblems: map[string][]problem.Problem{},
 	}
 
 	// Each component depends only on those above it.

@@ -167,4 +167,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	}
 	n.store.Tracker.Observe(snap, &n.store.Cluster, record, confirmed)
 	n.failsafe.UpdateFromDCS()
+	if n.cfg.OnSnapshot != nil {
+		n.cfg.OnSnapshot(snap, &n.store.Cluster)
+	}
 }

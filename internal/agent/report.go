@@ -113,6 +113,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
 	}
 	r.Undetermined = !n.server.HasObservation()
+	r.ProtectedGeneration = n.appliedProtectedGeneration()
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)

@@ -79,6 +79,8 @@ type PgregentStatus struct {
 	Planned PlannedOperation `json:"planned,omitzero"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.
 	Superseded bool `json:"superseded,omitempty"`
+	// ProtectedGeneration is the generation of the protected settings that are in effect on the member; 0 if it has none.
+	ProtectedGeneration uint64 `json:"protected_generation,omitempty"`
 	// LeaseRevision identifies the newest lease record that the member has read.
 	LeaseRevision lease.Revision `json:"lease_revision,omitzero"`
 	// DisconnectedFrom is the epoch and counter of the lease record whose holder this replica no longer streams from.

@@ -31,6 +31,9 @@ const (
 	ProtocolVersion = "4.1.0" // the Patroni version that a member reports as `version`
 )
 
+// KeyProtected holds the sealed settings of package protected. Patroni ignores it.
+const KeyProtected = "protected"
+
 // Key holds the metadata of the DCS key that a record was decoded from.
 type Key struct {
 	Present bool

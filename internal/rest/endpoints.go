@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -372,6 +373,15 @@ func memberToMemberEndpoints() []Endpoint {
 		Body:        api.PrewarmRequest{},
 		Result:      postgres.Warmth{},
 		Codes:       StatusCodeDescriptions{200: "The pages that were loaded.", 503: "The member is busy, refuses the request, or failed to load the pages."},
+	}, {
+		// Both bodies are sealed with the cluster's key, so the role protects nothing but the member's CPU.
+		Method: "POST", Path: protected.ExchangePath, ID: "exchangeProtectedSettings", Role: RoleOperator, Extension: true,
+		isPeerTraffic: true,
+		serve:         (*API).postProtectedExchange,
+		Description:   "Used by members to agree on the newest protected settings.",
+		Body:          protected.Envelope{},
+		Result:        protected.Envelope{},
+		Codes:         StatusCodeDescriptions{200: "The newest settings that the member knows.", 409: "The member's keys do not open the request."},
 	}, {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,

@@ -39,6 +39,7 @@ func Handler(n Node) http.Handler { return NewHandler(n, Options{}) }
 // encoded result among requests.
 type API struct {
 	node             Node
+	services         Services
 	routes           map[string]map[string]*Endpoint // by method, then by first segment of the path
 	healthEndpoint   Endpoint                        // the fallback for unknown paths
 	settings         atomic.Pointer[settings]

@@ -43,6 +43,7 @@ const (
 	SourceUndeclaredSlots
 	SourceDiskProbes
 	SourceWarnings
+	SourceServices
 )
 
 // Set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.

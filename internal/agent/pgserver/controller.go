@@ -31,6 +31,7 @@ type Controller struct {
 
 	// The next fields describe the settings last applied. Changes are applied in the background and retried until they
 	// succeed.
+	isApplying          bool               // ReconcileSettings is applying settings in the background
 	appliedSettings     *postgres.Settings // nil forces the next attempt
 	appliedRole         postgres.Role
 	lastApplyAt         time.Duration
@@ -115,7 +116,10 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 	}
 	wanted := settings // A separate variable keeps the comparison above free of heap allocations.
 	p.appliedSettings, p.appliedRole, p.lastApplyAt = &wanted, role, now
+	wasApplying := p.isApplying
+	p.isApplying = true
 	begun := p.TryRunInBackground(ctx, "configuration", ApplyTimeout, func(ctx context.Context) error {
+		defer func() { p.isApplying = false }()
 		done, err := p.ApplySettings(ctx, wanted, role, up)
 		p.lastApplyFailed = err != nil
 		switch {
@@ -131,9 +135,13 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 		return nil
 	})
 	if !begun {
+		p.isApplying = wasApplying
 		p.applyDue = true // The Controller is busy. Retry in the next cycle.
 	}
 }
+
+// IsApplyingSettings reports whether ReconcileSettings has yet to pass the latest settings to the server.
+func (p *Controller) IsApplyingSettings() bool { return p.isApplying || p.applyDue }
 
 // ExpectedUpstream returns the upstream that a change of settings has to preserve, given the observed one.
 //

@@ -77,7 +77,7 @@ func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
 // reportUnsupported reports the settings that need a missing capability. Another member or tool can write them to the
 // DCS, and a reload can bring them.
 func (c *Config) reportUnsupported() {
-	unmet := UnmetRequirements(c.options.Capabilities, c.options.Local, c.Dynamic)
+	unmet := UnmetRequirements(c.options.Capabilities, pgsettings.Stack(c.overlay.Settings, c.options.Local), c.Dynamic)
 	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
 	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r capabilityRequirement) bool {

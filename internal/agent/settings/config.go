@@ -66,6 +66,7 @@ type Config struct {
 	// not support them. It is empty if there are none.
 	MissingCapability string
 
+	overlay      pgsettings.Overlay
 	slotSettings postgres.SlotSettings
 	// remoteFallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
 	remoteFallbackHost string
@@ -138,11 +139,25 @@ func (c *Config) usableDynamicConfig(stored cluster.Config) dynconfig.Dynamic {
 func (c *Config) RawDynamic() map[string]any { return c.rawDynamic }
 
 func (c *Config) applyDynamic(d dynconfig.Dynamic) {
-	c.Dynamic, c.Settings = d, pgsettings.Merge(pgsettings.ForStandbyCluster(c.options.Local, d.Remote), d.PostgreSQL)
+	c.Dynamic, c.Settings = d, c.overlay.Merge(c.options.Local, d)
 	c.Settings.Slots = c.slotSettings
 	c.reportUnsupported()
 	c.disableUnsupported()
 }
+
+// SetOverlay applies the protected settings.
+func (c *Config) SetOverlay(o pgsettings.Overlay) {
+	c.overlay = o
+	if c.rawDynamic == nil { // Dynamic is still bootstrap.dcs, which has not been checked for forbidden settings.
+		c.Settings = o.Merge(c.options.Local, dynconfig.Dynamic{})
+		c.disableUnsupported()
+		return
+	}
+	c.applyDynamic(c.Dynamic)
+}
+
+// ProtectedGeneration returns the generation of the protected settings in Settings, or 0 if there are none.
+func (c *Config) ProtectedGeneration() uint64 { return c.overlay.Generation }
 
 // PostgresAddress returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.
 func (c *Config) PostgresAddress(name string) (host string, port int) {

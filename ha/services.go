@@ -1,0 +1,69 @@
+package ha
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/protected"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// servicesStopTimeout limits how long Run waits for the services after the agent has stopped. A stalled disk can block them.
+const servicesStopTimeout = 15 * time.Second
+
+// services are the parts of a member that run in ordinary goroutines next to the agent. They read agent.Node.Report, and
+// the HA loop never waits for them.
+type services struct {
+	protected *protected.Keeper
+	// rest holds the services that the REST API calls.
+	rest internalrest.Services
+	// runners each run in a goroutine, from just before the first HA cycle until their context is done.
+	runners []func(context.Context)
+}
+
+// newServices constructs the services in the order of their dependencies. It does no I/O.
+func newServices(c Config, a *agent.Node, peers *peerClient) *services {
+	s := &services{}
+	s.protected = protected.NewKeeper(protected.Config{
+		Member:   c.Name,
+		Scope:    c.Scope,
+		StateDir: a.StateDir(),
+		Keys:     c.ClusterKeys,
+		DCS:      a,
+		Post:     peers.Post,
+		Apply:    a.SetOverlay,
+		Report:   problemReporter(a, "protected"),
+		Log:      a.Log(),
+	})
+	s.rest.Protected = s.protected
+	s.runners = append(s.runners, s.protected.Run)
+	return s
+}
+
+// problemReporter returns the function with which the named service replaces its problems.
+func problemReporter(a *agent.Node, service string) func([]problem.Problem) {
+	return func(found []problem.Problem) { a.ReportProblems(service, found) }
+}
+
+// start applies the protected settings and starts the services. They run until ctx is done or stop is called, which waits
+// for them.
+func (s *services) start(ctx context.Context) (stop func(), err error) {
+	if err := s.protected.Start(ctx); err != nil {
+		return nil, fmt.Errorf("ha: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	for _, run := range s.runners {
+		running.Go(func() { run(ctx) })
+	}
+	return func() {
+		cancel()
+		stopped, done := context.WithTimeout(context.Background(), servicesStopTimeout)
+		go func() { running.Wait(); done() }()
+		<-stopped.Done()
+	}, nil
+}

@@ -1,0 +1,46 @@
+package agent
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// The methods in this file serve the services that package ha runs next to the agent. None of them waits for the HA loop,
+// and all may be called before Run.
+
+// StateDir returns the state directory.
+func (n *Node) StateDir() string { return n.cfg.StateDir }
+
+// Log returns the node's log, which never blocks.
+func (n *Node) Log() *slog.Logger { return n.log }
+
+// SetOverlay applies the protected settings from the next HA cycle on. The caller must not modify o afterward.
+func (n *Node) SetOverlay(o pgsettings.Overlay) {
+	n.inbox.PostExternal(func() { n.config.SetOverlay(o) })
+}
+
+// ReportProblems makes found the only problems of the named service.
+func (n *Node) ReportProblems(service string, found []problem.Problem) {
+	n.host.Do(func() {
+		if slices.Equal(n.serviceProblems[service], found) {
+			return
+		}
+		n.serviceProblems[service] = slices.Clone(found)
+		n.problems.ReplaceForSource(component.SourceServices, slices.Concat(slices.Collect(maps.Values(n.serviceProblems))...))
+		n.inbox.WakeLoop()
+	})
+}
+
+// appliedProtectedGeneration returns the generation of the protected settings to publish. It advances once a running
+// server has reloaded them, so that whoever waits for it then sees the restarts that are pending.
+func (n *Node) appliedProtectedGeneration() uint64 {
+	if n.server.Responding && n.postgres.IsApplyingSettings() {
+		return n.report.Load().ProtectedGeneration
+	}
+	return n.config.ProtectedGeneration()
+}
