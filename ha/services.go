@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/protected"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -37,11 +38,27 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		Post:     peers.Post,
 		Apply:    a.SetOverlay,
 		Report:   problemReporter(a, "protected"),
+		Local:    a.LocalSettings,
+		CheckHBA: func(lines []string) error { return checkHBA(c.Postgres, a, lines) },
 		Log:      a.Log(),
 	})
 	s.rest.Protected = s.protected
 	s.runners = append(s.runners, s.protected.Run)
 	return s
+}
+
+// checkHBA returns an error if the controller finds that the lines would lock out the cluster's own accounts.
+func checkHBA(controller postgres.Controller, a *agent.Node, lines []string) error {
+	checker := controller.Capabilities().Access
+	if checker == nil {
+		return nil
+	}
+	var hosts []string
+	for _, m := range a.Report().Cluster.Members {
+		host, _ := m.HostPort()
+		hosts = append(hosts, host)
+	}
+	return checker.CheckHBA(lines, hosts)
 }
 
 // problemReporter returns the function with which the named service replaces its problems.

@@ -64,6 +64,8 @@ type Capabilities struct {
 	StandbySignal StandbySignaler
 	// Upgrade is not needed by any setting. Without it, the node refuses major upgrades.
 	Upgrade Upgrader
+	// Access is not needed by any setting. Without it, a change of the protected pg_hba is checked only for its syntax.
+	Access AccessChecker
 	// Copies is not needed by any setting. Without it, the node can neither take backups nor restore them.
 	Copies backup.Copier
 }
@@ -233,4 +235,11 @@ type ExitWatcher interface {
 	// and the Walsenders. It returns an error immediately if it cannot watch all of them, which includes the case that
 	// one is already gone. It is safe for concurrent use.
 	AwaitExit(ctx context.Context, seen Status) error
+}
+
+// AccessChecker evaluates rules for client authentication before they are applied.
+type AccessChecker interface {
+	// CheckHBA returns an error if the lines of pg_hba.conf would lock out the accounts that the controllers use. memberHosts
+	// are the published hosts of all members. CheckHBA does not block, and may overlap any other method.
+	CheckHBA(lines, memberHosts []string) error
 }

@@ -203,6 +203,7 @@ func (d *daemon) run(ctx context.Context) error {
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
 		Roster:              d.embeddedMemberLister(),
 		ProbeDCSPeers:       d.dcsPeerProbe(),
+		ClusterKeys:         c.ClusterKeys(),
 		OnReload:            d.reload,
 		Ready:               func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),

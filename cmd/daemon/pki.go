@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -95,7 +97,13 @@ func (d *daemon) joinHandler() http.Handler {
 		return nil
 	}
 	return join.NewHandler(join.ServerConfig{Dir: dir, Store: d.store, Describe: d.clusterInfoForJoin,
-		Admit: d.admitToEmbeddedDCS, Log: d.log})
+		Admit: d.admitToEmbeddedDCS, ProtectedSettings: d.protectedSettingsForJoin, Log: d.log})
+}
+
+// protectedSettingsForJoin returns the protected settings with which a new data member starts.
+func (d *daemon) protectedSettingsForJoin() (json.RawMessage, error) {
+	_, exported, err := protected.Export(d.postgres.Paths().StateDir, d.config.Scope)
+	return exported, err
 }
 
 // admitToEmbeddedDCS gives a new member access to the embedded DCS.
@@ -124,8 +132,14 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 		Namespace:           c.Namespace,
 		Major:               major,
 		Users:               map[string]string{},
-		HBA:                 c.LocalSettings.HBA,
 		CertificateLifetime: d.config.PKI.CertificateLifetime,
+	}
+	shared, _, err := protected.Export(d.postgres.Paths().StateDir, c.Scope)
+	if err != nil {
+		return join.ClusterInfo{}, err
+	}
+	if shared.HBA == nil { // Otherwise the rules in this member's file are an exception for this member.
+		cluster.HBA = c.LocalSettings.HBA
 	}
 	for account, credentials := range map[string]local.Credentials{
 		pki.Superuser: c.PostgreSQL.Superuser, pki.Replication: c.PostgreSQL.Replication, pki.Rewind: c.PostgreSQL.Rewind,

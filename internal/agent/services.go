@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -18,6 +19,12 @@ func (n *Node) StateDir() string { return n.cfg.StateDir }
 
 // Log returns the node's log, which never blocks.
 func (n *Node) Log() *slog.Logger { return n.log }
+
+// LocalSettings returns the PostgreSQL settings of the member's own file, which the caller must not modify.
+func (n *Node) LocalSettings() (s postgres.Settings) {
+	n.host.Do(func() { s = n.config.Local() })
+	return s
+}
 
 // SetOverlay applies the protected settings from the next HA cycle on. The caller must not modify o afterward.
 func (n *Node) SetOverlay(o pgsettings.Overlay) {

@@ -72,5 +72,6 @@ const (
 	codeExtensionsDiffer       problem.Code = "extensions_differ"
 	codeChecksumsDiffer        problem.Code = "checksums_differ"
 	codeNotCompared            problem.Code = "not_compared"
+	codeProtectedSettingsLag   problem.Code = "protected_settings_lag"
 	codeCollationDiffers       problem.Code = "collation_version_differs"
 )

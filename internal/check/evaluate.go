@@ -61,6 +61,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkPreferredSite()
 		e.checkSiteNames()
 		e.checkMemberDifferences()
+		e.checkProtectedGenerations()
 		if !e.checkUpgradeCutover() {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
 		}

@@ -75,7 +75,8 @@ func (c *comparison) checkHBA() {
 	equivalent := slices.ContainsFunc(c.standby.HBA, func(digest string) bool { return slices.Contains(c.leader.HBA, digest) })
 	if known && !equivalent {
 		c.add(problem.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
-			", so a failover can change who may log in", c.matchConfigFilesRemedy("postgresql.pg_hba and pg_ident"))
+			", so a failover can change who may log in", c.matchConfigFilesRemedy("postgresql.pg_hba and pg_ident")+
+			"; or remove them from the files and use `pgregent edit-config --protected`")
 	}
 }
 

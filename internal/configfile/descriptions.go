@@ -196,7 +196,8 @@ pki.dir | a string | ao | - | The directory with the cluster's certificate autho
 pki.certificate_lifetime | an integer | ao | 7776000 (90 days) | The lifetime, in seconds, of the certificates that this member issues. A certificate is renewed when less than half of this time remains. Use the same value on all members.
 pgregent.state_dir | a string | ao | data_dir + .pgregent | The directory for the agent's state and the guard's socket.
 pgregent.guard | a string | ao | pgregent-guard in the directory of pgregent | The path of the guard executable.
-pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file.
+pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file, and pg_hba, pg_ident and parameters also with edit-config --protected.
+pgregent.cluster_key_file | a string | ao | derived from pki.dir | A file with the secret key of the protected settings, which must be the same on all members: at least 32 random characters, for example from openssl rand -hex 32. Further lines hold keys that only decrypt. A reload rereads the file. Without a key, the protected settings cannot be changed.
 pgregent.timeouts.callback | an integer | ro | 300 | The timeout for a callback, in seconds.
 pgregent.timeouts.pre_promote | an integer | ro | 60 | The timeout for pre_promote, in seconds. primary_start_timeout applies if it is shorter.
 pgregent.timeouts.before_stop | an integer | ro | 10 | The timeout for before_stop, in seconds. It is limited to 30, and on the leader to primary_stop_timeout.

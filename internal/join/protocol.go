@@ -1,6 +1,7 @@
 package join
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -116,7 +117,8 @@ type ClusterInfo struct {
 	SystemID string `json:"system_id"`
 	// Users maps PostgreSQL's accounts, such as pki.Superuser, to role names.
 	Users map[string]string `json:"users,omitempty"`
-	HBA   []string          `json:"pg_hba,omitempty"`
+	// HBA is pg_hba for the member's file. It is nil if the protected settings have it.
+	HBA []string `json:"pg_hba,omitempty"`
 	// ExternalDCS holds the configuration section of an external DCS under its name. It is nil with the embedded DCS.
 	ExternalDCS map[string]any `json:"external_dcs,omitempty"`
 	// Etcd lists the members of the embedded DCS.
@@ -166,6 +168,8 @@ type Credentials struct {
 	Certificate string `json:"certificate"` // in PEM format
 	// Secrets has only CACert for a witness.
 	Secrets pki.Secrets `json:"secrets"`
+	// ProtectedSettings is a result of protected.Export. It is empty for a witness.
+	ProtectedSettings json.RawMessage `json:"protected_settings,omitempty"`
 }
 
 // RefusedError reports a request that the cluster refuses, and will refuse again. Nothing was changed.

@@ -39,7 +39,9 @@ type ServerConfig struct {
 	Describe func(context.Context) (ClusterInfo, error)
 	// Admit gives a new member access to the embedded DCS. It is not called with an external DCS.
 	Admit func(context.Context, pki.Identity) error
-	Log   *slog.Logger
+	// ProtectedSettings returns Credentials.ProtectedSettings. It may be nil.
+	ProtectedSettings func() (json.RawMessage, error)
+	Log               *slog.Logger
 }
 
 type server struct {
@@ -239,8 +241,13 @@ func (s *server) handleAdmit(ctx context.Context, r *http.Request, ca *pki.Autho
 	if err != nil {
 		return nil, err
 	}
+	var settings json.RawMessage
 	if c.Witness {
 		secrets = pki.Secrets{CACert: secrets.CACert}
+	} else if s.ProtectedSettings != nil {
+		if settings, err = s.ProtectedSettings(); err != nil {
+			return nil, err
+		}
 	}
 	// The ID is derived from the key, so that a delayed attempt does not replace the admission of its own retry.
 	id := c.Identity(fmt.Sprintf("%.16x", sha256.Sum256(a.PublicKey)))
@@ -268,7 +275,7 @@ func (s *server) handleAdmit(ctx context.Context, r *http.Request, ca *pki.Autho
 		return nil, err
 	}
 	s.Log.Info("admitted a new member", "name", c.Name, "host", c.Advertise, "witness", c.Witness, "token_id", a.TokenID)
-	return Credentials{Certificate: string(cert), Secrets: secrets}, nil
+	return Credentials{Certificate: string(cert), Secrets: secrets, ProtectedSettings: settings}, nil
 }
 
 // probeCandidate refuses a candidate that this member cannot reach on all of its ports.

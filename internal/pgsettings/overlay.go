@@ -104,3 +104,28 @@ func withEntry[V any](m map[string]V, name string, value V) map[string]V {
 	extended[name] = value
 	return extended
 }
+
+// FromSection returns only the parameters, pg_hba and pg_ident of the section postgresql of a configuration.
+func FromSection(section map[string]any) postgres.Settings {
+	return postgres.Settings{Parameters: mergeParameters(nil, configSection(section, "parameters")),
+		HBA: toStringList(section["pg_hba"]), Ident: toStringList(section["pg_ident"])}
+}
+
+// Names returns the sorted names of what s sets for any role: pg_hba, pg_ident, and parameters in lower case.
+func Names(s postgres.Settings) (names []string) {
+	all := slices.Collect(maps.Values(s.Roles))
+	all = append(all, postgres.RoleSettings{Parameters: s.Parameters, RecoveryConf: s.RecoveryConf, HBA: s.HBA, Ident: s.Ident})
+	for _, r := range all {
+		for _, name := range sortedKeyUnion(r.Parameters, r.RecoveryConf) {
+			names = append(names, strings.ToLower(name))
+		}
+		if r.HBA != nil {
+			names = append(names, "pg_hba")
+		}
+		if r.Ident != nil {
+			names = append(names, "pg_ident")
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -50,7 +50,7 @@ func (d Dir) Clear() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	own := []string{d.CAKeyPath(), d.CACertPath(), d.KeyPath(), d.CertPath(), d.bindingFile()}
+	own := []string{d.CAKeyPath(), d.CACertPath(), d.KeyPath(), d.CertPath(), d.bindingFile(), d.transitionKeysPath()}
 	for _, account := range accounts {
 		own = append(own, d.PasswordPath(account))
 	}

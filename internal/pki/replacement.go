@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
 )
 
 // CAReplacement holds what one member needs to move to a new CA, in PEM format. It includes a new key for the member,
@@ -88,6 +90,9 @@ func (d Dir) TrustNewCA(r CAReplacement) error {
 	if err != nil || bytes.Contains(trusted, []byte(r.CACert)) {
 		return err
 	}
+	if err := d.saveTransitionKeys(r); err != nil {
+		return err
+	}
 	return d.SaveCACert(slices.Concat(bytes.TrimSpace(trusted), []byte("\n"+r.CACert)))
 }
 
@@ -124,7 +129,12 @@ func (d Dir) HasBegunSwitchTo(r CAReplacement) bool {
 }
 
 // DistrustOldCAs makes the new CA the only one that the member trusts.
-func (d Dir) DistrustOldCAs(r CAReplacement) error { return d.SaveCACert([]byte(r.CACert)) }
+func (d Dir) DistrustOldCAs(r CAReplacement) error {
+	if err := atomicfile.Remove(d.transitionKeysPath()); err != nil {
+		return err
+	}
+	return d.SaveCACert([]byte(r.CACert))
+}
 
 // ErrReplacing reports that a member trusts more than one CA.
 var ErrReplacing = errors.New("the cluster's certificate authority is being replaced; finish that with pgregent ca retire")

@@ -50,7 +50,11 @@ type Config struct {
 	// Apply puts settings into effect on PostgreSQL, and Report replaces the Keeper's problems. Neither may block.
 	Apply  func(pgsettings.Overlay)
 	Report func([]problem.Problem)
-	Log    *slog.Logger
+	// Local returns the settings of the member's own file.
+	Local func() postgres.Settings
+	// CheckHBA returns an error if the lines of pg_hba.conf would lock out the cluster's own accounts.
+	CheckHBA func(lines []string) error
+	Log      *slog.Logger
 }
 
 // Keeper is a member's [Source]. It accepts the newest authentic settings that it finds in the DCS or on another member,
@@ -71,11 +75,12 @@ type Keeper struct {
 
 	unreadableErr, deriveErr, saveErr error
 
-	mu       sync.Mutex
-	observed observation
-	newest   document // the newest document that this member knows, which it may not have accepted yet
-	current  Settings
-	changed  chan struct{}
+	mu           sync.Mutex
+	observed     observation
+	newest       document // the newest document that this member knows, which it may not have accepted yet
+	current      Settings
+	changed      chan struct{}
+	derivedNames []string
 }
 
 // observation is what a Keeper needs to know of one read of the DCS.
@@ -358,6 +363,7 @@ func (k *Keeper) publish() {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.derivedNames = pgsettings.Names(k.saved.Derived)
 	if !reflect.DeepEqual(k.current, k.accepted.Settings) {
 		k.current = k.accepted.Settings
 		close(k.changed)

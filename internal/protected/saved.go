@@ -61,11 +61,11 @@ func (s savedState) save(stateDir string) error {
 	return err
 }
 
-// Export returns the settings that a member has saved, with their secrets, for [Import] on a new member. It returns nil if
-// there are none.
-func Export(stateDir, scope string) (json.RawMessage, error) {
+// Export returns the settings that a member has saved, with their secrets, and their encoding for [Import] on a new member.
+// Both are zero if there are none.
+func Export(stateDir, scope string) (Settings, json.RawMessage, error) {
 	_, d, err := load(stateDir, scope)
-	return d.text, err
+	return d.Settings, d.text, err
 }
 
 // Import replaces the saved settings of a member that is not running with the result of [Export].

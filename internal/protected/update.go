@@ -68,7 +68,7 @@ func (k *Keeper) tryUpdate(ctx context.Context, ring keyring, author string, cha
 		if errors.Is(err, dcs.ErrUnknown) {
 			class = api.ErrOutcomeUnknown
 		}
-		return &api.Refusal{Text: "failed to write the protected settings to the DCS: " + err.Error(),
+		return &api.Refusal{Text: "failed to write to DCS: " + err.Error(),
 			Conflict: errors.Is(err, dcs.ErrConflict), Err: errors.Join(class, err)}
 	}
 	k.learn(next)

@@ -124,6 +124,11 @@ func readEndpoints() []Endpoint {
 		Result:      statusJSON{},
 		Codes:       StatusCodeDescriptions{200: "The status as of the latest HA cycle."},
 	}, {
+		Method: "GET", Path: protected.Path, ID: "getProtectedSettings", Role: RoleAdmin, Extension: true, serve: (*API).getProtected,
+		Description: "The protected pg_hba, pg_ident and parameters of this member, with their secrets.",
+		Result:      protected.View{},
+		Codes:       StatusCodeDescriptions{200: "The settings that the member has accepted."},
+	}, {
 		Method: "GET", Path: "/cluster", ID: "getCluster", serve: (*API).getCluster,
 		Description: "All members, read directly from the DCS.",
 		Result:      ClusterView{},
@@ -242,6 +247,13 @@ func writeEndpoints() []Endpoint {
 		Body:        dynamicConfig{},
 		Result:      dynamicConfig{},
 		Codes:       StatusCodeDescriptions{200: "The new configuration.", 409: concurrentWrite, 422: unsupported, 502: dcsUnavailable},
+	}, {
+		Method: "PUT", Path: protected.Path, ID: "replaceProtectedSettings", Role: RoleAdmin, Extension: true, serve: (*API).putProtected,
+		Description: "Replaces the protected pg_hba, pg_ident and parameters. Each member reports protected_generation once it has applied them.",
+		Body:        protected.Edit{},
+		Result:      protected.View{},
+		Codes: StatusCodeDescriptions{200: "The settings are stored, unless this was a dry run.", 409: concurrentWrite,
+			412: "The member has no cluster key, or cannot read the stored settings.", 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: "/switchover", ID: "switchover", Role: RoleOperator,
 		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Switchover) },

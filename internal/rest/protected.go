@@ -1,9 +1,11 @@
 package rest
 
 import (
+	"fmt"
 	"net/http"
 
 	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 var noProtectedSettings = &textResponse{http.StatusNotImplemented, "this member does not keep protected settings"}
@@ -22,4 +24,46 @@ func (a *API) postProtectedExchange(x *exchange) *textResponse {
 		return &textResponse{http.StatusConflict, err.Error()}
 	}
 	return x.writeResponse(http.StatusOK, "application/json", sealed)
+}
+
+// authorizeProtected admits only an authenticated administrator. The protected settings hold secrets and run commands even
+// with forbid_dcs_commands, so an API without access control does not serve them.
+func (a *API) authorizeProtected(x *exchange) *textResponse {
+	switch {
+	case a.services.Protected == nil:
+		return noProtectedSettings
+	case x.settings.authDisabled():
+		return &textResponse{http.StatusForbidden, "the protected settings need access control; set restapi.authentication on all members"}
+	case !x.maySeeSecrets():
+		return &textResponse{http.StatusForbidden, fmt.Sprintf("this request requires role admin; you have role %s", x.caller.role)}
+	}
+	return nil
+}
+
+// getProtected handles GET /protected.
+func (a *API) getProtected(x *exchange) *textResponse {
+	if rejection := a.authorizeProtected(x); rejection != nil {
+		return rejection
+	}
+	return x.writeJSON(a.services.Protected.View())
+}
+
+// putProtected handles PUT /protected.
+func (a *API) putProtected(x *exchange) *textResponse {
+	var edit protected.Edit
+	if rejection := a.authorizeProtected(x); rejection != nil {
+		return rejection
+	}
+	if rejection := x.readStrictJSON(&edit); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = map[string]any{"generation": edit.Generation, "dry_run": edit.DryRun}
+	if edit.Author != "" {
+		edit.Author = redact.Printable(edit.Author) + ", as "
+	}
+	edit.Author += x.describeCaller()
+	if err := a.services.Protected.Edit(x.req.Context(), edit); err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeJSON(a.services.Protected.View())
 }

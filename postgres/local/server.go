@@ -129,10 +129,16 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.TransferWAL = s
 	caps.Profile = s
 	caps.Probe = s
+	caps.Access = s
 	caps.WatchExits = s
 	caps.Upgrade = s
 	caps.StandbySignal = s
 	return caps
+}
+
+// CheckHBA implements postgres.AccessChecker.
+func (s *Server) CheckHBA(lines, memberHosts []string) error {
+	return s.conf.CheckHBA(lines, memberHosts)
 }
 
 // Paths implements postgres.Controller.

@@ -110,6 +110,8 @@ func (b *bundle) redactDCSKeys(snapshot dcs.Snapshot) map[string]any {
 		object, isObject := decoded.(map[string]any)
 		switch {
 		case item.Key == cluster.KeyConfigAuthor: // digests of the unredacted configuration
+		case item.Key == cluster.KeyProtected: // whoever obtains the cluster's key later could open it
+			keys[item.Key] = redact.Placeholder
 		case isObject:
 			redacted := dynconfig.Redact(object)
 			if item.Key == cluster.KeyLease {

@@ -46,6 +46,7 @@ type Config struct {
 	DNS               []dns.Options
 	Log               logging.Config
 	ForbidDCSCommands bool
+	ClusterKeyFile    string
 	Embedded          *embedded.Config // nil with an external DCS
 
 	warnings []string // collected by build
@@ -82,6 +83,10 @@ func readFile(path string, text []byte, environ []string, all bool,
 	if len(errs) == 0 {
 		c, errs = buildConfig(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
+		if c.ClusterKeyFile != "" {
+			_, err := readClusterKeys(c.ClusterKeyFile)
+			errs = append(errs, err)
+		}
 		if c.DCSSectionName() == "" {
 			errs = append(errs, rejectEtcdV2Variables(environ))
 		} else if tree["etcd"] != nil { // without another DCS, CheckExactlyOneDCS has reported it
@@ -117,6 +122,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.Embedded = etcdsection.ParseEmbedded(r, &c.File)
 	c.RestAPI = buildRestAPI(r, &c.File)
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
+	c.ClusterKeyFile = r.AbsPath("pgregent.cluster_key_file")
 	r.Errs = append(r.Errs, c.checkMembersCanCallEachOther()) // errors.Join drops nil errors
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope

@@ -129,6 +129,7 @@ func (c *Config) filesWithSecrets(path string) (files []string) {
 	for _, setting := range configfile.SecretSettingPaths() {
 		files = append(files, c.Settings.Text(setting+configfile.SecretFileSuffix))
 	}
+	files = append(files, c.ClusterKeyFile)
 	credentials, _ := c.Settings.Value("restapi.access.credentials").([]any)
 	for _, item := range credentials {
 		m, _ := item.(map[string]any)

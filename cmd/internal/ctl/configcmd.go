@@ -24,7 +24,11 @@ func (s *session) errNoConfig() error {
 }
 
 func (a *app) showConfigCommand() *cobra.Command {
-	c := a.newReadOnlyCommand("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+	var isProtected bool
+	c := a.newReadOnlyCommand("show-config", "Show the dynamic configuration", func(ctx context.Context, s *session) error {
+		if isProtected {
+			return s.showProtectedConfig(ctx)
+		}
 		config := s.status.DynamicConfig()
 		a.jsonResult = config.Values
 		if config.Version != dcs.Absent { // As in Patroni, an unparsable value counts as empty.
@@ -32,6 +36,7 @@ func (a *app) showConfigCommand() *cobra.Command {
 		}
 		return nil
 	})
+	a.addProtectedFlag(c, &isProtected, "show")
 	return a.withJSONFormatFlag(c)
 }
 
@@ -158,48 +163,80 @@ func setNested(m map[string]any, keys []string, v any) {
 func (a *app) editConfigCommand() *cobra.Command {
 	var o actionOptions
 	var ch configChanges
-	var quiet bool
+	var quiet, isProtected bool
 	c := a.newCommandWithClusterArg("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
-		return s.editConfig(ctx, ch, o, quiet)
+		read := s.dynamicConfigTarget
+		if isProtected {
+			read = s.protectedConfigTarget
+		}
+		target, err := read(ctx)
+		if err != nil {
+			return err
+		}
+		return s.editConfig(ctx, target, ch, o, quiet)
 	})
+	a.addProtectedFlag(c, &isProtected, "change")
 	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "do not show the changes")
 	ch.addFlags(c)
 	o.addFlags(a, c)
 	return c
 }
 
-func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOptions, quiet bool) error {
-	a, have := s.app, s.status.DynamicConfig() // An unparsable value counts as empty and is replaced.
+// configTarget is the configuration that edit-config changes.
+type configTarget struct {
+	values map[string]any
+	plan   func(after map[string]any) (plan admin.Plan, diff []string, err error)
+	apply  func(after map[string]any) error
+	// dryRunHint follows the step of a dry run.
+	dryRunHint string
+}
+
+func (s *session) dynamicConfigTarget(ctx context.Context) (configTarget, error) {
+	have := s.status.DynamicConfig() // An unparsable value counts as empty and is replaced.
 	if have.Version == dcs.Absent {
-		return s.errNoConfig()
+		return configTarget{}, s.errNoConfig()
 	}
-	planFor := func(after map[string]any) (admin.ConfigPlan, error) {
-		change := admin.ConfigChange{Replace: after, IfVersion: have.Version}
-		plan, err := s.admin.PlanConfigChange(ctx, change, admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings()})
-		return plan, rewordConfigConflict(err)
+	changeTo := func(after map[string]any) admin.ConfigChange {
+		return admin.ConfigChange{Replace: after, IfVersion: have.Version}
 	}
-	after, err := ch.applyTo(have.Values, a)
+	return configTarget{
+		values: have.Values,
+		plan: func(after map[string]any) (admin.Plan, []string, error) {
+			plan, err := s.admin.PlanConfigChange(ctx, changeTo(after), admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings()})
+			plan.Warnings = append(plan.Warnings, s.forbiddenSettingWarnings(have.Values, after)...)
+			return plan.Plan, plan.Diff, rewordConfigConflict(err)
+		},
+		apply: func(after map[string]any) error {
+			return rewordConfigConflict(s.admin.ChangeConfig(ctx, changeTo(after)))
+		},
+		dryRunHint: "; pgregent config diff shows the effect on each member",
+	}, nil
+}
+
+func (s *session) editConfig(ctx context.Context, target configTarget, ch configChanges, o actionOptions, quiet bool) error {
+	a := s.app
+	after, err := ch.applyTo(target.values, a)
 	text := ""
 	switch {
 	case err != nil:
 	case ch.hasChanges():
 		text = FormatYAML(after)
 	default:
-		check := func(edited map[string]any) error { _, err := planFor(edited); return err }
-		text, after, err = a.runEditor(ctx, have.Values, s.config.Scope, check)
+		check := func(edited map[string]any) error { _, _, err := target.plan(edited); return err }
+		text, after, err = a.runEditor(ctx, target.values, s.config.Scope, check)
 	}
 	if err != nil {
 		return err
 	}
-	plan, err := planFor(after)
-	if err == nil && len(plan.Diff) == 0 {
+	plan, diff, err := target.plan(after)
+	if err == nil && len(diff) == 0 {
 		if !quiet {
 			a.printAndRecordOutcome("Not changed")
 		}
 		return nil
 	}
 	if !quiet {
-		a.showDiff(FormatYAML(have.Values), text)
+		a.showDiff(FormatYAML(target.values), text)
 	}
 	if err != nil {
 		return err
@@ -209,7 +246,7 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 	}
 	switch {
 	case o.isDryRun:
-		a.printDryRun("%s; pgregent config diff shows the effect on each member", plan.Steps[0])
+		a.printDryRun("%s%s", plan.Steps[0], target.dryRunHint)
 		return nil
 	case ch.readsStandardInput() && !o.force:
 		a.printLine("Use --force option to apply changes")
@@ -224,8 +261,8 @@ func (s *session) editConfig(ctx context.Context, ch configChanges, o actionOpti
 			return a.suppressErrorInPatronictl(errors.New("the configuration was not changed"))
 		}
 	}
-	if err := s.admin.ChangeConfig(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version}); err != nil {
-		return rewordConfigConflict(err)
+	if err := target.apply(after); err != nil {
+		return err
 	}
 	a.printAndRecordOutcome("Configuration changed")
 	return nil

@@ -24,6 +24,7 @@ import (
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -53,7 +54,9 @@ type standaloneServer struct {
 	hba         []string
 	// parameters holds the values that differ from the defaults and that only the dynamic configuration can set.
 	parameters map[string]any
-	slots      []string
+	// protectedParameters holds the libraries and archive commands of postgresql.conf.
+	protectedParameters map[string]string
+	slots               []string
 	// files holds the contents, by name, of the configuration files that must be copied into the data directory.
 	files map[string][]byte
 }
@@ -153,6 +156,16 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 		return err
 	}
 	s.slots = slices.Concat(rows...)
+	// ALTER SYSTEM would take precedence over a protected setting, so its values stay where they are.
+	rows, err = s.query(ctx, `SELECT lower(name), setting FROM pg_file_settings WHERE applied AND setting <> ''
+		AND sourcefile NOT LIKE '%/postgresql.auto.conf' AND name ~* '^(\w+_preload_libraries|archive_command|archive_library|restore_command)$'`)
+	if err != nil {
+		return err
+	}
+	s.protectedParameters = map[string]string{}
+	for _, row := range rows {
+		s.protectedParameters[row[0]] = row[1]
+	}
 	settings, err := s.readSettings(ctx)
 	if err != nil {
 		return err
@@ -299,7 +312,8 @@ func (s *standaloneServer) carryOverSettings(f *configFile, port int) {
 	f.PostgreSQLListen = strings.Join(hosts, ",")
 	f.Parameters = nil
 	f.Cluster.Users = map[string]string{pki.Superuser: adoptedSuperuser, pki.Replication: adoptedReplicator}
-	f.Cluster.HBA = append([]string{
+	f.Protected.Parameters = s.protectedParameters
+	f.Protected.HBA = append([]string{
 		"hostssl all " + adoptedSuperuser + " all scram-sha-256",
 		"hostssl replication " + adoptedReplicator + " all scram-sha-256",
 	}, s.hba...)
@@ -346,9 +360,17 @@ func (s *standaloneServer) prepareForAdoption(ctx context.Context, secrets pki.S
 // distributionUnitPattern matches the systemd unit of a distribution's PostgreSQL in /proc/PID/cgroup.
 var distributionUnitPattern = regexp.MustCompile(`(?m)/(postgresql[^/]*\.service)$`)
 
+// hasAgentState reports whether an agent has used a state directory. init itself writes only the protected settings to it.
+func hasAgentState(dir string) bool {
+	entries, _ := os.ReadDir(dir)
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return e.Name() != protected.File && !atomicfile.IsTemporary(e.Name())
+	})
+}
+
 // stopStandaloneServer stops the adopted server, unless the agent has taken it over already.
 func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) error {
-	if _, err := os.Stat(c.PostgreSQL.StateDir); err == nil {
+	if hasAgentState(c.PostgreSQL.StateDir) {
 		return nil
 	}
 	pgCtl := func(args ...string) ([]byte, error) {

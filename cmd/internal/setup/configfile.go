@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
 )
 
 // configFile holds the values of a member's configuration file.
@@ -22,6 +23,8 @@ type configFile struct {
 	Parameters                 map[string]string
 	// Bootstrap is bootstrap.dcs. It is nil for a member that joins, which therefore never creates an empty cluster.
 	Bootstrap map[string]any
+	// Protected is not part of the file. It holds the first protected settings of a new cluster.
+	Protected protected.Settings
 }
 
 // newConfigFile returns the configuration of a member with a new data directory.

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/internal/yaml11"
 )
 
@@ -84,7 +85,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 	var server *standaloneServer
 	if o.Adopt != "" {
-		if _, err := os.Stat(m.stateDir()); err == nil {
+		if hasAgentState(m.stateDir()) {
 			return fmt.Errorf("%s was left by an earlier member; move it away", m.stateDir())
 		}
 		if server, err = m.inspectStandaloneServer(ctx); err != nil {
@@ -106,6 +107,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 		return err
 	}
 	file.Bootstrap = defaultDynamicConfig()
+	file.Protected = defaultProtectedSettings()
 	services := self.Services(cl.HasEmbeddedDCS())
 	if server != nil {
 		server.carryOverSettings(&file, o.PostgreSQLPort)
@@ -113,7 +115,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 			services = slices.DeleteFunc(services, func(s join.Service) bool { return s == join.PostgreSQL })
 		}
 	}
-	if err := applySetFlags(file.Bootstrap, o.Set); err != nil {
+	if err := applySetFlags(file.Bootstrap, &file.Protected, o.Set); err != nil {
 		return err
 	}
 	if err := join.CheckPortsAvailable(self, services); err != nil {
@@ -125,6 +127,9 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
 	return m.installMemberFiles(file, func(dir pki.Dir) error {
+		if err := protected.Seed(file.StateDir, cl.Scope, file.Protected); err != nil {
+			return err
+		}
 		secrets, err := createSecrets(dir, self.Identity(rand.Text()), cl)
 		if err != nil || server == nil {
 			return err
@@ -136,14 +141,9 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 // newCluster returns the properties of a new cluster.
 func newCluster(o InitOptions) (c join.ClusterInfo, err error) {
 	c = join.ClusterInfo{
-		Scope:     cmp.Or(o.Cluster, DefaultClusterName),
-		Namespace: "service",
-		Users:     map[string]string{pki.Superuser: "postgres", pki.Replication: "replicator", pki.Rewind: "rewinder"},
-		HBA: []string{
-			"local all all peer",
-			"hostssl all all all scram-sha-256",
-			"hostssl replication replicator all scram-sha-256",
-		},
+		Scope:               cmp.Or(o.Cluster, DefaultClusterName),
+		Namespace:           "service",
+		Users:               map[string]string{pki.Superuser: "postgres", pki.Replication: "replicator", pki.Rewind: "rewinder"},
 		CertificateLifetime: cmp.Or(o.CertificateLifetime, pki.DefaultLifetime),
 	}
 	if err := join.CheckName("--cluster", c.Scope); err != nil {
@@ -227,8 +227,17 @@ func defaultDynamicConfig() map[string]any {
 	return c
 }
 
-// applySetFlags applies the values of --set to a dynamic configuration and validates the result.
-func applySetFlags(dynamic map[string]any, settings []string) error {
+func defaultProtectedSettings() protected.Settings {
+	return protected.Settings{Author: "pgregent init", ChangedAt: time.Now().UTC(), HBA: []string{
+		"local all all peer",
+		"hostssl all all all scram-sha-256",
+		"hostssl replication replicator all scram-sha-256",
+	}}
+}
+
+// applySetFlags applies the values of --set to a dynamic configuration and validates the result. The settings that members
+// would not accept from there go to shared.
+func applySetFlags(dynamic map[string]any, shared *protected.Settings, settings []string) error {
 	for _, setting := range settings {
 		path, text, ok := strings.Cut(setting, "=")
 		value, _, err := yaml11.Read([]byte(text), false)
@@ -241,6 +250,20 @@ func applySetFlags(dynamic map[string]any, settings []string) error {
 		}
 		dynconfig.ApplyPatch(dynamic, map[string]any{keys[0]: value})
 	}
+	given, err := protected.Extract(dynamic)
+	if err != nil {
+		return fmt.Errorf("--set: %w", err)
+	}
+	if given.HBA != nil {
+		shared.HBA = given.HBA
+	}
+	if given.Ident != nil {
+		shared.Ident = given.Ident
+	}
+	if shared.Parameters == nil {
+		shared.Parameters = map[string]string{}
+	}
+	maps.Copy(shared.Parameters, given.Parameters)
 	parsed := dynconfig.Parse(dynamic)
 	problems := slices.Clone(parsed.Unsupported)
 	for _, invalid := range dynconfig.ValidateChange(defaultDynamicConfig(), dynamic) {

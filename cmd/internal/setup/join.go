@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -96,7 +97,12 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 		seeds = append(seeds, embedded.URL(host))
 	}
 	return m.installMemberFiles(file,
-		func(dir pki.Dir) error { return saveCredentials(dir, key, credentials, o.Witness) },
+		func(dir pki.Dir) error {
+			if err := protected.Import(file.StateDir, cl.Scope, credentials.ProtectedSettings); err != nil {
+				return err
+			}
+			return saveCredentials(dir, key, credentials, o.Witness)
+		},
 		func(e embedded.Config) error { return embedded.PrepareJoin(e, seeds) })
 }
 

@@ -55,7 +55,7 @@ ctl:
 		w.write(`
 # Used only when the cluster is created. Afterward, change the dcs settings with "pgregent edit-config".
 bootstrap:
-  initdb: [encoding: UTF8, data-checksums]
+  initdb: [encoding: UTF8, data-checksums, auth-local: peer, auth-host: scram-sha-256]
   dcs:
 `)
 		w.block(4, f.Bootstrap)
@@ -143,7 +143,8 @@ restapi:
 	w.write(`
 pgregent:
   state_dir: %s
-  # Accept commands (callbacks, archive_command, ...), libraries and pg_hba only from this file, never from the DCS.
+  # Accept commands (callbacks, archive_command, ...), libraries and pg_hba only from this file and from
+  # "pgregent edit-config --protected", never from the dynamic configuration.
   forbid_dcs_commands: true
 `, f.StateDir)
 }
@@ -173,6 +174,10 @@ postgresql:
       sslrootcert: %s
       channel_binding: require
 `, account, f.Cluster.Users[account], f.PKI.PasswordPath(account), f.PKI.CACertPath())
+	}
+	if f.Cluster.HBA == nil {
+		w.write("  # pg_hba is shared by all members: see \"pgregent show-config --protected\".\n")
+		return
 	}
 	w.write("  # The contents of pg_hba.conf. Keep them the same on all members; a joining member copies them.\n  pg_hba:\n")
 	w.block(2, f.Cluster.HBA)

@@ -31,7 +31,8 @@ func newTestFile(t *testing.T, o InitOptions) configFile {
 	file, err := m.newConfigFile(self, cl, installation{"/usr/pgsql-17/bin", 17})
 	require.NoError(t, err)
 	file.Bootstrap = defaultDynamicConfig()
-	require.NoError(t, applySetFlags(file.Bootstrap, o.Set))
+	file.Protected = defaultProtectedSettings()
+	require.NoError(t, applySetFlags(file.Bootstrap, &file.Protected, o.Set))
 	return file
 }
 
@@ -60,6 +61,17 @@ func TestConfigurationOfInit(t *testing.T) {
 	require.Equal(t, 20*time.Second, dynconfig.Parse(c.BootstrapDCS).TTL)
 	require.Equal(t, map[string]any{"use_pg_rewind": true, "parameters": map[string]any{"auto_explain.log_min_duration": "1s"}},
 		c.BootstrapDCS["postgresql"])
+}
+
+func TestInitProtectsSettingsThatRunCode(t *testing.T) {
+	file := newTestFile(t, InitOptions{Options: Options{Advertise: "10.0.0.1"}, Set: []string{
+		"postgresql.parameters.shared_preload_libraries=auto_explain", "postgresql.recovery_conf.restore_command=false",
+		"postgresql.parameters.archive_mode=on"}})
+	require.Equal(t, map[string]string{"shared_preload_libraries": "auto_explain", "restore_command": "false"}, file.Protected.Parameters)
+	require.Contains(t, file.Protected.HBA, "local all all peer")
+	c := load(t, file)
+	require.Nil(t, c.LocalSettings.HBA)
+	require.Equal(t, map[string]any{"use_pg_rewind": true, "parameters": map[string]any{"archive_mode": true}}, c.BootstrapDCS["postgresql"])
 }
 
 func TestConfigurationOfJoin(t *testing.T) {
@@ -118,8 +130,8 @@ func TestInvalidOptions(t *testing.T) {
 		_, err := newCluster(o)
 		require.ErrorContains(t, err, want)
 	}
-	for _, setting := range []string{"ttl", "ttl=soon", "postgresql.parameters.archive_command=cp"} {
-		require.ErrorContains(t, applySetFlags(defaultDynamicConfig(), []string{setting}), "--set", setting)
+	for _, setting := range []string{"ttl", "ttl=soon", "postgresql.pre_promote=true", "postgresql.pg_hba=[host all]"} {
+		require.ErrorContains(t, applySetFlags(defaultDynamicConfig(), new(defaultProtectedSettings()), []string{setting}), "--set", setting)
 	}
 	for _, memory := range []string{"4096", "much"} {
 		_, err := availableMemory(memory)

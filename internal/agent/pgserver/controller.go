@@ -200,7 +200,8 @@ func describeRejectedSettings(refused []postgres.RejectedSetting) string {
 func describeRemedies(refused []postgres.RejectedSetting) string {
 	var all []string
 	for _, r := range refused {
-		remedy := cmp.Or(r.Remedy, "correct or revert them with `pgregent edit-config` or in the local configuration file")
+		remedy := cmp.Or(r.Remedy, "correct or revert them with `pgregent edit-config`, with or without --protected, "+
+			"or in the local configuration file")
 		if !slices.Contains(all, remedy) {
 			all = append(all, remedy)
 		}

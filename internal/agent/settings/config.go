@@ -156,6 +156,9 @@ func (c *Config) SetOverlay(o pgsettings.Overlay) {
 	c.applyDynamic(c.Dynamic)
 }
 
+// Local returns the settings of the member's own file, which the caller must not modify.
+func (c *Config) Local() postgres.Settings { return c.options.Local }
+
 // ProtectedGeneration returns the generation of the protected settings in Settings, or 0 if there are none.
 func (c *Config) ProtectedGeneration() uint64 { return c.overlay.Generation }
 

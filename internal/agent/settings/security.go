@@ -30,7 +30,8 @@ func (c *Config) withoutForbiddenSettings(d dynconfig.Dynamic) dynconfig.Dynamic
 			strings.Join(removed, ", ")
 	}
 	c.problems.Set(problem.ForbiddenSettings, text,
-		"remove them with `pgregent edit-config`, and set them in the local file if they are needed")
+		"remove them with `pgregent edit-config`; set pg_hba, pg_ident and parameters with `pgregent edit-config --protected`, "+
+			"and the others in the local file")
 	return d
 }
 

@@ -57,9 +57,10 @@ func TestMembersAreCompared(t *testing.T) {
 	await("list", `archive\s+no\s+WAL`, false)
 
 	t.Log("pg_hba")
-	edit(pg2, "local all all peer", "local all postgres peer")
+	const ownRules = "\n  pg_hba: [local all postgres peer, hostssl all all all scram-sha-256, hostssl replication replicator all scram-sha-256]"
+	edit(pg2, parameters, ownRules+parameters)
 	await(check, "hba_differs", true)
-	edit(pg2, "local all postgres peer", "local all all peer")
+	edit(pg2, ownRules, "")
 
 	t.Log("ALTER SYSTEM")
 	c.Exec("ALTER SYSTEM SET max_connections = 200")

@@ -20,7 +20,8 @@ func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source)
 	case invalidPassword:
 		r.Remedy = "correct postgresql.authentication.replication and reload, or set that password with ALTER ROLE"
 	case invalidAuthorization:
-		r.Remedy = "allow the connection in postgresql.pg_hba; if the error is about the role, " + grant
+		r.Remedy = "allow the connection in postgresql.pg_hba (`pgregent edit-config --protected`, unless a member's file sets it); " +
+			"if the error is about the role, " + grant
 	case insufficientRights:
 		r.Remedy = grant
 	case tooManyConnections:

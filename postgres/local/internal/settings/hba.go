@@ -1,12 +1,16 @@
 package settings
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/pgregent/pgregent/internal/pghba"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/pghba"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
 // checkHBALockout returns a reason if the pg_hba.conf of p would lock out the agent or a connected replica, which would notice only on
@@ -45,11 +49,41 @@ func (m *Manager) checkHBALockout(p configItems) string {
 	return ""
 }
 
+// CheckHBA implements postgres.AccessChecker.
+func (m *Manager) CheckHBA(lines, memberHosts []string) error {
+	hba := strings.Join(lines, "\n") + "\n"
+	if why := m.checkHBALockout(configItems{itemHBA: hba}); why != "" {
+		return errors.New(why)
+	}
+	// Any member can become a replica. Its connections need not come from its published address, so that is checked only if
+	// the connected replicas show that they do.
+	sources := m.cfg.ReplicaAddresses()
+	usesPublished := !slices.ContainsFunc(sources, func(a string) bool { return !slices.Contains(memberHosts, a) })
+	if usesPublished && len(sources) > 0 {
+		sources = memberHosts
+	}
+	logins := []pghba.Login{{User: m.client.WorkingCredentials(pgclient.Replication).Username}}
+	superuser := m.client.WorkingCredentials(pgclient.Superuser).Username
+	if user := m.client.WorkingCredentials(pgclient.Rewind).Username; user != "" && user != superuser {
+		logins = append(logins, pghba.Login{User: user, Database: m.cfg.Database})
+	}
+	for _, source := range sources {
+		for _, login := range logins {
+			var err error
+			if login.From, err = netip.ParseAddr(source); err == nil && !pghba.Allows(hba, login) {
+				return fmt.Errorf("pg_hba.conf has no entry that allows user %s to connect to the database %s from the member at %s",
+					login.User, cmp.Or(login.Database, "replication"), source)
+			}
+		}
+	}
+	return nil
+}
+
 // restrictHBAToOwnAccounts rewrites the pg_hba.conf text hba so that it admits no application users, only the cluster's
 // own accounts.
 func (m *Manager) restrictHBAToOwnAccounts(hba string) string {
 	own := []string{m.client.WorkingCredentials(pgclient.Superuser).Username,
 		m.client.WorkingCredentials(pgclient.Rewind).Username,
 		m.client.WorkingCredentials(pgclient.Replication).Username}
-	return pghba.RestrictToUsers(hba, own)
+	return pghba.RestrictToUsers(hba, own, pgconf.GeneratedHeader)
 }

@@ -4,9 +4,6 @@ package pghba
 import (
 	"net/netip"
 	"strings"
-
-	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // Login describes a login by one of the cluster's own accounts.
@@ -109,10 +106,10 @@ func matchAddress(f []string, from netip.Addr, sure *bool) (match bool, method s
 }
 
 // RestrictToUsers restricts hba to the users in own, keeping their authentication methods. If hba includes other files,
-// whose content is unknown, it is returned unchanged.
-func RestrictToUsers(hba string, own []string) string {
+// whose content is unknown, it is returned unchanged. Otherwise the result begins with header.
+func RestrictToUsers(hba string, own []string, header string) string {
 	var b strings.Builder
-	b.WriteString(pgconf.GeneratedHeader + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
+	b.WriteString(header + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
 		f := splitFields(line)
 		if len(f) > 0 && strings.HasPrefix(f[0], "include") {
@@ -125,7 +122,7 @@ func RestrictToUsers(hba string, own []string) string {
 		for _, user := range own {
 			sure := true
 			if matchNames(f[2], &sure, func(name string) bool { return name == "all" || name == user }) {
-				users = append(users, pgsql.QuoteIdent(user))
+				users = append(users, `"`+strings.ReplaceAll(user, `"`, `""`)+`"`)
 			}
 		}
 		if len(users) == 0 {

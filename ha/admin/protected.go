@@ -1,0 +1,233 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	// protectedApplyTimeout is how long the members may take to apply changed protected settings. It allows for the dry run
+	// of a server with new libraries.
+	protectedApplyTimeout = time.Minute
+	protectedPollInterval = 200 * time.Millisecond
+)
+
+// ProtectedConfig holds the PostgreSQL settings of the cluster that write access to the DCS cannot change: pg_hba, pg_ident,
+// and parameters such as shared_preload_libraries and archive_command. They take precedence over the dynamic
+// configuration, and a member's own file takes precedence over them.
+type ProtectedConfig struct {
+	// Values has the form of the dynamic configuration, with at most postgresql.pg_hba, postgresql.pg_ident and
+	// postgresql.parameters. It may contain secrets. It is never nil, and the caller may modify it.
+	Values map[string]any
+	// Generation increases with every change. It is 0 if the cluster has no protected settings.
+	Generation uint64
+}
+
+// ProtectedConfigChange is a change of the protected settings.
+type ProtectedConfigChange struct {
+	// Replace replaces [ProtectedConfig.Values]. A setting whose value is "<redacted>" keeps its value.
+	Replace map[string]any
+	// Generation is that of the settings from which Replace was made. The change is refused if they have changed since.
+	Generation uint64
+	Progress   ProgressFunc
+}
+
+// ProtectedConfigPlan is the result of [Client.PlanProtectedConfigChange]. Its warnings name the settings that a member
+// overrides.
+type ProtectedConfigPlan struct {
+	Plan
+	// Diff has a line of the form "path: old -> new" for each changed setting, sorted by path. Secrets are redacted.
+	Diff []string
+}
+
+// ProtectedConfig reads the protected settings from a member, preferably the leader. It needs the admin role.
+func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
+	s, err := c.readStateUnlessMoved(ctx)
+	if err != nil {
+		return ProtectedConfig{}, err
+	}
+	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
+	if err != nil {
+		return ProtectedConfig{}, err
+	}
+	return ProtectedConfig{Values: protectedValues(view.PostgreSQL), Generation: view.Generation}, nil
+}
+
+// PlanProtectedConfigChange returns what [Client.ChangeProtectedConfig] would do. A member checks the change.
+func (c *Client) PlanProtectedConfigChange(ctx context.Context, change ProtectedConfigChange) (ProtectedConfigPlan, error) {
+	s, before, edit, err := c.prepareProtectedEdit(ctx, change)
+	if err != nil {
+		return ProtectedConfigPlan{}, err
+	}
+	plan := ProtectedConfigPlan{Diff: dynconfig.Diff(protectedValues(before), protectedValues(edit.PostgreSQL))}
+	edit.DryRun = true
+	if _, err := c.editProtected(ctx, s, edit, nil); err != nil || len(plan.Diff) == 0 {
+		return plan, err
+	}
+	plan.Steps = []string{"apply these protected settings on all members"}
+	plan.Warnings = c.protectedOverrideWarnings(ctx, s, edit.PostgreSQL)
+	if before.HBA != nil && edit.PostgreSQL.HBA == nil {
+		plan.Warnings = append(plan.Warnings, "members that have no other pg_hba return to their original pg_hba.conf")
+	}
+	return plan, nil
+}
+
+// ChangeProtectedConfig changes the protected settings, and waits up to a minute until all running members have applied
+// them. Other members get them when they return. It needs the admin role. Progress names the members that reject a
+// parameter or need a restart.
+//
+// The error wraps [ErrInvalid] if a setting is malformed, or if pg_hba would lock out the cluster's own accounts. It wraps
+// [ErrRejected] if the members have no cluster key or the generation does not match, and [ErrFailed] if the change is stored
+// but a running member has not applied it.
+func (c *Client) ChangeProtectedConfig(ctx context.Context, change ProtectedConfigChange) error {
+	s, _, edit, err := c.prepareProtectedEdit(ctx, change)
+	if err != nil {
+		return err
+	}
+	view, err := c.editProtected(ctx, s, edit, change.Progress)
+	if err != nil {
+		return err
+	}
+	return c.awaitProtectedOnAllMembers(ctx, view.Generation, change.Progress)
+}
+
+func protectedValues(p protected.PostgreSQL) map[string]any {
+	text, _ := json.Marshal(p) // It consists of strings.
+	section, _ := pyvalue.ParseJSONObject(text)
+	if len(section) == 0 {
+		return map[string]any{}
+	}
+	return map[string]any{"postgresql": section}
+}
+
+// prepareProtectedEdit reads the cluster and its protected settings, and converts change to a request.
+func (c *Client) prepareProtectedEdit(ctx context.Context, change ProtectedConfigChange) (
+	s ops.State, before protected.PostgreSQL, edit protected.Edit, err error) {
+	if s, err = c.readStateUnlessMoved(ctx); err != nil {
+		return s, before, edit, err
+	}
+	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
+	if err != nil {
+		return s, before, edit, err
+	}
+	edit.Generation = change.Generation
+	if edit.PostgreSQL, err = parseProtectedValues(change.Replace, protectedValues(view.PostgreSQL)); err != nil {
+		return s, before, edit, newError(ErrInvalid, "%w", err)
+	}
+	return s, view.PostgreSQL, edit, nil
+}
+
+func parseProtectedValues(values, current map[string]any) (p protected.PostgreSQL, err error) {
+	if values, err = dynconfig.Clone(values); err != nil {
+		return p, err
+	}
+	if values, err = dynconfig.Unredact(values, current); err != nil {
+		return p, err
+	}
+	section, isMapping := values["postgresql"].(map[string]any)
+	for key, value := range values {
+		if key != "postgresql" || !isMapping && value != nil {
+			return p, fmt.Errorf("%s is not a protected setting, expected postgresql.pg_hba, postgresql.pg_ident or "+
+				"postgresql.parameters", key)
+		}
+	}
+	return protected.ParsePostgreSQL(section)
+}
+
+func (c *Client) readProtected(ctx context.Context, members ...cluster.Member) (protected.View, error) {
+	return parseProtectedView(c.callAnyMember(ctx, members, http.MethodGet, protected.Path, nil, nil))
+}
+
+func (c *Client) editProtected(ctx context.Context, s ops.State, e protected.Edit, progress ProgressFunc) (protected.View, error) {
+	e.Author = c.config.Author
+	return parseProtectedView(c.callAnyMember(ctx, withoutPatroni(leaderFirst(s.Cluster)), http.MethodPut, protected.Path, e,
+		progress))
+}
+
+func parseProtectedView(text string, err error) (view protected.View, _ error) {
+	if err != nil {
+		return view, err
+	}
+	if err := json.Unmarshal([]byte(text), &view); err != nil {
+		return view, newError(ErrOutcomeUnknown, "invalid response to %s: %w", protected.Path, err)
+	}
+	return view, nil
+}
+
+// protectedOverrideWarnings returns a warning for each member on which some of p would have no effect.
+func (c *Client) protectedOverrideWarnings(ctx context.Context, s ops.State, p protected.PostgreSQL) []string {
+	names := pgsettings.Names(postgres.Settings{HBA: p.HBA, Ident: p.Ident, Parameters: p.Parameters})
+	among := func(others []string) string {
+		return strings.Join(slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !slices.Contains(others, n) }), ", ")
+	}
+	warnings := make([][]string, len(s.Members))
+	var requests sync.WaitGroup
+	for i, m := range s.Members {
+		if m.Pgregent == "" {
+			warnings[i] = []string{m.Name + " runs Patroni, which ignores the protected settings"}
+			continue
+		}
+		requests.Go(func() {
+			view, _ := c.readProtected(ctx, m) // The wait after the change names a member that does not respond.
+			if local := among(view.Local); local != "" {
+				warnings[i] = append(warnings[i], fmt.Sprintf("the configuration file of %s overrides %s; to use the protected "+
+					"settings there, remove that from the file and reload", m.Name, local))
+			}
+			if derived := among(view.Derived); derived != "" && m.Name == s.Leader.Name {
+				warnings[i] = append(warnings[i], "the settings of the backups override "+derived)
+			}
+		})
+	}
+	requests.Wait()
+	return slices.Concat(warnings...)
+}
+
+// awaitProtectedOnAllMembers waits until every member in the DCS has applied a generation of the protected settings.
+func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint64, progress ProgressFunc) error {
+	deadline := time.Now().Add(protectedApplyTimeout)
+	return c.pollDCSUntil(ctx, protectedPollInterval, func(s ops.State) (bool, error) {
+		var lagging []string
+		var notes []Progress
+		members := withoutPatroni(leaderFirst(s.Cluster))
+		for i, result := range c.rest.Poll(ctx, members) {
+			m, agent := members[i], result.Status.Pgregent
+			if result.Err != nil || agent == nil || agent.ProtectedGeneration < generation {
+				lagging = append(lagging, m.Name)
+				continue
+			}
+			if p := problem.Find(agent.ProblemDetails, problem.SettingsRejected); p.Cause != "" {
+				notes = append(notes, Progress{Member: m.Name, Message: m.Name + ": " + p.String(), Warning: true})
+			}
+			if m.PendingRestart {
+				notes = append(notes, Progress{Member: m.Name,
+					Message: m.Name + " needs a restart; run pgregent restart --rolling --pending"})
+			}
+		}
+		switch {
+		case len(lagging) == 0:
+			for _, note := range notes {
+				progress.report(note)
+			}
+			return true, nil
+		case time.Now().After(deadline):
+			return false, newError(ErrFailed, "the protected settings were changed, but are not in effect on %s; pgregent check "+
+				"shows why", strings.Join(lagging, ", "))
+		}
+		return false, nil
+	})
+}
