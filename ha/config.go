@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Config configures a [Node]. Name, Scope, Store and Postgres are required. A cluster with more than one member also
@@ -58,6 +59,12 @@ type Config struct {
 	// decrypt, so that a key can be replaced on one member at a time. It is called concurrently, whenever the keys are
 	// needed. If it is nil, the protected settings cannot be changed.
 	ClusterKeys func() ([][]byte, error)
+	// Backups is the tool that takes and restores the cluster's backups, such as that of package pgbackrest. It also needs
+	// ClusterKeys and the controller's capability Copies. If it is nil, backups cannot be enabled.
+	Backups backup.Tool
+	// DatabaseUsers holds the names of the controller's users under the keys "superuser", "replication" and "rewind". They are
+	// recorded with the backups, so that a cluster can be restored without its configuration files.
+	DatabaseUsers map[string]string
 
 	// Bootstrap is the dynamic configuration of a new cluster, like bootstrap.dcs in Patroni. Durations are whole
 	// seconds. The defaults for ttl, loop_wait and retry_timeout are 8, 2 and 3.

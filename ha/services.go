@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/backups"
 	"github.com/pgregent/pgregent/internal/protected"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
@@ -20,6 +21,7 @@ const servicesStopTimeout = 15 * time.Second
 // the HA loop never waits for them.
 type services struct {
 	protected *protected.Keeper
+	backups   *backups.Manager
 	// rest holds the services that the REST API calls.
 	rest internalrest.Services
 	// runners each run in a goroutine, from just before the first HA cycle until their context is done.
@@ -36,6 +38,9 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		Keys:     c.ClusterKeys,
 		DCS:      a,
 		Post:     peers.Post,
+		Derive: func(ctx context.Context, s protected.Settings) (postgres.Settings, error) {
+			return backups.PostgresSettings(ctx, c.Backups, s)
+		},
 		Apply:    a.SetOverlay,
 		Report:   problemReporter(a, "protected"),
 		Local:    a.LocalSettings,
@@ -44,6 +49,18 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 	})
 	s.rest.Protected = s.protected
 	s.runners = append(s.runners, s.protected.Run)
+
+	s.backups = backups.NewManager(backups.Config{
+		Member:   a,
+		Settings: s.protected,
+		Tool:     c.Backups,
+		Copier:   c.Postgres.Capabilities().Copies,
+		Users:    c.DatabaseUsers,
+		Post:     peers.Post,
+		Log:      a.Log(),
+	})
+	s.rest.Backups = s.backups
+	s.runners = append(s.runners, s.backups.Run)
 	return s
 }
 

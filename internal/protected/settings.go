@@ -25,6 +25,8 @@ type Settings struct {
 
 	// Backups is nil unless backups are enabled.
 	Backups *Backups `json:"backups,omitempty"`
+	// DiscardWAL is set from when backups are disabled until archive_mode is off on all members.
+	DiscardWAL bool `json:"discard_wal,omitempty"`
 	// Restore is nil unless a restore in place is in progress.
 	Restore *Restore `json:"restore,omitempty"`
 }
@@ -36,6 +38,12 @@ type Backups struct {
 	// ReadOnly keeps a cluster that was restored from the repository from writing to it, until an operator confirms that the
 	// original cluster is gone.
 	ReadOnly bool `json:"read_only,omitempty"`
+	// LastWrite is when the original cluster had last written to the repository at the time of the restore; see
+	// backups.LastWrite. It is set with ReadOnly.
+	LastWrite time.Time `json:"last_write,omitzero"`
+	// Owner is a random ID that is also in the repository's manifest. It tells a cluster from another one with the same system
+	// identifier, which has been restored from the repository and has taken it over.
+	Owner string `json:"owner,omitempty"`
 }
 
 // Restore authorizes a restore in place. Its progress is a record in the DCS, which authorizes nothing.

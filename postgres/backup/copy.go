@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"time"
 
@@ -44,6 +45,9 @@ type Recovery struct {
 	// PostgreSQL cannot tell a missing segment from the end of the archive.
 	ArchiveEnd wal.LSN `json:"archive_end"`
 }
+
+// ErrRecoveryFailed is wrapped by the error of [Copier.CreateCopy] if the backup or its WAL is at fault, and not the member.
+var ErrRecoveryFailed = errors.New("the recovery failed")
 
 // Purpose says why a copy is made.
 type Purpose string

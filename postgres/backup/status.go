@@ -6,29 +6,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Policy says when backups are taken and tested, and how long they are kept. A zero field selects its default.
-type Policy struct {
-	// Retention is how far back the cluster can be restored. The default is 7 days.
-	Retention time.Duration `json:"retention_ns,omitempty"`
-	// Interval is the time between two backups, by default one day. FullInterval is that between two full backups, by
-	// default 7 days.
-	Interval     time.Duration `json:"interval_ns,omitempty"`
-	FullInterval time.Duration `json:"full_interval_ns,omitempty"`
-	// TestInterval is the longest time between two restore tests, by default 7 days. Every full backup is also tested.
-	TestInterval time.Duration `json:"test_interval_ns,omitempty"`
-	TestQuery    Query         `json:"test_query,omitzero"`
-	// FromStandby makes backups read their files from a standby while one is available.
-	FromStandby bool `json:"from_standby,omitempty"`
-	// CloneFromRepository makes new replicas restore a backup instead of copying the primary.
-	CloneFromRepository bool `json:"clone_from_repository,omitempty"`
-}
-
 // Status is the state of a cluster's backups, as the leader has last seen it. It contains no secrets.
 type Status struct {
 	// Repository is the URL of the repository. It is empty if backups are not enabled.
 	Repository string `json:"repository,omitempty"`
 	Encrypted  bool   `json:"encrypted,omitempty"`
 	Policy     Policy `json:"policy,omitzero"`
+	// ReadOnly reports that the cluster was restored from the repository, and does not write to it yet.
+	ReadOnly bool `json:"read_only,omitempty"`
 
 	// ObservedAt is when the repository was last read. RepositoryError says why a later attempt has failed.
 	ObservedAt      time.Time `json:"observed_at,omitzero"`
@@ -47,6 +32,8 @@ type Status struct {
 	LastFailure  *Job      `json:"last_failure,omitempty"`
 	NextBackupAt time.Time `json:"next_backup_at,omitzero"`
 	LastTest     *Test     `json:"last_test,omitempty"`
+	// Waiting says why no job can start at present, such as a pending restart.
+	Waiting string `json:"waiting,omitempty"`
 }
 
 // Entry is a backup, and what is known about its value.
@@ -105,6 +92,8 @@ type Job struct {
 	Reason    string    `json:"reason,omitempty"` // why it was started
 	StartedAt time.Time `json:"started_at"`
 	Error     string    `json:"error,omitempty"`
+	// Progress describes the current step of a running job. The DCS does not have it.
+	Progress string `json:"progress,omitempty"`
 }
 
 // Test is the result of a restore test.

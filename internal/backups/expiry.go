@@ -1,0 +1,78 @@
+package backups
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// horizon returns the oldest time that must stay restorable, and false if nothing may expire.
+//
+// Nothing expires until a backup of the current timeline reaches the end of the archive. Before that, it may still turn out
+// that the failover has left a gap. The retention period counts back from that backup and not from now, so that a cluster
+// whose backups fail does not lose the old ones.
+func (inv *inventory) horizon(p backup.Policy) (time.Time, bool) {
+	latest, ok := inv.latest(inv.current)
+	return latest.StoppedAt.Add(-p.Retention), ok && latest.Stop.Timeline == inv.current.history.Tip
+}
+
+// expired returns the labels of the backups that the retention period does not need, oldest first.
+func (inv *inventory) expired(p backup.Policy) (labels []string) {
+	horizon, ok := inv.horizon(p)
+	if !ok {
+		return nil
+	}
+	needed := map[string]bool{}
+	keep := func(b backup.Backup) { needed[b.Label], needed[b.Base] = true, true }
+
+	var lastTested backup.Entry
+	for _, e := range inv.entries {
+		if e.StoppedAt.After(horizon) {
+			keep(e.Backup)
+		}
+		if e.Unusable == "" && e.TestedAt.After(lastTested.TestedAt) {
+			lastTested = e
+		}
+	}
+	keep(lastTested.Backup)
+	for _, l := range inv.lineages() {
+		if l.endedBefore(horizon) {
+			continue
+		}
+		// Restoring to the horizon needs the last backup before it.
+		older := slices.DeleteFunc(l.backups(), func(b backup.Backup) bool { return b.StoppedAt.After(horizon) })
+		if b, ok := last(older); ok {
+			keep(b)
+		}
+	}
+	for _, e := range inv.entries {
+		if !needed[e.Label] {
+			labels = append(labels, e.Label)
+		}
+	}
+	return labels
+}
+
+func (b KeptBranch) endedBefore(t time.Time) bool { return !b.EndedAt.IsZero() && b.EndedAt.Before(t) }
+
+// prunedManifest returns the manifest without what it says about backups that no longer exist, and without the branches that
+// have outlasted the retention period and have no backup of their own.
+func (inv *inventory) prunedManifest(p backup.Policy) Manifest {
+	m := inv.manifest
+	m.Verdicts, m.Kept = nil, nil
+	for _, b := range inv.catalog.Backups {
+		if v, ok := inv.manifest.Verdicts[b.Label]; ok {
+			m.setVerdict(b.Label, v)
+		}
+	}
+	horizon, mayExpire := inv.horizon(p)
+	current := inv.current.backups()
+	for _, l := range inv.kept {
+		hasOwnBackup := slices.ContainsFunc(l.backups(), func(b backup.Backup) bool { return !hasLabel(current, b.Label) })
+		if isOver := mayExpire && l.endedBefore(horizon); !isOver || hasOwnBackup {
+			m.Kept = append(m.Kept, l.KeptBranch)
+		}
+	}
+	return m
+}

@@ -1,0 +1,134 @@
+package backups
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// inventory is the content of a repository, judged by the cluster's history.
+type inventory struct {
+	manifest Manifest
+	catalog  backup.Catalog
+	// archivedUntil is how far the primary had archived before the catalog was read, or 0 if that is unknown. Nothing else
+	// reveals that the last segments are missing.
+	archivedUntil wal.LSN
+
+	current *lineage
+	kept    []*lineage     // oldest first
+	entries []backup.Entry // oldest first
+
+	// historyFiles holds the history files in the current archive that a survey has fetched.
+	historyFiles map[wal.Timeline]string
+}
+
+const abandonedReason = "it was taken on a branch that the cluster has abandoned"
+
+func newInventory(m Manifest, c backup.Catalog, archivedUntil wal.LSN) (_ *inventory, err error) {
+	inv := &inventory{manifest: m, catalog: c, archivedUntil: archivedUntil}
+	if inv.current, err = newLineage(KeptBranch{Branch: m.Current}, c, m.Damage); err != nil {
+		return nil, err
+	}
+	for _, b := range m.Kept {
+		l, err := newLineage(b, c, m.Damage)
+		if err != nil {
+			return nil, err
+		}
+		inv.kept = append(inv.kept, l)
+	}
+	for _, b := range c.Backups {
+		inv.entries = append(inv.entries, backup.Entry{Backup: b, Unusable: inv.add(b), TestedAt: m.Verdicts[b.Label].PassedAt})
+	}
+	return inv, nil
+}
+
+// lineages returns all lineages, oldest first.
+func (inv *inventory) lineages() []*lineage { return append(slices.Clip(inv.kept), inv.current) }
+
+// add adds a backup to all lineages that can be restored from it. If there are none, it says why.
+func (inv *inventory) add(b backup.Backup) (unusable string) {
+	if flaw := inv.flawOf(b); flaw != "" {
+		return "it " + flaw
+	}
+	base := b
+	if b.Base != "" {
+		i := slices.IndexFunc(inv.catalog.Backups, func(other backup.Backup) bool { return other.Label == b.Base })
+		if i < 0 {
+			return fmt.Sprintf("it depends on backup %s, which is missing", b.Base)
+		}
+		base = inv.catalog.Backups[i]
+		if flaw := inv.flawOf(base); flaw != "" {
+			return fmt.Sprintf("it depends on backup %s, which %s", b.Base, flaw)
+		}
+	}
+	unusable = abandonedReason
+	for _, l := range inv.lineages() {
+		if !l.contains(b) || !l.contains(base) {
+			continue
+		}
+		if why := l.add(b); unusable != "" {
+			unusable = why
+		}
+	}
+	return unusable
+}
+
+// flawOf returns what is wrong with a backup's own files, as the predicate of a sentence, or "".
+func (inv *inventory) flawOf(b backup.Backup) string {
+	if i := slices.IndexFunc(inv.manifest.Damage, func(d backup.Damage) bool { return d.Label == b.Label }); i >= 0 {
+		return "is damaged: " + inv.manifest.Damage[i].Detail
+	}
+	if failure := inv.manifest.Verdicts[b.Label].Failure; failure != "" {
+		return "failed its restore test: " + failure
+	}
+	if b.HasBadPages {
+		return "contains pages with a wrong checksum"
+	}
+	return ""
+}
+
+// latest returns the newest backup from which the end of a lineage's archive can be reached, and false if there is none.
+func (inv *inventory) latest(l *lineage) (backup.Backup, bool) {
+	lacksLastSegments := l == inv.current && l.end() < inv.archivedUntil
+	if len(l.stretches) == 0 || lacksLastSegments {
+		return backup.Backup{}, false
+	}
+	return last(l.stretches[len(l.stretches)-1].backups)
+}
+
+// ranges returns the restorable ranges, oldest first.
+func (inv *inventory) ranges() (all []backup.Range) {
+	for _, l := range inv.lineages() {
+		for _, s := range l.stretches {
+			isAlsoCurrent := l != inv.current && l.SystemID == inv.current.SystemID && inv.current.history.Contains(l.endOf(s))
+			if r, ok := l.rangeOf(s); ok && !isAlsoCurrent {
+				all = append(all, r)
+			}
+		}
+	}
+	return all
+}
+
+// status returns the fields of a status that follow from the repository.
+func (inv *inventory) status() backup.Status {
+	return backup.Status{
+		Backups:    inv.entries,
+		Ranges:     inv.ranges(),
+		ArchivedAt: inv.current.archivedAt,
+		Defects:    inv.defects(),
+		LastTest:   inv.manifest.LastTest,
+	}
+}
+
+func last[T any](list []T) (element T, ok bool) {
+	if len(list) == 0 {
+		return element, false
+	}
+	return list[len(list)-1], true
+}
+
+func hasLabel(list []backup.Backup, label string) bool {
+	return slices.ContainsFunc(list, func(b backup.Backup) bool { return b.Label == label })
+}

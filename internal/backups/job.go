@@ -1,0 +1,102 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// job is one backup, expiry or restore test of the leader.
+type job struct {
+	access
+	due
+	settings  protected.Settings
+	surveyor  *surveyor
+	localTest testFunc
+	progress  func(step string)
+}
+
+func (j job) run(ctx context.Context) (o outcome) {
+	switch j.kind {
+	case backup.JobBackup:
+		o.Backup, o.err = j.backUp(ctx)
+	case backup.JobExpiry:
+		o.err = j.expire(ctx)
+	case backup.JobTest:
+		o.Test, o.err = j.test(ctx)
+	}
+	return o
+}
+
+func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
+	var standby string
+	if found := usableStandbys(j.Member.Report()); j.settings.Backups.Policy.FromStandby && len(found) > 0 {
+		standby = found[0].Name
+	}
+	options := backup.Options{Full: j.full, Standby: standby, Progress: func(done, total int64) {
+		j.progress(fmt.Sprintf("copied %s of %s", humanize.Bytes(uint64(done)), humanize.Bytes(uint64(total))))
+	}}
+	b, err := j.surveyor.repo.Backup(ctx, options)
+	if err != nil && standby != "" && ctx.Err() == nil {
+		j.Log.Warn("failed to back up from a standby; using the primary", "standby", standby, "error", err)
+		options.Standby = ""
+		b, err = j.surveyor.repo.Backup(ctx, options)
+	}
+	if err != nil {
+		return nil, err
+	}
+	j.Log.Info("backup complete", "label", b.Label, "size", b.Size, "stored_size", b.StoredSize)
+
+	// No time can be restored from the backup until a later commit is archived, which may be never if the cluster is idle.
+	j.progress("archiving the latest WAL")
+	select {
+	case <-time.After(min(time.Until(b.StoppedAt), 2*time.Second) + time.Millisecond):
+	case <-ctx.Done():
+	}
+	if err := j.flush(ctx); err != nil && ctx.Err() == nil {
+		j.Log.Warn("failed to archive the WAL after a backup", "error", err)
+	}
+	return &b, nil
+}
+
+// usableStandbys returns the standbys that can take over work from the primary, first those on which commits do not wait.
+func usableStandbys(r *api.Report) []cluster.Member {
+	var async, sync []cluster.Member
+	for _, m := range r.Cluster.Members {
+		isStreaming := m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming
+		hasProblem := m.Incomplete || m.DiskFull || m.DiskFailed
+		isBehind := m.ApplyDelay > 0 || m.ReplayPaused
+		switch {
+		case m.Name == r.Name || m.Pgregent == "" || !isStreaming || hasProblem || isBehind:
+		case slices.Contains(r.Cluster.Sync.Standbys, m.Name):
+			sync = append(sync, m)
+		default:
+			async = append(async, m)
+		}
+	}
+	return append(async, sync...)
+}
+
+func (j job) expire(ctx context.Context) error {
+	if err := j.surveyor.repo.Expire(ctx, j.labels); err != nil {
+		return err
+	}
+	j.Log.Info("expired backups", "labels", j.labels)
+	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
+	defer cancel()
+	_, err := j.updateManifest(ctx, j.surveyor.repo, *j.settings.Backups, nil, func(m *Manifest) error {
+		inv, err := j.surveyor.readInventory(ctx, *m, 0)
+		if err == nil {
+			*m = inv.prunedManifest(j.settings.Backups.Policy.WithDefaults())
+		}
+		return err
+	})
+	return err
+}

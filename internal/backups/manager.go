@@ -1,0 +1,343 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+const (
+	// reportInterval is how often a member with backups reads the agent's report, which costs no I/O.
+	reportInterval = 200 * time.Millisecond
+	// repositoryTimeout limits a step that reads or writes the repository's metadata.
+	repositoryTimeout = 5 * time.Minute
+	// flushTimeout limits the wait for PostgreSQL's archiver, which pauses for a minute after a failure.
+	flushTimeout = 2 * time.Minute
+)
+
+// ErrNotEnabled is the error of a request that needs backups to be enabled. It wraps api.ErrRejected.
+var ErrNotEnabled error = &api.Refusal{Text: "backups are not enabled; run `pgregent backup enable REPOSITORY`"}
+
+var (
+	errReadOnly = &api.Refusal{Text: "this cluster was restored from the repository and does not write to it; " +
+		"once the original cluster is gone, run `pgregent backup enable --original-is-gone`"}
+	errNotPrimary = &api.Refusal{Text: "this member is not the leader of a cluster that accepts writes", Conflict: true}
+	errNoArchiver = &api.Refusal{Text: "archive_mode is off on the primary; run `pgregent restart --rolling --pending`"}
+)
+
+// Member is the agent next to which a Manager runs. All methods are safe for concurrent use.
+type Member interface {
+	ops.Cluster
+	// Report returns the agent's latest observations. It never blocks.
+	Report() *api.Report
+	// LocalSettings returns the PostgreSQL settings of the member's own file.
+	LocalSettings() postgres.Settings
+}
+
+// Config configures a [Manager]. Without Tool or Copier, the member can neither take backups nor restore them.
+type Config struct {
+	Member   Member
+	Settings protected.Source
+	Tool     backup.Tool
+	Copier   backup.Copier
+	Users    map[string]string // see Manifest.Users
+	// Post sends a request to another member's REST API.
+	Post func(ctx context.Context, url string, body []byte) (text string, code int, err error)
+	Log  *slog.Logger
+}
+
+// Manager is a member's part in the cluster's backups. Its methods are safe for concurrent use. An error that the caller's
+// request or the state of the cluster has caused is an *api.Refusal.
+type Manager struct {
+	access
+	// leader is the running scheduler, or nil.
+	leader atomic.Pointer[scheduler]
+	// testing is held while this member runs a restore test.
+	testing sync.Mutex
+}
+
+// NewManager returns a Manager that does nothing until Run is called.
+func NewManager(c Config) *Manager {
+	return &Manager{access: access{Config: c, manifestLock: make(chan struct{}, 1)}}
+}
+
+// Run runs a scheduler whenever this member is the primary of a cluster with backups, until ctx is done.
+func (m *Manager) Run(ctx context.Context) {
+	var removeLeftovers sync.Once
+	var nextCleanupAt time.Time
+	for ctx.Err() == nil {
+		s, changed := m.Settings.Current()
+		r := m.Member.Report()
+		var poll <-chan time.Time
+		switch {
+		case s.Backups != nil:
+			removeLeftovers.Do(func() { go m.removeLeftoverCopy(ctx) })
+			if isPrimary(r) && !isInCutover(r, s) {
+				m.lead(ctx, term{location: s.Backups.Location, readOnly: s.Backups.ReadOnly, systemID: r.Server.SystemID,
+					timeline: r.Server.Timeline, epoch: r.Epoch})
+			}
+			poll = time.After(reportInterval)
+		case s.DiscardWAL:
+			if isPrimary(r) && time.Now().After(nextCleanupAt) {
+				if err := m.cleanUpAfterDisable(ctx, r, s); err != nil && ctx.Err() == nil {
+					m.Log.Warn("failed to clean up after disabling backups", "error", err)
+					nextCleanupAt = time.Now().Add(time.Minute)
+				}
+			}
+			poll = time.After(time.Second)
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-poll:
+		}
+	}
+}
+
+// isPrimary reports whether the member holds the lease and its server is known to accept writes.
+func isPrimary(r *api.Report) bool {
+	isRunning := r.State == cluster.StateRunning && r.Server.Responding && r.Server.Role == postgres.RolePrimary
+	return holdsLease(r) && isRunning && !r.Cluster.Config.StandbyCluster
+}
+
+func holdsLease(r *api.Report) bool { return r.IsLeader && time.Now().Before(r.LeaderUntil) }
+
+func isInCutover(r *api.Report, s protected.Settings) bool {
+	return r.Cluster.InUpgradeCutover() || s.Restore != nil && s.Restore.Confirmed
+}
+
+// lead runs a scheduler until its term is over or ctx is done.
+func (m *Manager) lead(ctx context.Context, t term) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s := newScheduler(m.access, t, m.runLocalTest)
+	m.leader.Store(s)
+	defer m.leader.Store(nil)
+	go s.run(ctx)
+
+	tick := time.NewTicker(reportInterval)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		settings, changed := m.Settings.Current()
+		if !t.continues(m.Member.Report(), settings) {
+			break
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-tick.C:
+		}
+	}
+	cancel()
+	<-s.stopped
+}
+
+// cleanUpAfterDisable removes the status from the DCS, and ends the discarding of WAL once no server archives.
+func (m *Manager) cleanUpAfterDisable(ctx context.Context, r *api.Report, s protected.Settings) error {
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	if r.Cluster.Backups.Present {
+		return m.Member.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Delete(cluster.KeyBackups)}})
+	}
+	mayArchive := slices.ContainsFunc(r.Cluster.Members, func(member cluster.Member) bool {
+		_, isPending := member.PendingRestartReason["archive_mode"]
+		return isPending
+	})
+	havePublished := time.Since(s.ChangedAt) > time.Minute
+	if r.Server.Archived != 0 || mayArchive || !havePublished {
+		return nil
+	}
+	_, err := m.Settings.Update(ctx, r.Name, func(next *protected.Settings) error {
+		next.DiscardWAL = next.DiscardWAL && next.Generation != s.Generation
+		return nil
+	})
+	return err
+}
+
+// OpenRepository opens the cluster's repository. The caller must close it.
+func (m *Manager) OpenRepository(ctx context.Context) (backup.Repository, error) {
+	repo, _, err := m.open(ctx)
+	return repo, err
+}
+
+func (m *Manager) open(ctx context.Context) (backup.Repository, protected.Settings, error) {
+	s, _ := m.Settings.Current()
+	if s.Backups == nil {
+		return nil, s, ErrNotEnabled
+	}
+	repo, err := m.openAt(ctx, s.Backups.Location)
+	return repo, s, err
+}
+
+// PlanRecovery returns how to restore a target. If the target may be newer than the archive, the leader first archives its
+// WAL. A target that cannot be restored is refused with the restorable ranges. The search for a transaction or a restore
+// point reads archived WAL, which only ctx limits.
+func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Recovery, error) {
+	repo, settings, err := m.open(ctx)
+	if err != nil {
+		return backup.Recovery{}, err
+	}
+	defer func() { _ = repo.Close() }()
+	s := &surveyor{repo: repo, scanner: m.Copier}
+	plan := func() (backup.Recovery, error) {
+		inv, err := m.readInventory(ctx, s, *settings.Backups)
+		if err != nil {
+			return backup.Recovery{}, err
+		}
+		return s.planRecovery(ctx, inv, t)
+	}
+
+	if t.Timeline != 0 || settings.Backups.ReadOnly {
+		return plan()
+	}
+	// The other targets depend on how far the archive goes, even if they can be reached.
+	if isFixed := !t.Time.IsZero() || t.LSN != 0; isFixed {
+		if r, err := plan(); !errors.Is(err, api.ErrRejected) || t.Time.After(time.Now()) {
+			return r, err
+		}
+	}
+	// Without a primary, the archive is all that there is to restore.
+	flushErr := m.flushOnLeader(ctx)
+	if flushErr != nil {
+		m.Log.Warn("failed to archive the latest WAL before a restore", "error", flushErr)
+	}
+	r, err := plan()
+	if err != nil && flushErr != nil {
+		err = fmt.Errorf("%w; the latest WAL could not be archived: %v", err, flushErr)
+	}
+	return r, err
+}
+
+// readInventory reads the repository without changing it.
+func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings protected.Backups) (*inventory, error) {
+	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
+	defer cancel()
+	manifest, err := ReadManifest(ctx, s.repo, settings.Location.Key)
+	if err != nil {
+		return nil, err
+	}
+	// A new leader may not have updated the manifest yet. A standby's own branch, in contrast, may be behind or diverged.
+	if r := m.Member.Report(); isPrimary(r) && !settings.ReadOnly {
+		if err := m.advance(ctx, &manifest); err != nil {
+			return nil, err
+		}
+	}
+	return s.readInventory(ctx, manifest, 0)
+}
+
+func (m *Manager) flushOnLeader(ctx context.Context) error {
+	r := m.Member.Report()
+	if holdsLease(r) {
+		return m.Flush(ctx)
+	}
+	leader, ok := r.Cluster.Member(r.Cluster.Leader.Name)
+	if !ok {
+		return errors.New("the cluster has no leader")
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout+ops.DCSTimeout)
+	defer cancel()
+	return m.call(ctx, leader, api.FlushWALPath, struct{}{}, &struct{}{})
+}
+
+// Flush makes every time up to now restorable: it commits a transaction, and waits for at most two minutes until that is
+// archived. The member must be the primary.
+func (m *Manager) Flush(ctx context.Context) error { return m.flush(ctx) }
+
+// KeepBranch records a branch that a restore in place abandons, so that it stays restorable for the retention period. It
+// replaces an earlier record of the branch, and may be called before or after the cutover. The member must hold the lease.
+func (m *Manager) KeepBranch(ctx context.Context, b backup.Branch) error {
+	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
+	defer cancel()
+	repo, s, err := m.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = repo.Close() }()
+	if s.Backups.ReadOnly {
+		return errReadOnly
+	}
+	if b.EndedAt.IsZero() {
+		b.EndedAt = time.Now()
+	}
+	_, err = m.updateManifest(ctx, repo, *s.Backups, nil, func(manifest *Manifest) error {
+		manifest.keep(KeptBranch{Branch: b, Abandoned: true})
+		return nil
+	})
+	return err
+}
+
+// Status returns the state of the backups as the leader has last seen it. On other members, it comes from the DCS. It never
+// blocks.
+func (m *Manager) Status() backup.Status {
+	s, _ := m.Settings.Current()
+	if s.Backups == nil {
+		return backup.Status{}
+	}
+	status := m.Member.Report().Cluster.Backups.Status
+	if leader := m.leader.Load(); leader != nil {
+		status = leader.status()
+	}
+	if status.Repository != redact.URLs(s.Backups.Location.URL) {
+		status = backup.Status{}
+	}
+	return withSettings(status, *s.Backups)
+}
+
+func withSettings(status backup.Status, s protected.Backups) backup.Status {
+	status.Repository = redact.URLs(s.Location.URL)
+	status.Encrypted = s.Location.Key != ""
+	status.Policy = s.Policy.WithDefaults()
+	status.ReadOnly = s.ReadOnly
+	return status
+}
+
+// Refresh makes the leader read the repository, and returns when [Manager.Status] has the result or ctx is done. It does
+// nothing on other members.
+func (m *Manager) Refresh(ctx context.Context) {
+	if leader := m.leader.Load(); leader != nil {
+		leader.refresh(ctx)
+	}
+}
+
+// RunJob runs a backup or a restore test after the job in progress, and returns its result. The member must be the primary.
+// If ctx is done first, a job that has begun continues.
+func (m *Manager) RunJob(ctx context.Context, q api.BackupJobRequest) (api.BackupJobResult, error) {
+	s, _ := m.Settings.Current()
+	leader := m.leader.Load()
+	var err error
+	switch {
+	case q.Kind != backup.JobBackup && q.Kind != backup.JobTest:
+		err = invalid("kind: expected %q or %q", backup.JobBackup, backup.JobTest)
+	case s.Backups == nil:
+		err = ErrNotEnabled
+	case s.Backups.ReadOnly:
+		err = errReadOnly
+	case leader == nil:
+		err = errNotPrimary
+	default:
+		return leader.request(ctx, due{kind: q.Kind, full: q.Full, retest: true, reason: "requested by an operator"})
+	}
+	return api.BackupJobResult{}, err
+}
+
+func invalid(format string, args ...any) error {
+	return &api.Refusal{Text: fmt.Sprintf(format, args...), Err: api.ErrInvalid}
+}
+
+func refuse(format string, args ...any) error {
+	return &api.Refusal{Text: fmt.Sprintf(format, args...)}
+}

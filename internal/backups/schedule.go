@@ -1,0 +1,114 @@
+package backups
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// due is a job and the time from which it should run.
+type due struct {
+	kind   backup.JobKind
+	at     time.Time // zero means at once
+	reason string
+	full   bool     // for a backup
+	labels []string // for an expiry
+	// retest makes a test restore the newest backup even if that has failed an earlier test.
+	retest bool
+}
+
+// nextBackup returns the next backup. p has its defaults applied.
+func (inv *inventory) nextBackup(p backup.Policy) due {
+	usable := inv.current.backups()
+	newest, _ := last(inv.catalog.Backups)
+	base := inv.newestFull()
+	latest, reachesEnd := inv.latest(inv.current)
+
+	next := due{kind: backup.JobBackup, full: inv.needsFullBackup()}
+	switch {
+	case len(usable) == 0:
+		next.reason = "the cluster has no usable backup"
+	case !hasLabel(usable, newest.Label):
+		next.reason = "the latest backup is not usable"
+	case !reachesEnd:
+		next.reason = "the archive has a gap after the latest backup"
+	default:
+		next.reason = "scheduled"
+		next.at = latest.StartedAt.Add(p.Interval)
+		if fullAt := base.StartedAt.Add(p.FullInterval); !fullAt.After(next.at) {
+			next.at, next.full = fullAt, true
+		}
+		return next
+	}
+	// If the database itself is corrupt, or the test query is wrong, every backup is flawed. Replacing each at once would fill
+	// the repository.
+	if inv.flawedFullBackupsInARow() > 1 {
+		next.at = newest.StartedAt.Add(p.Interval)
+	}
+	return next
+}
+
+// needsFullBackup reports whether a differential backup would be worthless or suspect. The tool bases it on the newest full
+// backup, whatever the value of that one is.
+func (inv *inventory) needsFullBackup() bool {
+	newest, _ := last(inv.catalog.Backups)
+	return !hasLabel(inv.current.backups(), inv.newestFull().Label) || inv.flawOf(newest) != ""
+}
+
+// newestFull returns the newest full backup, or the zero value.
+func (inv *inventory) newestFull() backup.Backup {
+	for _, b := range slices.Backward(inv.catalog.Backups) {
+		if b.Base == "" {
+			return b
+		}
+	}
+	return backup.Backup{}
+}
+
+func (inv *inventory) flawedFullBackupsInARow() (n int) {
+	for _, b := range slices.Backward(inv.catalog.Backups) {
+		switch {
+		case b.Base != "":
+		case inv.flawOf(b) == "" || !inv.current.contains(b):
+			return n
+		default:
+			n++
+		}
+	}
+	return n
+}
+
+// nextTest returns the next restore test, and false if no backup can be tested.
+func (inv *inventory) nextTest(p backup.Policy) (due, bool) {
+	latest, ok := inv.latest(inv.current)
+	if !ok {
+		return due{}, false
+	}
+	// The test of a differential backup also restores its base.
+	base := cmp.Or(latest.Base, latest.Label)
+	var passedAt time.Time
+	for _, e := range inv.entries {
+		if cmp.Or(e.Base, e.Label) == base && e.TestedAt.After(passedAt) {
+			passedAt = e.TestedAt
+		}
+	}
+	if passedAt.IsZero() {
+		return due{kind: backup.JobTest, reason: "backup " + base + " has not been tested"}, true
+	}
+	return due{kind: backup.JobTest, reason: "scheduled", at: passedAt.Add(p.TestInterval)}, true
+}
+
+// schedule returns the next job of each kind that has one, the most urgent first.
+func (inv *inventory) schedule(p backup.Policy) (all []due) {
+	if labels := inv.expired(p); len(labels) > 0 {
+		all = append(all, due{kind: backup.JobExpiry, reason: "older than the retention period", labels: labels})
+	}
+	all = append(all, inv.nextBackup(p))
+	if test, ok := inv.nextTest(p); ok {
+		all = append(all, test)
+	}
+	slices.SortStableFunc(all, func(a, b due) int { return a.at.Compare(b.at) })
+	return all
+}

@@ -1,0 +1,502 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+const (
+	// The leader reads the repository every observeInterval while WAL is archived, and otherwise every idleObserveInterval.
+	observeInterval     = time.Minute
+	idleObserveInterval = 5 * time.Minute
+	// republishInterval is the longest time for which the status in the DCS keeps its ObservedAt.
+	republishInterval = 10 * time.Minute
+	// maxPublishedBackups limits the size of the status in the DCS.
+	maxPublishedBackups = 30
+
+	// backlogTimeout is how long a new leader may take to archive the WAL of its predecessor before that counts as a gap.
+	backlogTimeout = time.Minute
+
+	minObserveBackoff            = time.Second
+	minJobBackoff, maxJobBackoff = 15 * time.Second, time.Hour
+	// minJobTimeout is the timeout of a job, unless full backups are further apart.
+	minJobTimeout = 24 * time.Hour
+)
+
+// term is what stays the same while a scheduler runs.
+type term struct {
+	location backup.Location
+	readOnly bool
+	systemID string
+	timeline wal.Timeline
+	epoch    uint64
+}
+
+// continues reports whether the term still lasts. A backup that outlived its primary could overwrite the files of the next
+// leader's backup. A status query that merely times out, as it may under the load of a backup, does not end the term.
+func (t term) continues(r *api.Report, s protected.Settings) bool {
+	hasSameSettings := s.Backups != nil && reflect.DeepEqual(s.Backups.Location, t.location) && s.Backups.ReadOnly == t.readOnly
+	if !hasSameSettings || !holdsLease(r) || r.Epoch != t.epoch || isInCutover(r, s) {
+		return false
+	}
+	if r.Server.Responding {
+		return isPrimary(r) && r.Server.SystemID == t.systemID && r.Server.Timeline == t.timeline
+	}
+	isDown := errors.Is(r.Server.Err, postgres.ErrNotRunning) || errors.Is(r.Server.Err, postgres.ErrStarting)
+	return !isDown && (r.State == cluster.StateRunning || r.State == cluster.StateUnknown)
+}
+
+// scheduler observes the repository and runs the jobs for one term.
+type scheduler struct {
+	access
+	term      term
+	localTest testFunc
+
+	requests  chan request
+	refreshes chan chan struct{}
+	stopped   chan struct{} // closed when run has returned
+	published atomic.Pointer[backup.Status]
+	progress  atomic.Pointer[string] // of the running job
+
+	// Only run uses the remaining fields. A job may also read surveyor, which does not change once it is set.
+	surveyor   *surveyor
+	isAttached bool
+	startedAt  time.Time
+
+	inventory    *inventory // of the last observation that has read the catalog, or nil
+	observedAt   time.Time
+	observeErr   error // why the last observation has failed or is incomplete
+	isComplete   bool  // the last observation has read the catalog
+	trigger      trigger
+	attemptedAt  time.Time
+	observeRetry backoff
+
+	running    *runningJob
+	jobRetries map[backup.JobKind]*backoff
+	failures   []backup.Job // the last failure of each kind that has not succeeded since, oldest first
+	stored     backup.Status
+	storedAt   time.Time
+	storeRetry backoff
+}
+
+// trigger holds the facts whose change makes the scheduler observe the repository at once.
+type trigger struct {
+	generation    uint64
+	configVersion uint64
+	isArchiving   bool
+	hasBacklog    bool
+}
+
+// request is an operator's request for a job.
+type request struct {
+	due
+	outcome chan outcome // buffered
+}
+
+type outcome struct {
+	api.BackupJobResult
+	err error
+}
+
+type runningJob struct {
+	backup.Job
+	finished  chan outcome
+	requester chan outcome // nil for a scheduled job
+}
+
+// backoff spaces out the attempts after a failure. The zero value allows one at once.
+type backoff struct {
+	delay time.Duration
+	until time.Time
+}
+
+func (b *backoff) fail(shortest, longest time.Duration) {
+	b.delay = min(max(2*b.delay, shortest), longest)
+	b.until = time.Now().Add(b.delay)
+}
+
+func (b *backoff) isOver() bool { return !time.Now().Before(b.until) }
+
+func newScheduler(a access, t term, localTest testFunc) *scheduler {
+	s := &scheduler{access: a, term: t, localTest: localTest, startedAt: time.Now(),
+		requests: make(chan request), refreshes: make(chan chan struct{}), stopped: make(chan struct{}),
+		jobRetries: map[backup.JobKind]*backoff{backup.JobBackup: {}, backup.JobExpiry: {}, backup.JobTest: {}}}
+	// Until the first observation, the predecessor's status is the best there is. It is only displayed.
+	s.stored = a.Member.Report().Cluster.Backups.Status
+	s.stored.Running = nil
+	s.published.Store(new(s.stored))
+	return s
+}
+
+func (s *scheduler) status() backup.Status {
+	status := *s.published.Load()
+	if progress := s.progress.Load(); status.Running != nil && progress != nil {
+		status.Running = new(*status.Running)
+		status.Running.Progress = *progress
+	}
+	return status
+}
+
+func (s *scheduler) refresh(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case s.refreshes <- done:
+	case <-s.stopped:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-s.stopped:
+	case <-ctx.Done():
+	}
+}
+
+var errInterrupted = errors.New("the job was canceled, because the member is no longer the primary or the repository has changed")
+
+func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, error) {
+	r := request{due: job, outcome: make(chan outcome, 1)}
+	select {
+	case s.requests <- r:
+	case <-s.stopped:
+		return api.BackupJobResult{}, errNotPrimary
+	case <-ctx.Done():
+		return api.BackupJobResult{}, ctx.Err()
+	}
+	select {
+	case o := <-r.outcome:
+		return o.BackupJobResult, o.err
+	case <-s.stopped:
+		return api.BackupJobResult{}, errInterrupted
+	case <-ctx.Done():
+		return api.BackupJobResult{}, ctx.Err()
+	}
+}
+
+// run returns when ctx is done and the running job has ended.
+func (s *scheduler) run(ctx context.Context) {
+	defer close(s.stopped)
+	defer s.close()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		if s.isObservationDue() {
+			s.observe(ctx)
+		}
+		if s.running == nil {
+			s.startNextJob(ctx)
+		}
+		s.publish(ctx)
+
+		requests := s.requests
+		var finished chan outcome
+		if s.running != nil {
+			requests, finished = nil, s.running.finished
+		}
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		case done := <-s.refreshes:
+			if time.Since(s.attemptedAt) > time.Second { // A reader must not keep the repository busy.
+				s.observe(ctx)
+				s.publish(ctx)
+			}
+			close(done)
+		case r := <-requests:
+			s.startRequestedJob(ctx, r)
+		case o := <-finished:
+			s.finishJob(ctx, o)
+		}
+	}
+}
+
+func (s *scheduler) close() {
+	if s.running != nil {
+		<-s.running.finished
+		s.Log.Info("backup job canceled", "job", s.running.Kind)
+	}
+	if s.surveyor != nil {
+		_ = s.surveyor.repo.Close()
+	}
+}
+
+// settings returns the current settings, or false if they are no longer those of the term, which is then about to end.
+func (s *scheduler) settings() (protected.Settings, bool) {
+	settings, _ := s.Settings.Current()
+	return settings, s.term.continues(s.Member.Report(), settings)
+}
+
+func (s *scheduler) currentTrigger() trigger {
+	settings, _ := s.Settings.Current()
+	r := s.Member.Report()
+	t := trigger{generation: settings.Generation, configVersion: r.Cluster.Config.Version, isArchiving: s.trigger.isArchiving}
+	if r.Server.Responding {
+		t.isArchiving = r.Server.Archived != 0
+	}
+	isBacklogArchived := s.term.timeline == 1 || r.Cluster.Status.Archive.Timeline == s.term.timeline
+	t.hasBacklog = !isBacklogArchived && time.Since(s.startedAt) < backlogTimeout
+	return t
+}
+
+func (s *scheduler) isObservationDue() bool {
+	switch {
+	case s.currentTrigger() != s.trigger:
+		return true
+	case !s.isComplete:
+		return s.observeRetry.isOver()
+	case s.observeErr != nil || s.Member.Report().Server.Archived != s.inventory.archivedUntil:
+		return time.Since(s.attemptedAt) >= observeInterval
+	}
+	return time.Since(s.attemptedAt) >= idleObserveInterval
+}
+
+// observe updates the manifest and the inventory. It does nothing during an expiry, which would look like damage.
+func (s *scheduler) observe(ctx context.Context) {
+	settings, ok := s.settings()
+	if isExpiring := s.running != nil && s.running.Kind == backup.JobExpiry; isExpiring || !ok {
+		return
+	}
+	call, cancel := context.WithTimeout(ctx, repositoryTimeout)
+	defer cancel()
+	s.trigger = s.currentTrigger()
+	inv, err := s.readRepository(call, settings)
+	if s.isComplete = err == nil; s.isComplete {
+		err = s.surveyor.complete(call, inv)
+		s.inventory, s.observedAt, s.observeRetry = inv, time.Now(), backoff{}
+	} else {
+		s.observeRetry.fail(minObserveBackoff, observeInterval)
+	}
+	if isNew := err != nil && s.observeErr == nil; isNew && ctx.Err() == nil {
+		s.Log.Warn("failed to read the backup repository", "error", err)
+	}
+	s.attemptedAt, s.observeErr = time.Now(), err
+}
+
+func (s *scheduler) readRepository(ctx context.Context, settings protected.Settings) (*inventory, error) {
+	if s.surveyor == nil {
+		repo, err := s.openAt(ctx, s.term.location)
+		if err != nil {
+			return nil, err
+		}
+		s.surveyor = &surveyor{repo: repo, scanner: s.Copier}
+	}
+	repo := s.surveyor.repo
+	if s.term.readOnly {
+		manifest, err := ReadManifest(ctx, repo, s.term.location.Key)
+		if err != nil {
+			return nil, err
+		}
+		return s.surveyor.readInventory(ctx, manifest, 0)
+	}
+
+	r := s.Member.Report()
+	fallback := &Manifest{}
+	if s.inventory != nil {
+		fallback = &s.inventory.manifest
+	}
+	manifest, err := s.updateManifest(ctx, repo, *settings.Backups, fallback, func(m *Manifest) error {
+		if !s.isAttached {
+			if err := repo.Attach(ctx, s.term.systemID, r.Cluster.Upgrade.FormerSystemID(s.term.systemID)); err != nil {
+				return fmt.Errorf("prepare the repository: %w", err)
+			}
+			s.isAttached = true
+		}
+		m.Scope, m.Users = r.Scope, s.Users
+		if m.Settings.Generation <= settings.Generation {
+			m.setSettings(settings, r.Cluster.Config.Raw)
+		}
+		return s.advance(ctx, m)
+	})
+	if err != nil {
+		return nil, err
+	}
+	archivedUntil := r.Server.Archived
+	if s.trigger.hasBacklog {
+		archivedUntil = 0
+	}
+	return s.surveyor.readInventory(ctx, manifest, archivedUntil)
+}
+
+// whyWaiting returns why no job can start, or nil.
+func (s *scheduler) whyWaiting() error {
+	switch r := s.Member.Report(); {
+	case s.term.readOnly:
+		return errReadOnly
+	case r.Cluster.RollingRestart.Active() && !r.Cluster.RollingRestart.ScheduledAt.After(time.Now()):
+		return refuse("a rolling restart is in progress")
+	case !s.trigger.isArchiving:
+		return errNoArchiver
+	}
+	return nil
+}
+
+func (s *scheduler) startNextJob(ctx context.Context) {
+	select {
+	case r := <-s.requests: // Frequent scheduled jobs must not starve an operator's.
+		s.startRequestedJob(ctx, r)
+		return
+	default:
+	}
+	settings, ok := s.settings()
+	if !ok || !s.isComplete || s.trigger != s.currentTrigger() || s.trigger.hasBacklog || s.whyWaiting() != nil {
+		return
+	}
+	// With newer settings in the manifest, this member's retention period may be one that has since been extended.
+	isInDoubt := s.observeErr != nil || s.inventory.manifest.Settings.Generation > settings.Generation
+	for _, job := range s.inventory.schedule(settings.Backups.Policy.WithDefaults()) {
+		if isDue := !job.at.After(time.Now()) && s.jobRetries[job.kind].isOver(); !isDue || job.kind == backup.JobExpiry && isInDoubt {
+			continue
+		}
+		// The repository may have changed since the observation, for example while a job failed again and again.
+		if time.Since(s.observedAt) > 10*time.Second {
+			s.observe(ctx)
+			return
+		}
+		s.startJob(ctx, settings, job, nil)
+		return
+	}
+}
+
+func (s *scheduler) startRequestedJob(ctx context.Context, r request) {
+	s.observe(ctx)
+	settings, ok := s.settings()
+	err := s.whyWaiting()
+	switch {
+	case !ok:
+		err = errNotPrimary
+	case !s.isComplete:
+		err = s.observeErr
+	}
+	if err != nil {
+		r.outcome <- outcome{err: err}
+		return
+	}
+	r.full = r.full || s.inventory.needsFullBackup()
+	s.startJob(ctx, settings, r.due, r.outcome)
+}
+
+func (s *scheduler) startJob(ctx context.Context, settings protected.Settings, next due, requester chan outcome) {
+	running := &runningJob{finished: make(chan outcome, 1), requester: requester,
+		Job: backup.Job{Kind: next.kind, Member: s.Member.Report().Name, Reason: next.reason, StartedAt: time.Now()}}
+	s.running = running
+	s.progress.Store(nil)
+	s.Log.Info("backup job started", "job", next.kind, "reason", next.reason)
+	j := job{access: s.access, due: next, settings: settings, surveyor: s.surveyor, localTest: s.localTest,
+		progress: func(step string) { s.progress.Store(&step) }}
+	go func() {
+		ctx, cancel := context.WithTimeout(ctx, max(minJobTimeout, settings.Backups.Policy.WithDefaults().FullInterval))
+		defer cancel()
+		running.finished <- j.run(ctx)
+	}()
+}
+
+func (s *scheduler) finishJob(ctx context.Context, o outcome) {
+	job := s.running
+	s.running = nil
+	if ctx.Err() != nil {
+		return
+	}
+	s.failures = slices.DeleteFunc(s.failures, func(j backup.Job) bool { return j.Kind == job.Kind })
+	retry := s.jobRetries[job.Kind]
+	if o.err == nil {
+		s.Log.Info("backup job finished", "job", job.Kind, "duration", time.Since(job.StartedAt).Round(time.Millisecond))
+	} else {
+		s.Log.Warn("backup job failed", "job", job.Kind, "error", o.err)
+		job.Error = o.err.Error()
+		s.failures = append(s.failures, job.Job)
+	}
+	s.observe(ctx)
+	// A job that succeeds without effect must not be repeated at once either.
+	if o.err != nil || s.isStillDue(job) {
+		retry.fail(minJobBackoff, maxJobBackoff)
+	} else {
+		*retry = backoff{}
+	}
+	s.publish(ctx)
+	if job.requester != nil {
+		job.requester <- o
+	}
+}
+
+func (s *scheduler) isStillDue(job *runningJob) bool {
+	settings, ok := s.settings()
+	return ok && s.isComplete && slices.ContainsFunc(s.inventory.schedule(settings.Backups.Policy.WithDefaults()), func(next due) bool {
+		return next.kind == job.Kind && next.reason == job.Reason && next.at.IsZero()
+	})
+}
+
+// publish updates the status, and stores it in the DCS if it has changed.
+func (s *scheduler) publish(ctx context.Context) {
+	settings, ok := s.settings()
+	if !ok || ctx.Err() != nil {
+		return
+	}
+	status := withSettings(s.newStatus(*settings.Backups), *settings.Backups)
+	s.published.Store(new(status))
+
+	status.Backups = status.Backups[max(0, len(status.Backups)-maxPublishedBackups):]
+	status.Policy.TestQuery = backup.Query{} // It is a protected setting, and may reveal data.
+	unchanged := status
+	unchanged.ObservedAt = s.stored.ObservedAt
+	c := s.Member.Report().Cluster
+	isStored := c.Backups.Present || time.Since(s.storedAt) < observeInterval
+	isCurrent := bytes.Equal(cluster.EncodeBackups(unchanged), cluster.EncodeBackups(s.stored)) &&
+		status.ObservedAt.Sub(s.stored.ObservedAt).Abs() < republishInterval
+	if isStored && isCurrent && !s.storedAt.IsZero() || !s.storeRetry.isOver() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
+	defer cancel()
+	err := s.Member.Commit(ctx, dcs.Txn{
+		// The condition keeps the key out of a DCS from which the cluster was removed.
+		If:   []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Version(c.Initialize.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyBackups, cluster.EncodeBackups(status))},
+	})
+	if err != nil {
+		s.storeRetry.fail(minObserveBackoff, observeInterval) // The agent reports a DCS that fails.
+		return
+	}
+	s.stored, s.storedAt, s.storeRetry = status, time.Now(), backoff{}
+}
+
+func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status) {
+	if s.inventory != nil {
+		status = s.inventory.status()
+		status.ObservedAt = s.observedAt
+	} else if predecessor := s.published.Load(); predecessor.Repository == withSettings(status, settings).Repository {
+		status = backup.Status{ObservedAt: predecessor.ObservedAt, Backups: predecessor.Backups, LastTest: predecessor.LastTest}
+	}
+	if s.trigger.hasBacklog {
+		status.Defects = slices.DeleteFunc(status.Defects, func(d backup.Defect) bool { return d.Kind == backup.DefectArchiveGap })
+	}
+	if s.observeErr != nil {
+		status.RepositoryError = s.observeErr.Error()
+	}
+	if s.running != nil {
+		status.Running = new(s.running.Job)
+	}
+	if failure, ok := last(s.failures); ok {
+		status.LastFailure = &failure
+	}
+	if why := s.whyWaiting(); why != nil {
+		status.Waiting = why.Error()
+	} else if s.inventory != nil {
+		next := s.inventory.nextBackup(settings.Policy.WithDefaults())
+		status.NextBackupAt = slices.MaxFunc([]time.Time{next.at, s.jobRetries[backup.JobBackup].until}, time.Time.Compare)
+	}
+	return status
+}

@@ -1,0 +1,213 @@
+package rest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/backups"
+	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+const (
+	// backupRefreshTimeout is how long GET /backups waits for the repository before it returns what was known before.
+	backupRefreshTimeout = 15 * time.Second
+	// backupSettingsTimeout limits a change of the settings that does not contact the repository.
+	backupSettingsTimeout = time.Minute
+)
+
+func backupEndpoints() []Endpoint {
+	const (
+		notPrimary = "The member is not the primary."
+		notEnabled = "Backups are not enabled."
+	)
+	return []Endpoint{{
+		Method: "GET", Path: api.BackupsPath, ID: "getBackups", Role: RoleRead, Extension: true, serve: withBackups(getBackups),
+		Description: "The backups, the restorable ranges, the running job and the last restore test. Only the leader has all backups.",
+		Query:       []Parameter{{"fresh", true, "Makes the leader read the repository first, for at most 15 seconds."}},
+		Result:      backup.Status{},
+		Codes:       StatusCodeDescriptions{200: "The state of the backups. It has no repository if they are not enabled."},
+	}, {
+		Method: "POST", Path: api.BackupsPath, ID: "enableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(enableBackups),
+		Description: "On the leader, checks a repository from all members and makes it the cluster's, or replaces its credentials.",
+		Body:        api.EnableBackupsRequest{},
+		Result:      api.EnableBackupsResult{},
+		Codes: StatusCodeDescriptions{200: "The settings are stored, or the dry run has passed. Backups begin once archive_mode is on.",
+			409: notPrimary, 412: "A check has failed, and nothing was changed.", 503: outcomeNotKnown},
+	}, {
+		Method: "PATCH", Path: api.BackupsPath, ID: "setBackupPolicy", Role: RoleAdmin, Extension: true, serve: withBackups(setBackupPolicy),
+		Description: "Changes the retention period, the intervals or the test query of the backups.",
+		Body:        backup.PolicyChange{},
+		Result:      backup.Policy{},
+		Codes:       StatusCodeDescriptions{200: "The new policy.", 412: notEnabled, 503: dcsUnavailable},
+	}, {
+		Method: "DELETE", Path: api.BackupsPath, ID: "disableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(disableBackups),
+		Description: "Ends archiving and backups. The cluster forgets the repository and its key, but does not change it.",
+		Codes:       StatusCodeDescriptions{200: "Backups are disabled.", 409: "A restore in place is in progress.", 503: dcsUnavailable},
+	}, {
+		Method: "POST", Path: api.BackupJobsPath, ID: "runBackupJob", Role: RoleAdmin, Extension: true, serve: withBackups(runBackupJob),
+		Description: "On the leader, runs a backup or a restore test, and returns its result. The job continues if the client disconnects.",
+		Body:        api.BackupJobRequest{},
+		Result:      api.BackupJobResult{},
+		Codes: StatusCodeDescriptions{200: "The backup, or the result of the test, which may have failed.", 409: notPrimary,
+			412: "The job cannot run at present.", 503: "The job could not be completed."},
+	}, {
+		// It is a POST so that all of access control applies, and so that it is audited.
+		Method: "POST", Path: api.BackupKeyPath, ID: "getBackupKey", Role: RoleAdmin, Extension: true, serve: withBackups(getBackupKey),
+		Description: "Returns the key of the backup repository.",
+		Result:      api.BackupKey{},
+		Codes:       StatusCodeDescriptions{200: "The key.", 412: "The cluster has no encrypted repository."},
+	}, {
+		Method: "POST", Path: api.RepositoryProbePath, ID: "probeRepository", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		serve:       withBackups(probeRepository),
+		Description: "Used by the leader to check that a member can archive to a repository.",
+		Body:        api.RepositoryProbe{},
+		Result:      struct{}{},
+		Codes:       StatusCodeDescriptions{200: "The member can.", 412: "The member cannot."},
+	}, {
+		Method: "POST", Path: api.RestoreTestPath, ID: "runRestoreTest", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		serve:       withBackups(runRestoreTest),
+		Description: "Used by the leader to have a standby run a restore test. Disconnecting cancels it.",
+		Body:        api.RestoreTestRequest{},
+		Result:      api.RestoreTestResult{},
+		Codes: StatusCodeDescriptions{200: "The result.", 412: "The member is busy or lacks the space.",
+			503: "The member cannot read the repository."},
+	}, {
+		Method: "POST", Path: api.FlushWALPath, ID: "flushWAL", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		serve:       withBackups(flushWAL),
+		Description: "Used by a standby to have the leader archive its latest WAL before a restore.",
+		Result:      struct{}{},
+		Codes: StatusCodeDescriptions{200: "The WAL is archived.", 409: notPrimary, 412: "The cluster does not archive.",
+			503: "The WAL was not archived in time."},
+	}}
+}
+
+// backupHandler handles a request, which may take long. It returns the value of a JSON response, a *textResponse or an error.
+type backupHandler func(context.Context, *backups.Manager, *exchange) (any, error)
+
+func withBackups(handle backupHandler) func(*API, *exchange) *textResponse {
+	return func(a *API, x *exchange) *textResponse {
+		if a.services.Backups == nil {
+			return &textResponse{http.StatusNotImplemented, "this member does not manage backups"}
+		}
+		x.suspendWriteDeadline()
+		result, err := handle(x.req.Context(), a.services.Backups, x)
+		x.extendWriteDeadline()
+		if response, ok := errors.AsType[*textResponse](err); ok {
+			return response
+		}
+		if err != nil {
+			return failoverErrorResponse(err)
+		}
+		if response, ok := result.(*textResponse); ok {
+			return response
+		}
+		return x.writeJSON(result)
+	}
+}
+
+func getBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if x.query().Has("fresh") {
+		ctx, cancel := context.WithTimeout(ctx, backupRefreshTimeout)
+		defer cancel()
+		m.Refresh(ctx)
+	}
+	status := m.Status()
+	if !x.maySeeSecrets() {
+		status.Policy.TestQuery = backup.Query{}
+	}
+	return status, nil
+}
+
+// errNoAuthentication refuses what would let anyone who reaches the API read the data or destroy the backups.
+var errNoAuthentication = &textResponse{http.StatusForbidden, "this request needs a member that authenticates its clients; " +
+	"set restapi.authentication"}
+
+func enableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	var q api.EnableBackupsRequest
+	if rejection := x.readStrictJSON(&q); rejection != nil {
+		return nil, rejection
+	}
+	x.auditDetails = map[string]any{"url": redact.URLs(q.URL), "dry_run": q.DryRun, "original_is_gone": q.OriginalIsGone}
+	return m.Enable(ctx, q, x.describeCaller())
+}
+
+func setBackupPolicy(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	var change backup.PolicyChange
+	if rejection := x.readStrictJSON(&change); rejection != nil {
+		return nil, rejection
+	}
+	audited := change
+	audited.TestQuery = nil
+	x.auditDetails = audited
+	ctx, cancel := context.WithTimeout(ctx, backupSettingsTimeout)
+	defer cancel()
+	return m.SetPolicy(ctx, change, x.describeCaller())
+}
+
+func disableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	ctx, cancel := context.WithTimeout(ctx, backupSettingsTimeout)
+	defer cancel()
+	return &textResponse{http.StatusOK, "backups are disabled"}, m.Disable(ctx, x.describeCaller())
+}
+
+func runBackupJob(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	var q api.BackupJobRequest
+	if rejection := x.readStrictJSON(&q); rejection != nil {
+		return nil, rejection
+	}
+	x.auditDetails = q
+	return m.RunJob(ctx, q)
+}
+
+func getBackupKey(_ context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	x.w.Header().Set("Cache-Control", "no-store")
+	key, err := m.Key()
+	return api.BackupKey{Key: key}, err
+}
+
+func probeRepository(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	var q api.RepositoryProbe
+	if rejection := x.readStrictJSON(&q); rejection != nil {
+		return nil, rejection
+	}
+	return struct{}{}, m.Probe(ctx, q)
+}
+
+func runRestoreTest(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+	if !x.maySeeSecrets() {
+		return nil, errNoAuthentication
+	}
+	body, rejection := x.readBodyUpTo(maxLargeResponseSize, false) // It has the history files of all timelines.
+	if rejection != nil {
+		return nil, rejection
+	}
+	var q api.RestoreTestRequest
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, badRequest("invalid request body: %s", truncate(err.Error()))
+	}
+	return m.RunRestoreTest(ctx, q)
+}
+
+func flushWAL(ctx context.Context, m *backups.Manager, _ *exchange) (any, error) {
+	return struct{}{}, m.Flush(ctx)
+}
