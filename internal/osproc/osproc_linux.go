@@ -1,6 +1,13 @@
 package osproc
 
-import "syscall"
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+)
 
 // Signals that package syscall does not define on every system.
 const (
@@ -15,6 +22,37 @@ func Kill(pid int, sig syscall.Signal) error { return syscall.Kill(pid, sig) }
 
 // ResetPriority gives a process group the default priority, so that it does not inherit the agent's raised one.
 func ResetPriority(pgid int) { _ = syscall.Setpriority(syscall.PRIO_PGRP, pgid, 0) }
+
+// LowerPriority makes a process that leads a session, and its process group, yield the CPU and the disks. They still get a share
+// of a busy machine, which they would not in the idle scheduling classes.
+func LowerPriority(pid int) {
+	const (
+		nice             = 5
+		ioprioWhoPgrp    = 2
+		lowestBestEffort = 2<<13 | 7
+	)
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, nice)
+	_, _, _ = syscall.Syscall(syscall.SYS_IOPRIO_SET, ioprioWhoPgrp, uintptr(pid), lowestBestEffort)
+	// With autogroup scheduling, a nice value applies only within the session, which has one of its own (sched(7)).
+	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/autogroup", []byte(strconv.Itoa(nice)), 0)
+}
+
+// IsGroupRunning reports whether a process group has a member other than a zombie.
+func IsGroupRunning(pgid int) bool {
+	if syscall.Kill(-pgid, 0) != nil {
+		return false
+	}
+	files, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, file := range files {
+		stat, _ := os.ReadFile(file)
+		// The state, the parent and the group follow the name, which is in parentheses.
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) > 2 && fields[2] == strconv.Itoa(pgid) && fields[0] != "Z" {
+			return true
+		}
+	}
+	return false
+}
 
 // SysProcAttr returns the value for exec.Cmd.SysProcAttr.
 func (a Attr) SysProcAttr() *syscall.SysProcAttr {

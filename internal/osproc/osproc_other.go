@@ -18,5 +18,11 @@ func Kill(int, syscall.Signal) error { return ErrUnsupported }
 // ResetPriority does nothing.
 func ResetPriority(int) {}
 
+// LowerPriority does nothing.
+func LowerPriority(int) {}
+
+// IsGroupRunning returns false.
+func IsGroupRunning(int) bool { return false }
+
 // SysProcAttr returns nil, which selects the defaults.
 func (Attr) SysProcAttr() *syscall.SysProcAttr { return nil }

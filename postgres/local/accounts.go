@@ -18,6 +18,12 @@ func (c Config) accounts() pgclient.Accounts {
 	}
 }
 
+// SuperuserConnParams returns the libpq keywords with which another program on this machine connects to the server as the
+// superuser. They include the password that currently works, and change with SetAccounts and with the server's port.
+func (s *Server) SuperuserConnParams() map[string]string {
+	return s.client.LocalConnParams(pgclient.Superuser)
+}
+
 // SetAccounts replaces the credentials at run time. Open connections are unaffected; new ones, including the WAL
 // receiver's, use the new passwords. Until a server accepts a new password, the previous one is used, and a
 // warning is returned. If the server rejects a changed user name, SetAccounts returns an error and changes nothing.

@@ -2,6 +2,7 @@ package pgclient
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -51,6 +52,19 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 		c = append(c, connParam{"target_session_attrs", "read-write"})
 	}
 	return c
+}
+
+// LocalConnParams returns the connection keywords of an account on the local server, with its password. They suit a program
+// whose libpq is older than the server, unless the account requires a newer one.
+func (cl *Client) LocalConnParams(w Account) map[string]string {
+	a := cl.WorkingCredentials(w)
+	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+	params := map[string]string{}
+	for _, k := range cl.ConnInfo(a, host, port, "").With("password", a.Password).With("sslnegotiation", a.SSLNegotiation) {
+		params[k.name] = k.value
+	}
+	maps.DeleteFunc(params, func(name, value string) bool { return value == "" || name == "application_name" })
+	return params
 }
 
 // ScriptConnInfo returns the connection string for a user script. As in Patroni, it omits defaults.

@@ -175,7 +175,8 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 	}
 	if inv.Archiving {
 		warnings = append(warnings, "existing backups cannot recover the upgraded cluster: take a full backup afterwards")
-		if strings.Contains(inv.ArchiveCommand, "pgbackrest") && stanzaUpgradeArgs(inv.ArchiveCommand) == nil {
+		isManaged := strings.Contains(inv.ArchiveCommand, "pgregent-pgbackrest.sh") // The leader upgrades that stanza.
+		if strings.Contains(inv.ArchiveCommand, "pgbackrest") && !isManaged && stanzaUpgradeArgs(inv.ArchiveCommand) == nil {
 			warnings = append(warnings, "archive_command is not a plain call of pgBackRest: run its stanza-upgrade afterwards")
 		}
 		if p.FileSettings["archive_library"] != "" {

@@ -1,0 +1,117 @@
+package pgbackrest
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// Current versions of pgBackRest lack the command repo-put. But archive-push stores any file whose name is not that of a WAL
+// segment, as it is and atomically, and replaces an earlier version. The caller's files therefore go to the archive of a stanza
+// of their own, which is not encrypted and belongs to no server.
+
+const (
+	filesStanza = stanza + "-files"
+	filesDir    = "archive/" + filesStanza + "/15-1/"
+)
+
+var fileNamePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,199}$`)
+
+func checkFileName(name string) error {
+	if !fileNamePattern.MatchString(name) || walNamePattern.MatchString(name) {
+		return fmt.Errorf("invalid name %q for a file in the repository: use letters, digits, dots, hyphens and underscores", name)
+	}
+	return nil
+}
+
+// ReadFile implements backup.Repository.
+func (r *repository) ReadFile(ctx context.Context, name string) ([]byte, error) {
+	if err := checkFileName(name); err != nil {
+		return nil, err
+	}
+	data, err := r.request(ctx, "repo-get", "--raw", filesDir+name)
+	if hasStatus(err, statusFileMissing) {
+		return nil, fmt.Errorf("%s: %w", name, backup.ErrNotFound)
+	}
+	return data, err
+}
+
+// WriteFile implements backup.Repository.
+func (r *repository) WriteFile(ctx context.Context, name string, data []byte) error {
+	if err := checkFileName(name); err != nil {
+		return err
+	}
+	r.tool.writeMu.Lock()
+	defer r.tool.writeMu.Unlock()
+	return r.withTempDir(func(dir string) error {
+		file := filepath.Join(dir, "files", name)
+		if err := writeNewFile(file, data); err != nil {
+			return err
+		}
+		unencrypted := []string{"--stanza=" + filesStanza, "--repo1-cipher-type=none", "--lock-path=" + dir}
+		push := func() error {
+			_, err := r.request(ctx, append([]string{"archive-push", file}, unencrypted...)...)
+			return err
+		}
+		// Asking first costs less than a failed push, which pgBackRest retries for an unreachable repository.
+		_, err := r.request(ctx, "repo-get", "--raw", "archive/"+filesStanza+"/archive.info")
+		if !hasStatus(err, statusFileMissing) {
+			if err != nil {
+				return err
+			}
+			return push()
+		}
+		if err := writeControlFile(dir, placeholderControlFile()); err != nil {
+			return err
+		}
+		_, err = r.request(ctx, append([]string{"stanza-create", "--no-online", "--pg1-path=" + dir}, unencrypted...)...)
+		// The creation fails if another member creates the stanza at the same time, which serves as well.
+		if pushErr := push(); pushErr == nil || err == nil {
+			return pushErr
+		}
+		return err
+	})
+}
+
+// RemoveFile implements backup.Repository.
+func (r *repository) RemoveFile(ctx context.Context, name string) error {
+	if err := checkFileName(name); err != nil {
+		return err
+	}
+	_, err := r.request(ctx, "repo-rm", filesDir+name)
+	return err
+}
+
+// placeholderControlFile returns a pg_control of PostgreSQL 15 with only the fields that stanza-create reads. The member's own
+// cannot serve, because a repository is tested before the first data directory exists. The offsets are those of ControlFileData
+// in pg_control.h.
+func placeholderControlFile() []byte {
+	const crcOffset = 288
+	data := make([]byte, 8192)
+	order := binary.NativeEndian
+	order.PutUint64(data[0:], 1)          // system_identifier
+	order.PutUint32(data[8:], 1300)       // pg_control_version
+	order.PutUint32(data[12:], 202209061) // catalog_version_no
+	order.PutUint32(data[216:], 8192)     // blcksz
+	order.PutUint32(data[228:], 16<<20)   // xlog_seg_size
+	order.PutUint32(data[crcOffset:], crc32.Checksum(data[:crcOffset], crc32.MakeTable(crc32.Castagnoli)))
+	return data
+}
+
+// writeControlFile makes dir look like a data directory to pgBackRest.
+func writeControlFile(dir string, data []byte) error { return writeNewFile(controlFilePath(dir), data) }
+
+func controlFilePath(dataDir string) string { return filepath.Join(dataDir, "global", "pg_control") }
+
+func writeNewFile(name string, data []byte) error {
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(name, data, 0o600)
+}

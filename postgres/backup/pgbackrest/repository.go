@@ -1,0 +1,55 @@
+package pgbackrest
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+)
+
+// repository implements backup.Repository.
+type repository struct {
+	tool   *Tool
+	config configuration
+	dir    string // holds the files of config, and temporary directories
+
+	savedControlFiles sync.Map // from a system identifier to the result of readSavedControlFile
+}
+
+// execute runs the command in.args[0] with the repository's configuration.
+func (r *repository) execute(ctx context.Context, in invocation) ([]byte, error) {
+	command := in.args[0]
+	in.path = r.config.program.path
+	in.args = append([]string{"--config=" + filepath.Join(r.dir, configName)}, in.args...)
+	in.env = connectionEnv(r.dir)
+	in.secrets = r.config.location.secrets
+	began := time.Now()
+	out, err := run(ctx, in)
+	r.tool.cfg.Log.DebugContext(ctx, "pgBackRest exited", "command", command, "duration", time.Since(began), "ok", err == nil)
+	if err != nil {
+		return nil, fmt.Errorf("pgbackrest %s: %w", command, err)
+	}
+	return out, nil
+}
+
+// request runs a command that takes little time.
+func (r *repository) request(ctx context.Context, args ...string) ([]byte, error) {
+	return r.execute(ctx, invocation{args: args, timeout: requestTimeout})
+}
+
+const stanzaOption = "--stanza=" + stanza
+
+// withTempDir calls use with an empty directory, which it removes afterwards.
+func (r *repository) withTempDir(use func(dir string) error) error {
+	dir, err := os.MkdirTemp(r.dir, "tmp")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }() // Close tries again.
+	return use(dir)
+}
+
+// Close implements backup.Repository.
+func (r *repository) Close() error { return os.RemoveAll(r.dir) }

@@ -1,0 +1,75 @@
+package pgbackrest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// Restore implements backup.Repository.
+func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error {
+	if !filepath.IsAbs(o.DataDir) {
+		return fmt.Errorf("DataDir (%q) must be an absolute path", o.DataDir)
+	}
+	tablespaces, err := r.tablespaceOptions(ctx, o)
+	if err != nil {
+		return err
+	}
+	err = r.withTempDir(func(dir string) error {
+		// A restore deletes the spool directory, and takes a lock that would exclude other restores.
+		args := []string{"restore", stanzaOption, "--set=" + o.Label, "--pg1-path=" + o.DataDir, "--type=none",
+			"--spool-path=" + dir, "--lock-path=" + dir, "--log-level-console=detail"}
+		if r.config.program.minor >= 60 {
+			// One bad page, which the backup has already reported, must not make all other data unavailable.
+			args = append(args, "--no-checksum-page-error")
+		}
+		_, err := r.execute(ctx, invocation{args: append(args, tablespaces...), lowPriority: o.LowPriority,
+			onLine: newProgressParser(o.Progress)})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// pgBackRest 2.45 creates this file in spite of --type=none.
+	if err := os.Remove(filepath.Join(o.DataDir, "recovery.signal")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// tablespaceOptions maps every tablespace of the backup. pgBackRest would otherwise restore it to its original directory, which
+// the member's server uses.
+func (r *repository) tablespaceOptions(ctx context.Context, o backup.RestoreOptions) ([]string, error) {
+	if _, err := r.findBackup(ctx, o.Label); err != nil {
+		return nil, err
+	}
+	// Only this form of the command lists tablespaces, and it does not report a missing backup in a useful way.
+	info, err := r.readInfo(ctx, "--set="+o.Label)
+	if err != nil {
+		return nil, err
+	}
+	var args []string
+	for _, b := range info.Backups {
+		for _, t := range b.Tablespaces {
+			dir, isMapped := o.Tablespaces[t.OID]
+			if !isMapped {
+				dir = filepath.Join(o.TablespaceDir, fmt.Sprint(t.OID))
+			}
+			if !filepath.IsAbs(dir) {
+				return nil, fmt.Errorf("the backup has the tablespace %q: set TablespaceDir to an absolute path", t.Name)
+			}
+			args = append(args, fmt.Sprintf("--tablespace-map=%d=%s", t.OID, dir))
+		}
+	}
+	return args, nil
+}
+
+// RestoreCommand implements backup.Repository.
+func (r *repository) RestoreCommand(dataDir string) string {
+	return scriptCommand(r.dir, "replay", dataDir) + ` %f "%p"`
+}

@@ -1,0 +1,149 @@
+package pgbackrest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// Config holds what is local to a member.
+type Config struct {
+	// Dir is the absolute path of a directory for this Tool alone, outside the data directory. It is created when it is first
+	// needed, with mode 0700.
+	Dir string
+	// DataDir is the absolute path of the member's data directory.
+	DataDir string
+	// ConnParams returns the libpq keywords with which a superuser connects to the member's server, such as host, port, user
+	// and password. It is called before every backup, so the values may change. Only Backup requires it.
+	ConnParams func() map[string]string
+	// Program is the path of pgBackRest; optional, by default PATH is searched.
+	Program string
+	// Log is the logger; optional, nil discards all output.
+	Log *slog.Logger
+}
+
+// Tool implements [backup.Tool].
+type Tool struct {
+	cfg Config
+	// writeMu serializes WriteFile, because pgBackRest writes a file under a fixed temporary name.
+	writeMu sync.Mutex
+}
+
+var _ backup.Tool = (*Tool)(nil)
+
+// New returns a Tool. It performs no I/O, so pgBackRest need not be installed until it is used.
+func New(cfg Config) *Tool {
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	return &Tool{cfg: cfg}
+}
+
+// Open implements [backup.Tool].
+func (t *Tool) Open(ctx context.Context, at backup.Location) (backup.Repository, error) {
+	c, err := t.newConfiguration(ctx, at)
+	if err != nil {
+		return nil, err
+	}
+	parent := filepath.Join(t.cfg.Dir, "open")
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return nil, err
+	}
+	removeDirsOfExitedProcesses(parent)
+	dir, err := os.MkdirTemp(parent, strconv.Itoa(os.Getpid())+"-")
+	if err != nil {
+		return nil, err
+	}
+	if err := c.write(dir); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return &repository{tool: t, config: c, dir: dir}, nil
+}
+
+// removeDirsOfExitedProcesses removes the files of repositories that were never closed, which contain secrets.
+func removeDirsOfExitedProcesses(parent string) {
+	entries, _ := os.ReadDir(parent)
+	for _, entry := range entries {
+		owner, _, _ := strings.Cut(entry.Name(), "-")
+		if pid, err := strconv.Atoi(owner); err == nil && errors.Is(osproc.Kill(pid, 0), syscall.ESRCH) {
+			_ = os.RemoveAll(filepath.Join(parent, entry.Name())) // The next call tries again.
+		}
+	}
+}
+
+// Install implements [backup.Tool].
+func (t *Tool) Install(ctx context.Context, at backup.Location) (backup.Commands, error) {
+	c, err := t.newConfiguration(ctx, at)
+	if err != nil {
+		return backup.Commands{}, err
+	}
+	if err := os.MkdirAll(t.cfg.Dir, 0o700); err != nil {
+		return backup.Commands{}, err
+	}
+	if err := c.write(t.cfg.Dir); err != nil {
+		return backup.Commands{}, err
+	}
+	return backup.Commands{
+		Archive: scriptCommand(t.cfg.Dir, "push", t.cfg.DataDir) + ` "%p"`,
+		Restore: scriptCommand(t.cfg.Dir, "get", t.cfg.DataDir) + ` %f "%p"`,
+	}, nil
+}
+
+// Uninstall implements [backup.Tool].
+func (t *Tool) Uninstall(context.Context) error {
+	for _, name := range []string{scriptName, configName, serviceName, passwordName} {
+		if err := os.Remove(filepath.Join(t.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// program is an installation of pgBackRest.
+type program struct {
+	path string
+	// minor is the 45 of version 2.45.
+	minor int
+}
+
+const oldestMinor = 45
+
+// findProgram is called for every use of a location, because the package may be installed or upgraded at any time.
+func (t *Tool) findProgram(ctx context.Context) (program, error) {
+	if !osproc.Supported {
+		return program{}, osproc.ErrUnsupported
+	}
+	path, err := exec.LookPath(cmp.Or(t.cfg.Program, "pgbackrest"))
+	if err != nil {
+		return program{}, fmt.Errorf("pgBackRest is not installed: install the package pgbackrest on every data member: %w", err)
+	}
+	if path, err = filepath.Abs(path); err != nil {
+		return program{}, err
+	}
+	out, err := run(ctx, invocation{path: path, args: []string{"version"}, timeout: requestTimeout})
+	if err != nil {
+		return program{}, fmt.Errorf("%s version: %w", path, err)
+	}
+	var major, minor int
+	if _, err := fmt.Sscanf(string(out), "pgBackRest %d.%d", &major, &minor); err != nil {
+		return program{}, fmt.Errorf("cannot parse the version of %s: %q", path, out)
+	}
+	if major != 2 || minor < oldestMinor {
+		return program{}, fmt.Errorf("%s is version %d.%d: install pgBackRest 2.%d or a later version 2", path, major, minor,
+			oldestMinor)
+	}
+	return program{path: path, minor: minor}, nil
+}
