@@ -201,6 +201,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: ha.Tags(c.Tags),
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
+		Backups:             d.newBackupTool(),
 		Roster:              d.embeddedMemberLister(),
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		ClusterKeys:         c.ClusterKeys(),
