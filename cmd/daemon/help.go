@@ -235,6 +235,35 @@ pgregent query -U postgres -c "SELECT count(*) FROM pg_stat_activity"
 # Query the leader every second, following it through a switchover.
 pgregent query -U postgres --watch 1 -c "SELECT inet_server_addr()"`,
 
+	"pgregent backup enable": `
+# Use a directory that all members share.
+pgregent backup enable /mnt/backups/shop
+# Use S3, with the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+pgregent backup enable s3://example-backups/shop --option s3-region=eu-west-1 --retention 14
+# Replace the credentials.
+pgregent backup enable --options-file credentials.txt`,
+
+	"pgregent backup list": `
+pgregent backup list
+pgregent backup list --format json`,
+
+	"pgregent backup run": `
+pgregent backup run
+pgregent backup run --full`,
+
+	"pgregent backup test": `
+pgregent backup test`,
+
+	"pgregent backup set": `
+pgregent backup set --retention 30 --interval 6h
+pgregent backup set --test-database shop --test-query "SELECT count(*) > 0 FROM orders"`,
+
+	"pgregent backup key": `
+pgregent backup key`,
+
+	"pgregent backup disable": `
+pgregent backup disable`,
+
 	"pgregent restore": `
 # Bring back a dropped table. The cluster keeps running.
 pgregent restore --before-drop orders

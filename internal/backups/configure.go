@@ -33,9 +33,17 @@ const (
 
 // Enable checks a repository from all members, and makes it the cluster's. The member must be the primary. It returns when the
 // settings are stored; the first backup follows once archive_mode is on. A refusal changes nothing.
-func (m *Manager) Enable(ctx context.Context, q api.EnableBackupsRequest, author string) (result api.EnableBackupsResult, err error) {
+func (m *Manager) Enable(ctx context.Context, q api.EnableBackupsRequest, author string) (api.EnableBackupsResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, enableTimeout)
 	defer cancel()
+	result, err := m.enable(ctx, q, author)
+	if leader := m.leader.Load(); err == nil && !q.DryRun && leader != nil {
+		leader.refresh(ctx, true) // The operator may have corrected the cause of a failure.
+	}
+	return result, err
+}
+
+func (m *Manager) enable(ctx context.Context, q api.EnableBackupsRequest, author string) (result api.EnableBackupsResult, err error) {
 	before, _ := m.Settings.Current()
 	next, result, err := settingsFor(q, before)
 	if err != nil {
@@ -147,6 +155,9 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	}
 	if result.NeedsKey {
 		next.Location.Key = rand.Text() // A dry run needs one to recognize a repository that is in use.
+	}
+	if next.Policy.WithDefaults().Retention < current.Policy.WithDefaults().Retention && isSame {
+		result.Warnings = append(result.Warnings, "the backups that the shorter retention period does not need are removed at once")
 	}
 	if isMove {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("the backups in %s stay there, but pgregent no longer restores or "+

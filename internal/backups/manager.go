@@ -309,7 +309,7 @@ func withSettings(status backup.Status, s protected.Backups) backup.Status {
 // nothing on other members.
 func (m *Manager) Refresh(ctx context.Context) {
 	if leader := m.leader.Load(); leader != nil {
-		leader.refresh(ctx)
+		leader.refresh(ctx, false)
 	}
 }
 

@@ -68,7 +68,7 @@ type scheduler struct {
 	localTest testFunc
 
 	requests  chan request
-	refreshes chan chan struct{}
+	refreshes chan refreshRequest
 	stopped   chan struct{} // closed when run has returned
 	published atomic.Pointer[backup.Status]
 	progress  atomic.Pointer[string] // of the running job
@@ -108,6 +108,12 @@ type request struct {
 	outcome chan outcome // buffered
 }
 
+// refreshRequest asks for an observation.
+type refreshRequest struct {
+	retry bool // forget the failures of jobs
+	done  chan struct{}
+}
+
 type outcome struct {
 	api.BackupJobResult
 	err error
@@ -134,13 +140,18 @@ func (b *backoff) isOver() bool { return !time.Now().Before(b.until) }
 
 func newScheduler(a access, t term, localTest testFunc) *scheduler {
 	s := &scheduler{access: a, term: t, localTest: localTest, startedAt: time.Now(),
-		requests: make(chan request), refreshes: make(chan chan struct{}), stopped: make(chan struct{}),
-		jobRetries: map[backup.JobKind]*backoff{backup.JobBackup: {}, backup.JobExpiry: {}, backup.JobTest: {}}}
+		requests: make(chan request), refreshes: make(chan refreshRequest), stopped: make(chan struct{})}
+	s.forgetFailures()
 	// Until the first observation, the predecessor's status is the best there is. It is only displayed.
 	s.stored = a.Member.Report().Cluster.Backups.Status
 	s.stored.Running = nil
 	s.published.Store(new(s.stored))
 	return s
+}
+
+func (s *scheduler) forgetFailures() {
+	s.failures = nil
+	s.jobRetries = map[backup.JobKind]*backoff{backup.JobBackup: {}, backup.JobExpiry: {}, backup.JobTest: {}}
 }
 
 func (s *scheduler) status() backup.Status {
@@ -152,10 +163,10 @@ func (s *scheduler) status() backup.Status {
 	return status
 }
 
-func (s *scheduler) refresh(ctx context.Context) {
+func (s *scheduler) refresh(ctx context.Context, retry bool) {
 	done := make(chan struct{})
 	select {
-	case s.refreshes <- done:
+	case s.refreshes <- refreshRequest{retry: retry, done: done}:
 	case <-s.stopped:
 	case <-ctx.Done():
 	}
@@ -210,12 +221,15 @@ func (s *scheduler) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-		case done := <-s.refreshes:
-			if time.Since(s.attemptedAt) > time.Second { // A reader must not keep the repository busy.
+		case r := <-s.refreshes:
+			if r.retry {
+				s.forgetFailures()
+			}
+			if r.retry || time.Since(s.attemptedAt) > time.Second { // A reader must not keep the repository busy.
 				s.observe(ctx)
 				s.publish(ctx)
 			}
-			close(done)
+			close(r.done)
 		case r := <-requests:
 			s.startRequestedJob(ctx, r)
 		case o := <-finished:

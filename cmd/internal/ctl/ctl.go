@@ -75,7 +75,7 @@ func Commands(env Env, patronictlMode bool) []*cobra.Command {
 	upgrade := a.withOutcomeReporting(a.upgradeCommand())
 	upgrade.SetFlagErrorFunc(FlagError)
 	markUsageErrors([]*cobra.Command{upgrade})
-	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), a.tokenCommand(), upgrade} { // not in patronictl
+	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), a.tokenCommand(), a.backupCommand(), upgrade} { // not in patronictl
 		a.addGlobalFlags(c)
 		cmds = append(cmds, c)
 	}

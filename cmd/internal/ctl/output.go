@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // jsonFormat is the value of a --format flag that chooses between text and JSON.
@@ -95,6 +96,10 @@ type commandOutcome struct {
 	// Copies and File are the copies that restore has created or listed, and the file that it has written.
 	Copies []admin.Copy `json:"copies,omitempty"`
 	File   string       `json:"file,omitempty"`
+	// Key, Backup and Test are the repository's key that backup enable has generated, and the results of backup's jobs.
+	Key    string         `json:"key,omitempty"`
+	Backup *backup.Backup `json:"backup,omitempty"`
+	Test   *backup.Test   `json:"test,omitempty"`
 }
 
 // memberOutcome is the last result of a request to one member.

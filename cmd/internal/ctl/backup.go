@@ -1,0 +1,248 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// backupCommand returns the command that groups the operations on backups. patronictl has no equivalent.
+func (a *app) backupCommand() *cobra.Command {
+	c := commandGroup("backup", "Enable, list, take and test backups",
+		a.withOutcomeReporting(a.backupEnableCommand()),
+		a.withJSONFormatFlag(a.backupSubcommand("list", "Show what can be restored, the backups and the last restore test", (*session).listBackups)),
+		a.withOutcomeReporting(a.backupRunCommand()),
+		a.withOutcomeReporting(a.backupSubcommand("test", "Restore the newest backup to a scratch directory and check it", (*session).testRestore)),
+		a.withOutcomeReporting(a.backupSetCommand()),
+		a.withJSONFormatFlag(a.backupSubcommand("key", "Print the key that encrypts the repository", (*session).printBackupKey)),
+		a.withOutcomeReporting(a.backupDisableCommand()))
+	c.SetFlagErrorFunc(FlagError)
+	markUsageErrors([]*cobra.Command{c})
+	return c
+}
+
+// backupSubcommand returns a command without arguments. Its error has a member's message without the status code.
+func (a *app) backupSubcommand(use, short string, f func(*session, context.Context) error) *cobra.Command {
+	return &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs, RunE: func(c *cobra.Command, _ []string) error {
+		err := a.forEachCluster(c.Context(), nil, func(s *session) error { return f(s, c.Context()) })
+		if response, ok := errors.AsType[*admin.ResponseError](err); ok && !errors.Is(err, admin.ErrUnauthorized) {
+			return errors.New(strings.Replace(err.Error(), response.Error(), response.Message, 1))
+		}
+		return err
+	}}
+}
+
+func (a *app) printBackupProgress(p admin.Progress) {
+	if p.Warning {
+		a.printPlanWarning(p.Message)
+		return
+	}
+	a.printLine("%s %s", time.Now().Format(time.TimeOnly), p.Message)
+}
+
+// reviewBackupPlan prints a plan, and reports whether to carry it out. It asks the question unless that is empty.
+func (a *app) reviewBackupPlan(plan admin.Plan, o actionOptions, question string) (proceed bool, err error) {
+	if o.isDryRun || o.mayPrompt() && question != "" {
+		a.printDryRunSteps(plan)
+	}
+	for _, warning := range plan.Warnings {
+		a.printPlanWarning(warning)
+	}
+	if o.mayPrompt() && question != "" {
+		err = a.confirmOrAbort(question, "aborted; nothing was changed")
+	}
+	return err == nil && !o.isDryRun, err
+}
+
+func (a *app) backupEnableCommand() *cobra.Command {
+	var o admin.EnableBackupsOptions
+	var action actionOptions
+	var repository RepositoryFlags
+	var policy PolicyFlags
+	c := a.backupSubcommand("enable [REPOSITORY]", "Archive to a repository, and take and test backups on a schedule",
+		func(s *session, ctx context.Context) error { return s.enableBackups(ctx, o, action) })
+	c.Long = `Archive to a repository, and take and test backups on a schedule.
+
+REPOSITORY is a directory that all members share, or a URL such as s3://BUCKET/PREFIX. It is checked from every member
+before anything changes. The members are then restarted one at a time if archive_mode is off, and the command waits for
+the first backup and its restore test.
+
+The repository is encrypted. Unless you give a key, one is generated and shown. For S3, the credentials, the region and
+the endpoint default to the AWS_* variables of this command.
+
+Repeat the command to continue after an interruption, or to replace credentials. REPOSITORY may then be omitted.`
+	c.Args = cobra.MaximumNArgs(1)
+	c.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		if o.Policy, err = policy.Change(); err != nil {
+			return err
+		}
+		o.NoEncryption = repository.NoEncryption
+		o.Location, err = repository.Location(strings.Join(args, ""), a.Environ)
+		return err
+	}
+	f := c.Flags()
+	repository.Add(f, "")
+	policy.Add(f, "")
+	f.BoolVar(&o.OriginalIsGone, "original-is-gone", false, "let a cluster that was restored from the repository write to it")
+	f.BoolVar(&o.AllowDegraded, "allow-degraded", false, "allow the restart of the only synchronous standby")
+	f.BoolVar(&o.NoWait, "no-wait", false, "only store the settings; restart no member, and do not wait for a backup")
+	action.addFlags(a, c)
+	return c
+}
+
+func (s *session) enableBackups(ctx context.Context, o admin.EnableBackupsOptions, action actionOptions) error {
+	a := s.app
+	if token := o.Location.Options["s3-token"]; token != "" {
+		a.printPlanWarning("the credentials include a session token; archiving fails once that has expired")
+	} else if o.Location.Options["s3-key"] != "" {
+		o.Location.Options["s3-token"] = "" // The token of earlier credentials would invalidate the new ones.
+	}
+	plan, err := s.admin.PlanEnableBackups(ctx, o)
+	if err != nil {
+		return err
+	}
+	question := fmt.Sprintf("Enable backups of cluster %s?", s.config.Scope)
+	switch o.Move = plan.FormerRepository != "" && plan.FormerRepository != plan.Repository; {
+	case o.Move:
+		question = fmt.Sprintf("Move the backups of cluster %s from %s to %s?", s.config.Scope, plan.FormerRepository, plan.Repository)
+	case o.OriginalIsGone:
+		question = "Is the original cluster gone for good? If both write to the repository, they damage each other's backups."
+	case plan.FormerRepository != "":
+		question = "Continue?"
+	}
+	if proceed, err := a.reviewBackupPlan(plan.Plan, action, question); !proceed {
+		return err
+	}
+	o.Progress = a.printBackupProgress
+	o.OnNewKey = func(key string) error {
+		a.outcome.Key = key
+		PrintBackupKey(a.printLine, plan.Repository, key)
+		if !action.mayPrompt() {
+			return nil
+		}
+		return a.confirmOrAbort("Have you stored the key?", "aborted; nothing was changed")
+	}
+	status, err := s.admin.EnableBackups(ctx, o)
+	_ = s.readCluster(ctx) // This only adds the new leader to the JSON outcome.
+	switch {
+	case err != nil:
+		return err
+	case o.NoWait:
+		a.printAndRecordOutcome("Backups are enabled. They begin once archive_mode is on; see `pgregent backup list`.")
+	default:
+		a.outcome.Test = status.LastTest
+		a.printAndRecordOutcome("Backups are enabled, and a backup has passed its restore test. %s.", describePolicy(status.Policy))
+	}
+	return nil
+}
+
+func (a *app) backupDisableCommand() *cobra.Command {
+	var action actionOptions
+	c := a.backupSubcommand("disable", "Stop archiving and taking backups; the repository is left as it is",
+		func(s *session, ctx context.Context) error {
+			plan, err := s.admin.PlanDisableBackups(ctx)
+			if err != nil {
+				return err
+			}
+			if len(plan.Steps) == 0 {
+				a.printAndRecordOutcome("Backups are not enabled.")
+				return nil
+			}
+			if proceed, err := a.reviewBackupPlan(plan, action, "Disable the backups of cluster "+s.config.Scope+"?"); !proceed {
+				return err
+			}
+			if err := s.admin.DisableBackups(ctx); err != nil {
+				return err
+			}
+			a.printAndRecordOutcome("Backups are disabled. archive_mode is turned off at the next restart; WAL does not accumulate until then.")
+			return nil
+		})
+	action.addFlags(a, c)
+	return c
+}
+
+func (a *app) backupSetCommand() *cobra.Command {
+	var action actionOptions
+	var flags PolicyFlags
+	var change backup.PolicyChange
+	c := a.backupSubcommand("set", "Change the retention period, the schedule or the test query",
+		func(s *session, ctx context.Context) error {
+			plan, err := s.admin.PlanSetBackupPolicy(ctx, change)
+			if err != nil {
+				return err
+			}
+			var question string
+			if len(plan.Warnings) > 0 {
+				question = "Continue?"
+			}
+			if proceed, err := a.reviewBackupPlan(plan, action, question); !proceed {
+				return err
+			}
+			policy, err := s.admin.SetBackupPolicy(ctx, change)
+			if err == nil {
+				a.printAndRecordOutcome("%s.", describePolicy(policy))
+			}
+			return err
+		})
+	c.PreRunE = func(*cobra.Command, []string) (err error) {
+		if change, err = flags.Change(); err == nil && change == (backup.PolicyChange{}) {
+			err = usageError{errors.New("specify at least one setting, such as --retention 14")}
+		}
+		return err
+	}
+	flags.Add(c.Flags(), "")
+	action.addFlags(a, c)
+	return c
+}
+
+func (a *app) backupRunCommand() *cobra.Command {
+	o := admin.BackupOptions{Progress: a.printBackupProgress}
+	c := a.backupSubcommand("run", "Take a backup now", func(s *session, ctx context.Context) error {
+		b, err := s.admin.RunBackup(ctx, o)
+		if err == nil {
+			a.outcome.Backup = &b
+			a.printAndRecordOutcome("Backup %s is complete: %s of data, %s stored.", b.Label, humanize.Bytes(uint64(b.Size)),
+				humanize.Bytes(uint64(b.StoredSize)))
+		}
+		return err
+	})
+	c.Flags().BoolVar(&o.Full, "full", false, "take a backup that depends on no other")
+	return c
+}
+
+func (s *session) testRestore(ctx context.Context) error {
+	a := s.app
+	test, err := s.admin.RunRestoreTest(ctx, admin.RestoreTestOptions{Progress: a.printBackupProgress})
+	if err != nil {
+		return err
+	}
+	a.outcome.Test = &test
+	if status, err := s.admin.Backups(ctx); err == nil {
+		for _, d := range status.Defects {
+			a.printPlanWarning(describeDefect(d))
+		}
+	}
+	if len(test.Failures) > 0 {
+		return fmt.Errorf("backup %s failed its restore test on %s: %s", test.Label, test.Member, strings.Join(test.Failures, "; "))
+	}
+	a.printAndRecordOutcome("Backup %s passed its restore test on %s. Recovery time: %s.", test.Label, test.Member,
+		humanize.Duration(test.RecoveryTime))
+	return nil
+}
+
+func (s *session) printBackupKey(ctx context.Context) error {
+	key, err := s.admin.BackupKey(ctx)
+	if err == nil {
+		s.app.jsonResult = map[string]string{"key": key}
+		s.app.printLine("%s", key)
+	}
+	return err
+}

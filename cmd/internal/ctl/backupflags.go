@@ -1,0 +1,228 @@
+package ctl
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// RepositoryFlags are the flags that say how to access a backup repository.
+type RepositoryFlags struct {
+	// NoEncryption reports that the repository has no key.
+	NoEncryption bool
+
+	prefix               string
+	options              []string
+	optionsFile, keyFile string
+}
+
+// Add adds the flags to f. prefix, such as "backup-", precedes their names.
+func (r *RepositoryFlags) Add(f *pflag.FlagSet, prefix string) {
+	r.prefix = prefix
+	f.StringArrayVar(&r.options, prefix+"option", nil, "option of the repository as `NAME=VALUE`, such as s3-region=eu-west-1; may be repeated")
+	f.StringVar(&r.optionsFile, prefix+"options-file", "", "`file` with one option of the repository per line, for secrets such as s3-key-secret")
+	f.StringVar(&r.keyFile, prefix+"key-file", "", "`file` with the key that encrypts the repository")
+	f.BoolVar(&r.NoEncryption, prefix+"no-encryption", false, "do not encrypt the repository")
+}
+
+// Given reports whether any of the flags is set.
+func (r *RepositoryFlags) Given() bool {
+	return r.NoEncryption || len(r.options) > 0 || r.optionsFile != "" || r.keyFile != ""
+}
+
+// Location reads the files that the flags name, and returns the location of the repository at url. For S3, the variables of the
+// AWS tools in environ supply the options that the flags do not. The key is empty unless a file was given.
+func (r *RepositoryFlags) Location(url string, environ []string) (at backup.Location, err error) {
+	at = backup.Location{URL: url, Options: map[string]string{}}
+	if url != "" && !strings.Contains(url, "://") && !filepath.IsAbs(url) {
+		return at, usageError{fmt.Errorf("the repository is %q, expected an absolute path or a URL such as s3://BUCKET/PREFIX", url)}
+	}
+	if at.Key, err = r.readKey(); err != nil {
+		return at, err
+	}
+	if err := r.readOptionsFile(at.Options); err != nil {
+		return at, err
+	}
+	for _, option := range r.options {
+		name, value, ok := strings.Cut(option, "=")
+		switch {
+		case !ok || name == "":
+			return at, usageError{fmt.Errorf("--%soption expects NAME=VALUE", r.prefix)}
+		case value != "" && slices.Contains(secretRepositoryOptions, name):
+			return at, usageError{fmt.Errorf("other users can read a command line, so put %s into the file of --%soptions-file", name, r.prefix)}
+		}
+		at.Options[name] = value
+	}
+	if strings.HasPrefix(url, "s3://") {
+		addAWSOptions(at.Options, environ)
+	}
+	return at, nil
+}
+
+var secretRepositoryOptions = []string{"s3-key-secret", "s3-token", "s3-sse-customer-key", "azure-key", "sftp-private-key-passphrase"}
+
+func (r *RepositoryFlags) readKey() (string, error) {
+	if r.keyFile == "" {
+		return "", nil
+	}
+	if r.NoEncryption {
+		return "", usageError{fmt.Errorf("--%skey-file and --%[1]sno-encryption exclude each other", r.prefix)}
+	}
+	text, err := os.ReadFile(r.keyFile)
+	if err != nil {
+		return "", fmt.Errorf("--%skey-file: %w", r.prefix, err)
+	}
+	key := strings.TrimSpace(string(text))
+	if key == "" || strings.Contains(key, "\n") {
+		return "", fmt.Errorf("--%skey-file: %s must contain the key on one line", r.prefix, r.keyFile)
+	}
+	return key, nil
+}
+
+func (r *RepositoryFlags) readOptionsFile(options map[string]string) error {
+	if r.optionsFile == "" {
+		return nil
+	}
+	text, err := os.ReadFile(r.optionsFile)
+	if err != nil {
+		return fmt.Errorf("--%soptions-file: %w", r.prefix, err)
+	}
+	for i, line := range strings.Split(string(text), "\n") {
+		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+		name, value, ok := strings.Cut(line, "=")
+		if !ok { // The line may be a secret, so it is not quoted.
+			return fmt.Errorf("--%soptions-file: line %d of %s is not NAME=VALUE", r.prefix, i+1, r.optionsFile)
+		}
+		options[strings.TrimSpace(name)] = strings.TrimSpace(value)
+	}
+	return nil
+}
+
+// addAWSOptions completes options from the environment variables of the AWS tools.
+func addAWSOptions(options map[string]string, environ []string) {
+	env := func(name string) string { return configfile.LookupEnv(environ, name) }
+	setDefault := func(name, value string) {
+		if _, isGiven := options[name]; !isGiven && value != "" {
+			options[name] = value
+		}
+	}
+	setDefault("s3-region", cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION")))
+	endpoint := cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"))
+	setDefault("s3-endpoint", strings.TrimSuffix(strings.TrimPrefix(endpoint, "https://"), "/"))
+	// The parts of a credential must come from one source.
+	if options["s3-key"] == "" && cmp.Or(options["s3-key-type"], "shared") == "shared" {
+		setDefault("s3-key", env("AWS_ACCESS_KEY_ID"))
+		setDefault("s3-key-secret", env("AWS_SECRET_ACCESS_KEY"))
+		setDefault("s3-token", env("AWS_SESSION_TOKEN"))
+	}
+}
+
+// PrintBackupKey tells the operator to keep the key of a new repository.
+func PrintBackupKey(printLine func(format string, args ...any), repository, key string) {
+	printLine("\nThe backups in %s are encrypted with this key:\n\n    %s\n", redact.URLs(repository), key)
+	printLine("Keep it outside the cluster, for example in a password manager. If all members are lost, nothing can be restored")
+	printLine("without it. Until then, `pgregent backup key` shows it again.\n")
+}
+
+// PolicyFlags are the flags that change a backup policy.
+type PolicyFlags struct {
+	flags  *pflag.FlagSet
+	prefix string
+	policy backup.Policy
+}
+
+// Add adds the flags to f. prefix, such as "backup-", precedes their names.
+func (p *PolicyFlags) Add(f *pflag.FlagSet, prefix string) {
+	p.flags, p.prefix = f, prefix
+	f.Var((*period)(&p.policy.Retention), prefix+"retention", "how many `days` back the cluster can be restored (initially 7)")
+	f.Var((*period)(&p.policy.Interval), prefix+"interval", "`time` between two backups, such as 6h or 2d (initially 1d)")
+	f.Var((*period)(&p.policy.FullInterval), prefix+"full-interval", "`time` between two full backups (initially 7d)")
+	f.Var((*period)(&p.policy.TestInterval), prefix+"test-interval", "longest `time` between two restore tests (initially 7d)")
+	f.StringVar(&p.policy.TestQuery.SQL, prefix+"test-query", "", "`SQL` that must return true in a restore test; empty removes it")
+	f.StringVar(&p.policy.TestQuery.Database, prefix+"test-database", "", "`database` of the test query (default postgres)")
+	f.BoolVar(&p.policy.FromStandby, prefix+"from-standby", false, "read the files of a backup from a standby while one is available")
+	f.BoolVar(&p.policy.CloneFromRepository, prefix+"clone-from-repository", false, "create new replicas from a backup instead of the primary")
+}
+
+// Change returns the flags that were given.
+func (p *PolicyFlags) Change() (backup.PolicyChange, error) {
+	given := func(name string) bool { return p.flags.Changed(p.prefix + name) }
+	if err := p.policy.Validate(); err != nil {
+		return backup.PolicyChange{}, usageError{err}
+	}
+	return backup.PolicyChange{
+		Retention:           pointerIf(given("retention"), p.policy.Retention),
+		Interval:            pointerIf(given("interval"), p.policy.Interval),
+		FullInterval:        pointerIf(given("full-interval"), p.policy.FullInterval),
+		TestInterval:        pointerIf(given("test-interval"), p.policy.TestInterval),
+		TestQuery:           pointerIf(given("test-query"), p.policy.TestQuery),
+		FromStandby:         pointerIf(given("from-standby"), p.policy.FromStandby),
+		CloneFromRepository: pointerIf(given("clone-from-repository"), p.policy.CloneFromRepository),
+	}, nil
+}
+
+func pointerIf[T any](isSet bool, value T) *T {
+	if !isSet {
+		return nil
+	}
+	return &value
+}
+
+const day = 24 * time.Hour
+
+// period is a positive duration that may be given in days, with the suffix d or without a unit.
+type period time.Duration
+
+// Set implements pflag.Value.
+func (p *period) Set(text string) error {
+	d, err := time.ParseDuration(text)
+	if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil {
+		d, err = time.Duration(days)*day, nil
+	}
+	if err != nil || d <= 0 {
+		return errors.New("expected a number of days, or a time such as 12h")
+	}
+	*p = period(d)
+	return nil
+}
+
+// String implements pflag.Value.
+func (p *period) String() string {
+	if *p == 0 {
+		return ""
+	}
+	return formatPeriod(time.Duration(*p))
+}
+
+// Type implements pflag.Value.
+func (*period) Type() string { return "time" }
+
+// formatPeriod formats a period exactly, in the largest unit that divides it.
+func formatPeriod(d time.Duration) string {
+	for _, unit := range []struct {
+		name   string
+		length time.Duration
+	}{{"day", day}, {"hour", time.Hour}, {"minute", time.Minute}} {
+		switch {
+		case d == unit.length:
+			return "1 " + unit.name
+		case d%unit.length == 0:
+			return fmt.Sprintf("%d %ss", d/unit.length, unit.name)
+		}
+	}
+	return d.String()
+}

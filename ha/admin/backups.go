@@ -1,0 +1,245 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+const (
+	backupPollInterval = 500 * time.Millisecond
+	// backupRequestTimeout exceeds the member's own limit for a request that runs no job.
+	backupRequestTimeout = 5 * time.Minute
+	// backupJobTimeout is only a last resort, because the leader limits its jobs.
+	backupJobTimeout = 30 * 24 * time.Hour
+	// newLeaderTimeout is how long a request is repeated while the leader says that it is not the primary yet.
+	newLeaderTimeout = 15 * time.Second
+)
+
+// Backups returns the state of the cluster's backups. The leader reads the repository for it, for at most 15 seconds. If the
+// leader does not respond, the result is the one that it last stored in the DCS, which has only the latest backups; see
+// [backup.Status.ObservedAt]. The field Repository is empty if backups are not enabled.
+func (c *Client) Backups(ctx context.Context) (backup.Status, error) {
+	s, err := c.readStateUnlessMoved(ctx)
+	if err != nil {
+		return backup.Status{}, err
+	}
+	var status backup.Status
+	err = c.callBackups(ctx, s.Cluster, http.MethodGet, api.BackupsPath+"?fresh", nil, &status, time.Minute)
+	if errors.Is(err, ErrUnavailable) && ctx.Err() == nil && s.Backups.Present {
+		status = s.Backups.Status
+		status.Running = nil
+		status.RepositoryError = err.Error()
+		return status, nil
+	}
+	return status, err
+}
+
+// BackupKey returns the key of the cluster's repository. It needs the admin role. The error wraps [ErrRejected] if the cluster
+// has no encrypted repository.
+func (c *Client) BackupKey(ctx context.Context) (string, error) {
+	var response api.BackupKey
+	err := c.callBackupsOnAnyMember(ctx, http.MethodPost, api.BackupKeyPath, struct{}{}, &response)
+	return response.Key, err
+}
+
+// SetBackupPolicy changes when backups are taken and how long they are kept, and returns the new policy with its defaults. It
+// needs the admin role. The backups that a shorter retention period does not need expire at once.
+func (c *Client) SetBackupPolicy(ctx context.Context, change backup.PolicyChange) (policy backup.Policy, err error) {
+	err = c.callBackupsOnAnyMember(ctx, http.MethodPatch, api.BackupsPath, change, &policy)
+	return policy, err
+}
+
+// PlanSetBackupPolicy returns what [Client.SetBackupPolicy] would do. It has a warning if backups may expire.
+func (c *Client) PlanSetBackupPolicy(ctx context.Context, change backup.PolicyChange) (Plan, error) {
+	status, err := c.enabledBackups(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	policy := change.Apply(status.Policy)
+	if err := policy.Validate(); err != nil {
+		return Plan{}, newError(ErrInvalid, "%w", err)
+	}
+	var plan Plan
+	if policy = policy.WithDefaults(); policy != status.Policy {
+		plan.Steps = []string{"change the policy of the backups"}
+	}
+	if policy.Retention < status.Policy.Retention {
+		plan.Warnings = []string{"the backups that the shorter retention period does not need are removed at once"}
+	}
+	return plan, nil
+}
+
+// DisableBackups ends archiving and backups. The cluster forgets the repository and its key; the repository stays as it is.
+// archive_mode is turned off at each member's next restart, and WAL is discarded until then. It needs the admin role, and does
+// nothing if backups are not enabled.
+func (c *Client) DisableBackups(ctx context.Context) error {
+	return c.callBackupsOnAnyMember(ctx, http.MethodDelete, api.BackupsPath, nil, nil)
+}
+
+// PlanDisableBackups returns what [Client.DisableBackups] would do.
+func (c *Client) PlanDisableBackups(ctx context.Context) (Plan, error) {
+	var status backup.Status
+	if err := c.callBackupsOnAnyMember(ctx, http.MethodGet, api.BackupsPath, nil, &status); err != nil || status.Repository == "" {
+		return Plan{}, err
+	}
+	plan := Plan{Steps: []string{"stop archiving and taking backups, and leave " + status.Repository + " as it is"},
+		Warnings: []string{"commits from now on cannot be restored"}}
+	if status.Encrypted {
+		plan.Warnings = append(plan.Warnings, "the cluster forgets the repository's key, without which the existing backups "+
+			"are useless; `pgregent backup key` shows it until then")
+	}
+	return plan, nil
+}
+
+// BackupOptions configures [Client.RunBackup].
+type BackupOptions struct {
+	// Full requests a backup that depends on no other. Otherwise it is differential if a usable full backup exists.
+	Full     bool
+	Progress ProgressFunc
+}
+
+// RunBackup has the leader take a backup after the job in progress, and returns it. It needs the admin role. If ctx is done
+// first, the error wraps [ErrOutcomeUnknown], and a backup that has begun continues.
+func (c *Client) RunBackup(ctx context.Context, o BackupOptions) (backup.Backup, error) {
+	result, err := c.runBackupJob(ctx, api.BackupJobRequest{Kind: backup.JobBackup, Full: o.Full}, o.Progress)
+	b := *cmp.Or(result.Backup, &backup.Backup{})
+	if b.HasBadPages {
+		err = newError(ErrFailed, "backup %s is not usable, because the database has pages with a wrong checksum; "+
+			"run `pgregent check --deep`", b.Label)
+	}
+	return b, err
+}
+
+// RestoreTestOptions configures [Client.RunRestoreTest].
+type RestoreTestOptions struct {
+	Progress ProgressFunc
+}
+
+// RunRestoreTest has a member verify the repository, restore the newest backup to the end of the archive, and check the result.
+// It needs the admin role. A test that has failed is not an error: see [backup.Test.Failures]. If ctx is done first, the error
+// wraps [ErrOutcomeUnknown], and a test that has begun continues.
+func (c *Client) RunRestoreTest(ctx context.Context, o RestoreTestOptions) (backup.Test, error) {
+	result, err := c.runBackupJob(ctx, api.BackupJobRequest{Kind: backup.JobTest}, o.Progress)
+	return *cmp.Or(result.Test, &backup.Test{}), err
+}
+
+func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progress ProgressFunc) (api.BackupJobResult, error) {
+	var result api.BackupJobResult
+	done := make(chan error, 1)
+	go func() {
+		done <- c.callBackupLeader(ctx, http.MethodPost, api.BackupJobsPath, q, &result, backupJobTimeout)
+	}()
+	reporter := jobReporter{progress: progress}
+	tick := time.NewTicker(backupPollInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case err := <-done:
+			if r, ok := errors.AsType[*ResponseError](err); ok && r.StatusCode == http.StatusServiceUnavailable {
+				r.class = ErrFailed
+			}
+			return result, err
+		case <-tick.C:
+			if status, err := c.leaderBackupStatus(ctx); err == nil {
+				reporter.report(status.Running)
+			}
+		}
+	}
+}
+
+// jobReporter reports the beginning of each job, and its progress at most every few seconds.
+type jobReporter struct {
+	progress   ProgressFunc
+	last       backup.Job
+	reportedAt time.Time
+}
+
+func (r *jobReporter) report(job *backup.Job) {
+	if job == nil {
+		return
+	}
+	if !job.StartedAt.Equal(r.last.StartedAt) {
+		r.progress.report(Progress{Member: job.Member, Message: string(job.Kind) + " started: " + job.Reason})
+		r.last, r.reportedAt = backup.Job{StartedAt: job.StartedAt}, time.Time{}
+	}
+	if job.Progress != r.last.Progress && time.Since(r.reportedAt) > 3*time.Second {
+		r.progress.report(Progress{Member: job.Member, Message: job.Progress})
+		r.last, r.reportedAt = *job, time.Now()
+	}
+}
+
+func (c *Client) enabledBackups(ctx context.Context) (status backup.Status, err error) {
+	err = c.callBackupsOnAnyMember(ctx, http.MethodGet, api.BackupsPath, nil, &status)
+	if err == nil && status.Repository == "" {
+		err = newError(ErrRejected, "backups are not enabled; run `pgregent backup enable REPOSITORY`")
+	}
+	return status, err
+}
+
+// leaderBackupStatus returns what the leader knows without reading the repository.
+func (c *Client) leaderBackupStatus(ctx context.Context) (status backup.Status, err error) {
+	err = c.callBackupLeader(ctx, http.MethodGet, api.BackupsPath, nil, &status, memberTimeout)
+	return status, err
+}
+
+// callBackupLeader sends a request to the leader. It waits briefly for one that is still being promoted.
+func (c *Client) callBackupLeader(ctx context.Context, method, path string, body, result any, timeout time.Duration) error {
+	deadline := time.Now().Add(newLeaderTimeout)
+	for {
+		s, err := c.readStateUnlessMoved(ctx)
+		if err != nil {
+			return err
+		}
+		err = c.callBackups(ctx, s.Cluster, method, path, body, result, timeout)
+		if r, ok := errors.AsType[*ResponseError](err); !ok || r.StatusCode != http.StatusConflict || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(backupPollInterval):
+		}
+	}
+}
+
+func (c *Client) callBackups(ctx context.Context, state cluster.Cluster, method, path string, body, result any, timeout time.Duration) error {
+	leader, ok := state.Member(state.Leader.Name)
+	switch {
+	case !ok:
+		return newError(ErrUnavailable, "the cluster has no leader; `pgregent explain` shows why")
+	case leader.RunsPatroni():
+		return newError(ErrRejected, "the leader runs Patroni, which takes no backups")
+	}
+	r, err := c.callMember(ctx, leader, method, path, body, timeout)
+	if err == nil {
+		err = r.err()
+	}
+	return decodeBackupResponse(r.text, err, result)
+}
+
+func (c *Client) callBackupsOnAnyMember(ctx context.Context, method, path string, body, result any) error {
+	s, err := c.readStateUnlessMoved(ctx)
+	if err != nil {
+		return err
+	}
+	text, err := c.callAnyMember(ctx, withoutPatroni(leaderFirst(s.Cluster)), method, path, body, nil)
+	return decodeBackupResponse(text, err, result)
+}
+
+func decodeBackupResponse(text string, err error, result any) error {
+	if err != nil || result == nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(text), result); err != nil {
+		return newError(ErrOutcomeUnknown, "cannot parse the member's response: %w", err)
+	}
+	return nil
+}
