@@ -3,6 +3,7 @@ package ha
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/backups"
 	"github.com/pgregent/pgregent/internal/protected"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/restores"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -61,6 +63,18 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 	})
 	s.rest.Backups = s.backups
 	s.runners = append(s.runners, s.backups.Run)
+
+	if copier := c.Postgres.Capabilities().Copies; copier != nil {
+		copies := restores.New(restores.Config{
+			Member:  c.Name,
+			Dir:     filepath.Join(a.StateDir(), "restores"),
+			Backups: s.backups,
+			Copier:  copier,
+			Log:     a.Log(),
+		})
+		s.rest.Copies = copies
+		s.runners = append(s.runners, copies.Run)
+	}
 	return s
 }
 

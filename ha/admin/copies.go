@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -289,12 +290,11 @@ func (c *Client) requestCopy(ctx context.Context, r api.CopyRequest, member stri
 func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Copy, progress ProgressFunc) (api.Copy, error) {
 	tick := time.NewTicker(copyPollInterval)
 	defer tick.Stop()
-	var reported api.Copy
-	var unreachableSince time.Time
+	reporter := copyReporter{progress: progress}
+	workingAt, isReachable := time.Now(), true
 	for {
-		reportCopyChanges(progress, reported, current)
-		reported = current
-		if !current.State.InProgress() {
+		reporter.report(current)
+		if isStartingAgain := current.State == api.CopyReady && current.ConnString == ""; !current.State.InProgress() && !isStartingAgain {
 			return current, nil
 		}
 		select {
@@ -310,28 +310,38 @@ func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Co
 			return current, newError(ErrFailed, "copy %s was discarded before it was ready", current.ID)
 		case err == nil:
 			current = list.Copies[0]
-			unreachableSince = time.Time{}
-		case unreachableSince.IsZero():
-			unreachableSince = time.Now()
+		case isReachable:
 			progress.report(unreachableMemberWarning(m, err))
-		case time.Since(unreachableSince) > memberRestartTimeout:
-			return current, newError(ErrOutcomeUnknown, "%s has not responded for %v, and continues with copy %s if it returns: %v",
-				m.Name, memberRestartTimeout, current.ID, err)
+		}
+		if isReachable = err == nil; isReachable && current.State.InProgress() {
+			workingAt = time.Now()
+		}
+		if time.Since(workingAt) > memberRestartTimeout && current.ConnString == "" {
+			return current, newError(ErrOutcomeUnknown, "%s has not worked on copy %s for %v: %v", m.Name, current.ID,
+				memberRestartTimeout, cmp.Or(err, errors.New("the copy does not start; see the member's log")))
 		}
 	}
 }
 
-func reportCopyChanges(progress ProgressFunc, old, current api.Copy) {
-	for _, warning := range current.Warnings {
-		if !slices.Contains(old.Warnings, warning) {
-			progress.report(Progress{Member: current.Member, Message: warning, Warning: true})
-		}
+// copyReporter reports each step of the work on a copy, and its numbers at most every ten seconds.
+type copyReporter struct {
+	progress    ProgressFunc
+	label, step string
+	reportedAt  time.Time
+}
+
+var numbers = regexp.MustCompile(`[0-9A-F]+`)
+
+func (r *copyReporter) report(c api.Copy) {
+	if label := c.Recovery.Backup.Label; label != r.label {
+		r.label = label
+		r.progress.report(Progress{Member: c.Member, Message: fmt.Sprintf("the target is %s, from backup %s", describeRecoveryEnd(c.Recovery), label)})
 	}
-	if label := current.Recovery.Backup.Label; label != old.Recovery.Backup.Label && label != "" {
-		progress.report(Progress{Member: current.Member,
-			Message: fmt.Sprintf("the target is %s, from backup %s", describeRecoveryEnd(current.Recovery), label)})
-	}
-	if current.Progress != old.Progress && current.Progress != "" {
-		progress.report(Progress{Member: current.Member, Message: current.Progress})
+	isNewStep := numbers.ReplaceAllString(c.Progress, "") != numbers.ReplaceAllString(r.step, "")
+	isDue := c.Progress != r.step && time.Since(r.reportedAt) > 10*time.Second
+	if c.Progress != "" && (isNewStep || isDue) {
+		r.step = c.Progress
+		r.reportedAt = time.Now()
+		r.progress.report(Progress{Member: c.Member, Message: c.Progress})
 	}
 }

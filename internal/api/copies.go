@@ -79,7 +79,7 @@ const (
 	CopyRefused   CopyState = "refused"   // the target cannot be restored, and nothing was created
 	CopyRestoring CopyState = "restoring" // the member is restoring the backup or replaying WAL
 	CopyReady     CopyState = "ready"     // the copy accepts connections
-	CopyFailed    CopyState = "failed"    // the restore has failed, or the copy has stopped
+	CopyFailed    CopyState = "failed"    // the restore has failed, or the copy is gone
 )
 
 // InProgress reports whether the member is still working.
@@ -94,9 +94,8 @@ type Copy struct {
 	// State is planning, planned, refused, restoring, ready or failed.
 	State CopyState `json:"state"`
 	// Progress describes the current step, and Error says why the request was refused or has failed.
-	Progress string   `json:"progress,omitempty"`
-	Error    string   `json:"error,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
+	Progress string `json:"progress,omitempty"`
+	Error    string `json:"error,omitempty"`
 
 	// Recovery is set when the planning has succeeded. DroppedAt is then the time of the commit that before_drop has found.
 	Recovery  backup.Recovery `json:"recovery,omitzero"`
@@ -105,7 +104,8 @@ type Copy struct {
 	// Position is the end of the last replayed record, and LastCommitAt the time of the last replayed commit.
 	Position     wal.Position `json:"position,omitzero"`
 	LastCommitAt time.Time    `json:"last_commit_at,omitzero"`
-	// ConnString is a libpq connection string without a user or a password.
+	// ConnString is a libpq connection string without a user or a password. It is empty while a copy that was ready is
+	// starting again.
 	ConnString string `json:"conn_string,omitempty"`
 	// ExpiresAt is when the member removes the copy. It is zero while the work is in progress.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
@@ -148,4 +148,4 @@ type DumpRequest struct {
 }
 
 // DumpEnd is how a complete dump ends. The dump is one transaction, so loading a part of it changes nothing.
-const DumpEnd = "\nCOMMIT;\n-- End of the dump by pgregent.\n"
+const DumpEnd = "\n-- End of the dump by pgregent.\n"

@@ -8,6 +8,7 @@ import (
 // Services are the parts of a member that run next to its agent. The endpoints of a nil service respond with 501.
 type Services struct {
 	Protected *protected.Keeper
+	Copies    Copies
 	Backups   *backups.Manager
 }
 

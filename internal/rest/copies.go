@@ -1,0 +1,155 @@
+package rest
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/api"
+)
+
+// Copies is the service that keeps a member's restored copies. Package restores implements and documents it.
+type Copies interface {
+	Start(ctx context.Context, r api.CopyRequest) (api.Copy, error)
+	List(ctx context.Context, id string) (api.Copies, error)
+	Claim(ctx context.Context, c api.CopyClaim) (api.Copy, error)
+	Discard(ctx context.Context, id string) error
+	Dump(ctx context.Context, r api.DumpRequest, w io.Writer) error
+}
+
+const cannotRestore = "This member cannot restore backups."
+
+func copyEndpoints() []Endpoint {
+	const notReady = "There is no such copy, or it is not ready."
+	list := []Endpoint{{
+		Method: "GET", Path: api.CopiesPath, ID: "getCopies", Role: RoleRead, serve: (*API).getCopies,
+		Description: "The copies that this member has restored or is restoring, and its free space.",
+		Query:       []Parameter{{"id", "", "Returns only the copy with this ID, and no free space."}},
+		Result:      api.Copies{},
+		Codes:       StatusCodeDescriptions{200: "The copies."},
+	}, {
+		Method: "POST", Path: api.CopiesPath, ID: "createCopy", Role: RoleAdmin, serve: (*API).postCopies,
+		Description: "Begins to restore a read-only copy of an earlier time next to this member's server.",
+		Body:        api.CopyRequest{},
+		Result:      api.Copy{},
+		Codes: StatusCodeDescriptions{202: "The request is saved, or repeats an earlier one. GET /copies shows its progress and its outcome.",
+			503: "The request could not be saved."},
+	}, {
+		Method: "PATCH", Path: api.CopiesPath, ID: "claimCopy", Role: RoleAdmin, serve: (*API).patchCopies,
+		Description: "Sets when a copy expires. A later request for a moving target, such as the latest commit, gets a new copy.",
+		Body:        api.CopyClaim{},
+		Result:      api.Copy{},
+		Codes:       StatusCodeDescriptions{200: "The copy.", 412: notReady},
+	}, {
+		Method: "DELETE", Path: api.CopiesPath, ID: "discardCopy", Role: RoleAdmin, serve: (*API).deleteCopies,
+		Description: "Cancels the restore of a copy or stops the copy, and removes its files.",
+		Query:       []Parameter{{"id", "", "The ID of the copy. It is required."}},
+		Codes:       StatusCodeDescriptions{200: "The copy no longer exists.", 503: "The removal has failed. The member tries again."},
+	}, {
+		Method: "POST", Path: api.DumpPath, ID: "dumpTables", Role: RoleAdmin, serve: (*API).postDump,
+		Description: "Returns a psql script that creates and fills tables as they are in a copy. Anonymous callers are refused.",
+		Body:        api.DumpRequest{},
+		Result:      MediaTypes{"application/sql"},
+		Codes: StatusCodeDescriptions{200: "The script, which is one transaction. After a failure, the connection is aborted before its COMMIT.",
+			412: notReady, 503: "The tables could not be dumped."},
+	}}
+	for i := range list {
+		e, serve := &list[i], list[i].serve
+		e.Extension = true
+		e.Codes[http.StatusNotImplemented] = cannotRestore
+		e.serve = func(a *API, x *exchange) *textResponse {
+			if a.services.Copies == nil {
+				return &textResponse{http.StatusNotImplemented, "this member cannot restore backups"}
+			}
+			return serve(a, x)
+		}
+	}
+	return list
+}
+
+func (a *API) getCopies(x *exchange) *textResponse {
+	list, err := a.services.Copies.List(x.req.Context(), x.query().Get("id"))
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeJSON(list)
+}
+
+func (a *API) postCopies(x *exchange) *textResponse {
+	var r api.CopyRequest
+	if rejection := x.readStrictJSON(&r); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = r
+	accepted, err := a.services.Copies.Start(x.req.Context(), r)
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeJSONWithCode(http.StatusAccepted, accepted)
+}
+
+func (a *API) patchCopies(x *exchange) *textResponse {
+	var claim api.CopyClaim
+	if rejection := x.readStrictJSON(&claim); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = claim
+	claimed, err := a.services.Copies.Claim(x.req.Context(), claim)
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeJSON(claimed)
+}
+
+func (a *API) deleteCopies(x *exchange) *textResponse {
+	id := x.query().Get("id")
+	if id == "" {
+		return badRequest("id: the parameter is required")
+	}
+	x.auditDetails = map[string]string{"id": truncate(id)}
+	x.suspendWriteDeadline()
+	err := a.services.Copies.Discard(x.req.Context(), id)
+	x.extendWriteDeadline()
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return &textResponse{http.StatusOK, "discarded"}
+}
+
+func (a *API) postDump(x *exchange) *textResponse {
+	// Without access control every caller is an admin, and a dump bypasses pg_hba.conf and all privileges.
+	if !x.maySeeSecrets() {
+		return &textResponse{http.StatusForbidden,
+			"a member sends data only to an authenticated admin; set restapi.authentication, or run pg_dump against the copy"}
+	}
+	var r api.DumpRequest
+	if rejection := x.readStrictJSON(&r); rejection != nil {
+		return rejection
+	}
+	x.auditDetails = r
+	x.suspendWriteDeadline()
+	err := a.services.Copies.Dump(x.req.Context(), r, dumpWriter{x})
+	x.extendWriteDeadline()
+	switch hasBegun := x.statusCode == http.StatusOK; {
+	case err == nil:
+		return nil
+	case hasBegun:
+		x.statusCode, x.responseText = http.StatusServiceUnavailable, err.Error()
+		panic(http.ErrAbortHandler) // The client must not take the truncated response for a complete one.
+	}
+	return failoverErrorResponse(err)
+}
+
+// dumpWriter begins the response with the first write, so that an earlier error still gets its own status.
+type dumpWriter struct{ x *exchange }
+
+func (d dumpWriter) Write(p []byte) (int, error) {
+	if d.x.statusCode == 0 {
+		d.x.w.Header().Set("Content-Type", "application/sql")
+		d.x.statusCode = http.StatusOK
+	}
+	// This fails only if there is no connection, as in tests.
+	_ = http.NewResponseController(d.x.w).SetWriteDeadline(time.Now().Add(dumpStallTimeout))
+	return d.x.w.Write(p)
+}
