@@ -42,7 +42,7 @@ type Recovery struct {
 	Branch Branch `json:"branch"`
 	Target Target `json:"target"`
 	// ArchiveEnd is the end of the branch's archived WAL. A recovery without a target fails unless it gets there, because
-	// PostgreSQL cannot tell a missing segment from the end of the archive.
+	// PostgreSQL cannot tell a missing segment from the end of the archive. No recovery goes beyond it.
 	ArchiveEnd wal.LSN `json:"archive_end"`
 }
 
@@ -62,9 +62,9 @@ const (
 	PurposeReplace Purpose = "replace"
 )
 
-// Copier runs restored copies of the cluster next to a member's server. A copy stays in recovery, so it cannot archive,
-// subscribe or run jobs. It is stopped and removed before it fills a file system that the member uses. The methods are safe
-// for concurrent use.
+// Copier runs restored copies of the cluster next to a member's server. A copy cannot archive, subscribe or run
+// jobs, and stays in recovery unless it is verified. It is stopped and removed before it fills a file system that the member
+// uses. The methods are safe for concurrent use.
 type Copier interface {
 	// CurrentBranch returns the branch that the member's server is on.
 	CurrentBranch(ctx context.Context) (Branch, error)
@@ -72,7 +72,7 @@ type Copier interface {
 	// earlier time can be restored. It returns the position and the time of the commit.
 	MarkWAL(ctx context.Context) (wal.Position, time.Time, error)
 	// ScanWAL calls yield for the commits and restore points in the archived WAL of branch between from and to, in order,
-	// until it returns false.
+	// until it returns false. It omits a record that ends after to. A missing or damaged segment is an error.
 	ScanWAL(ctx context.Context, repo Repository, b Branch, major int, from, to wal.LSN, yield func(Record) bool) error
 	// FindDrop returns the target just before the latest commit that dropped a table, and the time of that commit. It searches
 	// the WAL from the end of r.Backup to r.ArchiveEnd, and ignores r.Target. table is a name as in SQL, with or without a
@@ -89,10 +89,12 @@ type Copier interface {
 	// RemoveCopy stops a copy and removes its files. It does nothing if the copy does not exist.
 	RemoveCopy(ctx context.Context, id string) error
 
-	// VerifyCopy checks all databases of a copy with amcheck, and then runs the query, if there is one. It returns the
-	// corruption that it found, or why the query failed. An error means that the result is unknown.
+	// VerifyCopy checks all databases of a copy of PurposeTest with amcheck, and then runs the query, if there is one, in a
+	// read-only transaction. It ends the copy's recovery to install amcheck there. It returns the corruption that it found, or
+	// why the query failed. An error means that the result is unknown.
 	VerifyCopy(ctx context.Context, id string, q Query) (findings []string, err error)
-	// DumpTables writes an SQL script that creates and fills the given tables of a copy.
+	// DumpTables writes a psql script that creates and fills the given tables of a copy and their partitions, in one
+	// transaction. The names are as in SQL.
 	DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) error
 }
 

@@ -5,6 +5,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/copies"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
@@ -67,6 +68,12 @@ func (s *Server) createComponents() {
 	s.warmer = prewarm.New(s.client, cfg.Database)
 	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, cfg.UseUnixSocket, s.log)
 	s.verifier = verify.New(verify.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.client, s.remote, s.log)
+	s.copier = copies.New(copies.Config{
+		Database:     cfg.Database,
+		ListenHosts:  s.listenHosts,
+		PeerHost:     s.peerHost,
+		FindPrograms: s.upgrader.FindPrograms,
+	}, s.dir, s.programs, s.client, s.log)
 	s.createDataComponents()
 
 	s.observer.init()

@@ -17,6 +17,7 @@ type Config struct {
 
 	// DataDir is the absolute path of the data directory, which may initially be missing or empty
 	// (`postgresql.data_dir`). Its parent should be writable, because clones are built there and renamed into place.
+	// Restored copies are kept in DataDir + ".copies", or inside DataDir if that is a mount point.
 	DataDir string
 	// BinDir is the directory of the PostgreSQL programs; optional, by default PATH is searched (`postgresql.bin_dir`).
 	BinDir string

@@ -35,6 +35,9 @@ func (s *Server) CheckWALAvailable(ctx context.Context, from postgres.Source, at
 // The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.
 // Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
+		return err
+	}
 	if err := s.cloner.Clone(ctx, from, progress); err != nil {
 		return err
 	}
@@ -112,6 +115,9 @@ func (s *Server) PrepareCluster(ctx context.Context) error {
 // Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if err := s.cloner.KillScriptProcesses(); err != nil {
+		return err
+	}
+	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
 		return err
 	}
 	return s.rewinder.Rewind(ctx, from, progress)

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/copies"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -61,6 +62,7 @@ type Server struct {
 	bootstrapper *bootstrap.Bootstrapper
 	upgrader     *upgrade.Upgrader
 	verifier     *verify.Verifier
+	copier       *copies.Copier
 
 	// The state of observations.
 	observer             sqlObserver     // persistent connections and cached state
@@ -114,9 +116,11 @@ func Open(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Close closes the persistent connections and leaves the server running. It may be called more than once.
+// Close closes the persistent connections, stops the servers of restored copies, and leaves the member's server running. It may
+// be called more than once.
 func (s *Server) Close() error {
 	s.observer.close()
+	s.copier.Close()
 	s.wal.AwaitFlushPositionSaved()
 	return nil
 }
@@ -133,6 +137,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.WatchExits = s
 	caps.Upgrade = s
 	caps.StandbySignal = s
+	caps.Copies = s.copier
 	return caps
 }
 

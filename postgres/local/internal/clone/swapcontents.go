@@ -19,6 +19,7 @@ import (
 const (
 	InnerStagingDir = "pgsql_tmp.pgregent-new"
 	InnerOldDir     = "pgsql_tmp.pgregent-old"
+	InnerCopiesDir  = "pgsql_tmp.pgregent-copies" // holds restored copies, which a swap leaves in place
 	innerMovingDir  = "pgsql_tmp.pgregent-moving" // holds an external directory's old contents until all have been moved
 )
 
@@ -38,7 +39,7 @@ func stagingAndOldPaths(dir string) (fresh, old string) {
 
 // isStagingOrLostFound reports whether a directory entry is a staging directory or lost+found, which a swap leaves in place.
 func isStagingOrLostFound(name string) bool {
-	return slices.Contains([]string{InnerStagingDir, InnerOldDir, innerMovingDir, "lost+found"}, name)
+	return slices.Contains([]string{InnerStagingDir, InnerOldDir, InnerCopiesDir, innerMovingDir, "lost+found"}, name)
 }
 
 // moveContents moves a directory's contents within one file system, except the staging directories and lost+found.

@@ -37,6 +37,9 @@ func (d *Dir) Disks(segment uint64) []postgres.Disk {
 	return []postgres.Disk{data, wal}
 }
 
+// DiskOf inspects the file system that contains path.
+func DiskOf(path string) (disk postgres.Disk, ok bool) { return diskOf("", path) }
+
 // FreeSpace returns the bytes that are available on the file system of path, or 0 if that is unknown.
 func FreeSpace(path string) uint64 {
 	disk, _ := diskOf("", path)

@@ -71,6 +71,9 @@ type Invocation struct {
 	StallTimeout  time.Duration     // terminate it after this long without progress; 0: never
 	ProgressDir   string            // a directory whose growth counts as progress
 	OnStderrLine  func(line string) // called with each line of standard error; may be nil
+	Stdout        io.Writer         // receives standard output in place of Output.Stdout; may be nil
+	LowPriority   bool              // yield the CPU and the disks to the member's server
+	OnStart       func(pid int)     // called once the program runs; may be nil
 }
 
 // Output is what a tool printed: the last 64 kB of each stream.
@@ -95,6 +98,9 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 		cmd.Stdin = strings.NewReader(t.Stdin)
 	}
 	cmd.Stdout = &stdout
+	if t.Stdout != nil {
+		cmd.Stdout = t.Stdout
+	}
 	cmd.Stderr = &stderr
 	if t.OnStderrLine != nil {
 		cmd.Stderr = io.MultiWriter(&stderr, &lineCallbackWriter{onLine: t.OnStderrLine})
@@ -102,15 +108,26 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	if t.EchoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
 	}
-	cmd.SysProcAttr = osproc.Attr{NewGroup: true, DieWithParent: true}.SysProcAttr()
+	cmd.SysProcAttr = osproc.Attr{NewSession: t.LowPriority, NewGroup: !t.LowPriority, DieWithParent: true}.SysProcAttr()
 	cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
+	if t.Stdout != nil { // A slow writer would lose the end of the output.
+		cmd.WaitDelay = 0
+	}
 	if t.IsPostmaster { // SIGQUIT makes it terminate its children
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 		cmd.WaitDelay = 10 * time.Second
 	}
 	begin := time.Now()
-	err := runOnLockedThread(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout) })
+	err := runOnLockedThread(cmd, func() {
+		if t.LowPriority {
+			osproc.LowerPriority(cmd.Process.Pid)
+		}
+		if t.OnStart != nil {
+			t.OnStart(cmd.Process.Pid)
+		}
+		go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout)
+	})
 	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)
 	out := Output{Stdout: stdout.String(), Stderr: stderr.String()}

@@ -53,7 +53,7 @@ func InstallLeaderHistory(dir *datadir.Dir, leader wal.HistoryFile, archive bool
 	if err := removeHistoryFilesAbove(dir, max(leader.Timeline, LatestInControl(c)), isPlaceholder); err != nil {
 		return err
 	}
-	contents := ancestorHistoryFiles(leader)
+	contents := AncestorHistoryFiles(leader)
 	if err := writeMissingHistoryFiles(dir, contents, LatestInControl(c)); err != nil {
 		return err
 	}
@@ -88,9 +88,9 @@ func writeMissingHistoryFiles(dir *datadir.Dir, contents map[wal.Timeline]string
 	return nil
 }
 
-// ancestorHistoryFiles returns the content of the history file of every timeline in f. PostgreSQL creates each by
+// AncestorHistoryFiles returns the content of the history file of every timeline in f. PostgreSQL creates each by
 // appending an entry to that of the parent.
-func ancestorHistoryFiles(f wal.HistoryFile) map[wal.Timeline]string {
+func AncestorHistoryFiles(f wal.HistoryFile) map[wal.Timeline]string {
 	contents := map[wal.Timeline]string{f.Timeline: f.Content}
 	offset, previousEntryEnd := 0, 0
 	for line := range strings.Lines(f.Content) {

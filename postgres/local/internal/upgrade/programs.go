@@ -79,14 +79,25 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 		}
 		return dir, u.checkInstallation(ctx, dir, target.Major)
 	}
-	candidates := binDirCandidates(u.oldBinDir(), from, target.Major)
+	dir, err := u.FindPrograms(target.Major)
+	if err != nil {
+		return "", fmt.Errorf("%w, or name its bin directory with --bin-dir", err)
+	}
+	return dir, u.checkInstallation(ctx, dir, target.Major)
+}
+
+// FindPrograms returns the bin directory of a major version, which may be the current one.
+func (u *Upgrader) FindPrograms(major int) (string, error) {
+	if major == u.programs.Major() {
+		return u.oldBinDir(), nil
+	}
+	candidates := binDirCandidates(u.oldBinDir(), u.programs.Major(), major)
 	for _, dir := range candidates {
 		if fsutil.Exists(filepath.Join(dir, "postgres")) {
-			return dir, u.checkInstallation(ctx, dir, target.Major)
+			return dir, nil
 		}
 	}
-	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it, or name its bin directory with --bin-dir",
-		target.Major, strings.Join(candidates, " or "))
+	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it", major, strings.Join(candidates, " or "))
 }
 
 // resolveTrustedDir returns a bin directory without symbolic links, or an error if another user of this machine could put

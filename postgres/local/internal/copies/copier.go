@@ -1,0 +1,321 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+)
+
+// restartWait is how long Copies waits for the copies that it has to start.
+const restartWait = 5 * time.Second
+
+// Config holds the options of a Copier.
+type Config struct {
+	Database    string   // local.Config.Database
+	ListenHosts []string // the hosts of local.Config.Listen
+	PeerHost    string   // the host of local.Config.Connect
+	// FindPrograms returns the bin directory of a major version.
+	FindPrograms func(major int) (string, error)
+}
+
+// Copier implements backup.Copier, which documents its methods.
+type Copier struct {
+	cfg      Config
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	log      *slog.Logger
+
+	loadOnce   sync.Once
+	background sync.WaitGroup // watchers and removals
+
+	mu        sync.Mutex
+	instances map[string]*instance
+	closed    bool
+}
+
+var _ backup.Copier = (*Copier)(nil)
+
+// instance is a copy, complete or not.
+type instance struct {
+	layout
+	// lifetime ends when the copy is to be removed or the Copier is closed. Its cause says why.
+	lifetime context.Context
+	end      context.CancelCauseFunc
+
+	isComplete atomic.Bool
+	isDetached atomic.Bool
+	server     atomic.Pointer[server] // nil before the first start
+
+	// busy is held to use or change the server, the files and the record. The part of the record that describe reads does not
+	// change once the copy is complete.
+	busy   chan struct{}
+	record record
+}
+
+// New returns a Copier. It does no I/O.
+func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log *slog.Logger) *Copier {
+	return &Copier{cfg: cfg, dir: dir, programs: runner, client: client, log: log, instances: map[string]*instance{}}
+}
+
+func (c *Copier) newInstance(id string) *instance {
+	in := &instance{layout: layout{filepath.Join(copiesDirOf(c.dir.Path), id)}, busy: make(chan struct{}, 1)}
+	in.record.ID = id
+	in.lifetime, in.end = context.WithCancelCause(context.Background())
+	return in
+}
+
+func (in *instance) lock(ctx context.Context) error {
+	select {
+	case in.busy <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (in *instance) unlock() { <-in.busy }
+
+// bind returns a context that also ends with the lifetime of the copy.
+func (in *instance) bind(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(in.lifetime, func() { cancel(context.Cause(in.lifetime)) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+func (in *instance) isRunning() bool {
+	s := in.server.Load()
+	return s != nil && s.isRunning()
+}
+
+// CleanUpAfterCrashOnce finds the copies of an earlier process. It removes test copies and incomplete ones in the background,
+// and starts none.
+func (c *Copier) CleanUpAfterCrashOnce() {
+	c.loadOnce.Do(func() {
+		entries, _ := os.ReadDir(copiesDirOf(c.dir.Path))
+		for _, e := range entries {
+			if !e.IsDir() || !idPattern.MatchString(e.Name()) {
+				continue
+			}
+			in := c.newInstance(e.Name())
+			err := readJSON(in.recordFile(), &in.record)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				c.log.Warn("failed to read the record of a restored copy", "path", in.dir, "error", err)
+				continue
+			}
+			in.isComplete.Store(err == nil)
+			in.isDetached.Store(in.record.Detached)
+			if err != nil {
+				in.end(errors.New("an earlier process has left it behind"))
+			}
+			_ = c.register(in) // After Close, the next process takes care of it.
+		}
+	})
+}
+
+var errClosed = errors.New("the member is shutting down")
+
+// register adds a copy, and watches it for its lifetime.
+func (c *Copier) register(in *instance) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	id := in.record.ID
+	if c.closed {
+		return errClosed
+	}
+	if c.instances[id] != nil {
+		return errors.New("a copy with that ID exists")
+	}
+	c.instances[id] = in
+	c.background.Go(func() {
+		c.watch(in)
+		if errors.Is(context.Cause(in.lifetime), errClosed) {
+			return
+		}
+		if err := c.remove(context.Background(), in); err != nil {
+			c.log.Warn("failed to remove a restored copy", "path", in.dir, "error", err)
+		}
+	})
+	return nil
+}
+
+// Close stops the servers of all copies, and waits for removals in progress. Complete copies remain for the next process.
+func (c *Copier) Close() {
+	c.mu.Lock()
+	c.closed = true
+	all := slices.Collect(maps.Values(c.instances))
+	c.mu.Unlock()
+	for _, in := range all {
+		in.end(errClosed)
+	}
+	for _, in := range all {
+		_ = in.lock(context.Background()) // Whatever holds the lock stops when the lifetime ends.
+		if s := in.server.Load(); s != nil {
+			s.kill()
+		}
+		in.unlock()
+	}
+	c.background.Wait()
+}
+
+func (c *Copier) find(id string) *instance {
+	c.CleanUpAfterCrashOnce()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.instances[id]
+}
+
+func (c *Copier) all() []*instance {
+	c.CleanUpAfterCrashOnce()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.instances))
+}
+
+// withComplete calls f while it holds the lock of a complete copy.
+func (c *Copier) withComplete(ctx context.Context, id string, f func(context.Context, *instance) error) error {
+	in := c.find(id)
+	if in == nil || !in.isComplete.Load() {
+		return errors.New("there is no such copy")
+	}
+	ctx, cancel := in.bind(ctx)
+	defer cancel()
+	if err := in.lock(ctx); err != nil {
+		return err
+	}
+	defer in.unlock()
+	if err := context.Cause(in.lifetime); err != nil {
+		return err
+	}
+	return f(ctx, in)
+}
+
+// ensureReady starts a complete copy if it is not running, and waits until it is at its target again.
+func (c *Copier) ensureReady(ctx context.Context, in *instance) error {
+	if in.isDetached.Load() {
+		return errors.New("the copy was stopped to replace the data directory")
+	}
+	if in.isRunning() && in.server.Load().ready.Load() {
+		return nil
+	}
+	if !fsutil.Exists(filepath.Join(in.dataDir(), "standby.signal")) {
+		return errors.New("the copy was promoted: remove it")
+	}
+	if !in.isRunning() {
+		if err := c.startServer(in, nil); err != nil {
+			return err
+		}
+	}
+	s := in.server.Load()
+	if err := s.awaitReplay(ctx, in.record.Position.LSN); err != nil {
+		return err
+	}
+	s.ready.Store(true)
+	return nil
+}
+
+// Copies implements backup.Copier. A copy that takes long to start gets its connection string in a later call.
+func (c *Copier) Copies(ctx context.Context) ([]backup.Copy, error) {
+	ctx, cancel := context.WithTimeout(ctx, restartWait)
+	defer cancel()
+	var copies []backup.Copy
+	for _, in := range c.all() {
+		if !in.isComplete.Load() || in.lifetime.Err() != nil {
+			continue
+		}
+		if described := c.describe(in); described.ConnString == "" && described.Purpose != backup.PurposeTest {
+			c.restart(ctx, in)
+		}
+		copies = append(copies, c.describe(in))
+	}
+	slices.SortFunc(copies, func(a, b backup.Copy) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	return copies, nil
+}
+
+func (c *Copier) restart(ctx context.Context, in *instance) {
+	err := c.withComplete(ctx, filepath.Base(in.dir), func(ctx context.Context, in *instance) error {
+		if in.isDetached.Load() {
+			return nil
+		}
+		return c.ensureReady(ctx, in)
+	})
+	if err != nil && ctx.Err() == nil {
+		c.log.WarnContext(ctx, "failed to start a restored copy", "path", in.dir, "error", err)
+	}
+}
+
+// describe returns the public description of a complete copy.
+func (c *Copier) describe(in *instance) backup.Copy {
+	described := in.record.Copy
+	if s := in.server.Load(); s != nil && s.isRunning() && s.ready.Load() {
+		described.ConnString = c.connString(described.Purpose, s)
+	}
+	return described
+}
+
+// RemoveCopy implements backup.Copier. It also interrupts the creation or the use of the copy.
+func (c *Copier) RemoveCopy(ctx context.Context, id string) (err error) {
+	defer op.WrapError(&err, "remove copy "+id)
+	in := c.find(id)
+	if in == nil {
+		return nil
+	}
+	in.end(errors.New("the copy was removed"))
+	return c.remove(ctx, in)
+}
+
+// RemoveInnerCopies removes the copies that have files inside the member's directories, which is the case if those are mount
+// points. pg_rewind or a clone would delete some of these files while their server runs.
+func (c *Copier) RemoveInnerCopies(ctx context.Context) (err error) {
+	for _, in := range c.all() {
+		if slices.ContainsFunc(in.dirs(), isInsideMemberDir) {
+			c.log.WarnContext(ctx, "removing a restored copy because the data directory is being rewritten", "path", in.dir)
+			in.end(errors.New("the member's data directory is being rewritten"))
+			err = errors.Join(err, c.remove(ctx, in))
+		}
+	}
+	return err
+}
+
+// remove stops and deletes a copy whose lifetime has ended. It can be repeated.
+func (c *Copier) remove(ctx context.Context, in *instance) error {
+	if err := in.lock(ctx); err != nil {
+		return err
+	}
+	defer in.unlock()
+	c.mu.Lock()
+	isRegistered := c.instances[in.record.ID] == in
+	c.mu.Unlock()
+	if !isRegistered { // The directory may already belong to a new copy.
+		return nil
+	}
+	if s := in.server.Load(); s != nil {
+		s.kill()
+	}
+	if err := in.removeFiles(); err != nil {
+		return fmt.Errorf("remove %s: %w", in.dir, err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.instances, in.record.ID)
+	return nil
+}

@@ -1,0 +1,290 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+const (
+	// stallTimeout is how long a restore or a replay may make no progress. One record can take long, because it may copy a
+	// database.
+	stallTimeout    = 15 * time.Minute
+	shutdownTimeout = 10 * time.Minute
+	maxPollInterval = 100 * time.Millisecond
+)
+
+// server is one run of a copy's postmaster.
+type server struct {
+	dataDir  string
+	programs installation
+	major    int
+	port     int
+	user     string
+	database string // for the agent's own queries
+
+	pid     int
+	cancel  context.CancelFunc // requests an immediate shutdown
+	exited  chan struct{}
+	exitErr error // set when exited is closed
+
+	// ready is set once the server has replayed all of a complete copy's WAL.
+	ready atomic.Bool
+}
+
+// start starts the postmaster. It runs until it is stopped or the agent exits.
+func (s *server) start(runner *programs.Runner, args []string, lowPriority bool) error {
+	if err := removeStaleLocks(s.dataDir); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel, s.exited = cancel, make(chan struct{})
+	started := make(chan int, 1)
+	go func() {
+		defer close(s.exited)
+		defer cancel()
+		out, err := runner.Run(ctx, programs.Invocation{Program: s.programs.postgres, IsPostmaster: true,
+			Args: append([]string{"-D", s.dataDir}, args...), LowPriority: lowPriority, OnStart: func(pid int) { started <- pid }})
+		if err != nil && out.Stderr != "" {
+			err = errors.New(serverlog.StartupError(out.Stderr))
+		}
+		if err != nil {
+			s.exitErr = fmt.Errorf("the server of the copy has failed: %w", err)
+		}
+	}()
+	select {
+	case s.pid = <-started:
+		return nil
+	case <-s.exited:
+		return s.exitError()
+	}
+}
+
+// removeStaleLocks removes the lock files of a killed server that PostgreSQL would not remove itself: those of other ports, and
+// those whose process ID is in use again.
+func removeStaleLocks(dataDir string) error {
+	file, err := pgproc.ReadRawPIDFile(dataDir)
+	if pgproc.IsPostmaster(file.PID, dataDir) {
+		return fmt.Errorf("a server that pgregent has not started runs in %s with PID %d: stop it first", dataDir, file.PID)
+	}
+	stale, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(dataDir), ".s.PGSQL.*"))
+	if isReused := file.PID != 0 && !pgproc.HasExited(file.PID); err != nil || isReused {
+		stale = append(stale, filepath.Join(dataDir, "postmaster.pid"))
+	}
+	for _, path := range stale {
+		if err := atomicfile.Remove(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *server) isRunning() bool {
+	select {
+	case <-s.exited:
+		return false
+	default:
+		return true
+	}
+}
+
+func (s *server) exitError() error {
+	if s.exitErr == nil {
+		return errors.New("the server of the copy was shut down")
+	}
+	return s.exitErr
+}
+
+func (s *server) signal(sig syscall.Signal) {
+	if s.isRunning() {
+		_ = osproc.Kill(s.pid, sig) // It may have exited just now.
+	}
+}
+
+// kill performs an immediate shutdown.
+func (s *server) kill() {
+	s.cancel()
+	<-s.exited
+}
+
+// shutDown performs a fast shutdown.
+func (s *server) shutDown(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
+	defer cancel()
+	// The signal would kill a postmaster that has not installed its handlers yet.
+	if err := s.await(ctx, func() (bool, error) { return s.status() != "", nil }); err != nil {
+		return err
+	}
+	s.signal(syscall.SIGINT)
+	select {
+	case <-s.exited:
+		return s.exitErr
+	case <-ctx.Done():
+		s.kill()
+		return fmt.Errorf("shut down the server of the copy: %w", context.Cause(ctx))
+	}
+}
+
+// status returns the status in postmaster.pid, or "" if that is still the file of an earlier run.
+func (s *server) status() string {
+	if file, _ := pgproc.ReadRawPIDFile(s.dataDir); file.PID == s.pid {
+		return file.Status
+	}
+	return ""
+}
+
+// socketDir returns a name of the data directory that is short enough for a socket, however long its path is.
+func (s *server) socketDir() string { return pgproc.ProcPath(s.pid, "cwd") }
+
+// sessionSettings returns the settings of the agent's sessions. The copy may lack libraries that a database asks for.
+func (s *server) sessionSettings() map[string]string {
+	settings := pgclient.SessionSettings(s.major)
+	settings["session_preload_libraries"], settings["local_preload_libraries"] = "", ""
+	if s.major >= 17 {
+		settings["event_triggers"] = "off"
+	}
+	return settings
+}
+
+// clientEnv returns the environment with which a PostgreSQL program connects to a database.
+func (s *server) clientEnv(database string) []string {
+	return []string{"PGHOST=" + s.socketDir(), "PGPORT=" + strconv.Itoa(s.port), "PGUSER=" + s.user, "PGDATABASE=" + database,
+		pgclient.PGOptionsEnv(s.sessionSettings())}
+}
+
+// connect opens a superuser session whose search_path has only pg_catalog.
+func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	return s.connectWith(ctx, database, s.sessionSettings())
+}
+
+// connectWithUserPath is like connect, but keeps the database's search_path, so that names mean what the user expects. The
+// agent's own statements must then qualify every name.
+func (s *server) connectWithUserPath(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	settings := s.sessionSettings()
+	delete(settings, "search_path")
+	return s.connectWith(ctx, database, settings)
+}
+
+func (s *server) connectWith(ctx context.Context, database string, settings map[string]string) (*pgconn.PgConn, error) {
+	config, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d sslmode=disable target_session_attrs=any", s.socketDir(), s.port))
+	if err != nil {
+		return nil, err
+	}
+	config.User, config.Database, config.RuntimeParams = s.user, database, settings
+	config.RuntimeParams["client_encoding"] = "UTF8"
+	config.ConnectTimeout = pgclient.QueryTimeout
+	return pgconn.ConnectConfig(ctx, config)
+}
+
+// connectToAnyDatabase connects to the member's database, or to template1 if the copy has no such database.
+func (s *server) connectToAnyDatabase(ctx context.Context) (*pgconn.PgConn, error) {
+	conn, err := s.connect(ctx, s.database)
+	if isMissingDatabase(err) {
+		return s.connect(ctx, "template1")
+	}
+	return conn, err
+}
+
+func isMissingDatabase(err error) bool { return sqlState(err) == "3D000" }
+
+func sqlState(err error) string {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
+		return pgErr.Code
+	}
+	return ""
+}
+
+// await polls until done returns true or an error. It fails if the server exits, or stays in one segment for stallTimeout.
+func (s *server) await(ctx context.Context, done func() (bool, error)) error {
+	segment, checkAt := "not read yet", time.Now().Add(time.Second)
+	for interval := time.Millisecond; ; interval = min(2*interval, maxPollInterval) {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		if time.Now().After(checkAt) {
+			current := s.currentSegment()
+			if current == segment {
+				return fmt.Errorf("the server of the copy has made no progress for %v", stallTimeout)
+			}
+			segment, checkAt = current, time.Now().Add(stallTimeout)
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-s.exited:
+			return s.exitError()
+		case <-time.After(interval):
+		}
+	}
+}
+
+// currentSegment returns the name of the segment that the server replays or waits for, or "". It comes from the title of the
+// startup process, because the server accepts no connections until it is consistent.
+func (s *server) currentSegment() string {
+	children := pgproc.Children(s.pid)
+	i := slices.IndexFunc(children, func(c pgproc.Child) bool { return segmentNamePattern.MatchString(c.Title) })
+	if i < 0 {
+		return ""
+	}
+	return segmentNamePattern.FindString(children[i].Title)
+}
+
+// awaitSegment waits until the replay has reached the segment that begins at start.
+func (s *server) awaitSegment(ctx context.Context, start wal.LSN, segmentSize uint64) error {
+	return s.await(ctx, func() (bool, error) {
+		_, current, err := wal.ParseSegmentName(s.currentSegment(), segmentSize)
+		return err == nil && current >= start, nil
+	})
+}
+
+// awaitAccepting waits until the server accepts connections.
+func (s *server) awaitAccepting(ctx context.Context) error {
+	return s.await(ctx, func() (bool, error) { return s.status() == "ready", nil })
+}
+
+// awaitReplay waits until the server accepts connections and has replayed its WAL, which ends at lsn.
+func (s *server) awaitReplay(ctx context.Context, lsn wal.LSN) error {
+	if err := s.awaitAccepting(ctx); err != nil {
+		return err
+	}
+	var conn *pgconn.PgConn
+	defer func() { pgsql.Close(conn) }()
+	return s.await(ctx, func() (_ bool, err error) {
+		ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
+		defer cancel()
+		if conn == nil || conn.IsClosed() {
+			conn, err = s.connectToAnyDatabase(ctx)
+		}
+		if sqlState(err) == "28000" {
+			return false, fmt.Errorf("the member's superuser cannot log in to the copy: %w", err)
+		}
+		if err != nil { // The replay can make a login fail, and can terminate a session.
+			return false, nil
+		}
+		text, _ := pgsql.QueryText(ctx, conn, "SELECT pg_last_wal_replay_lsn()")
+		replayed, _ := wal.ParseLSN(text)
+		if replayed > lsn {
+			return false, fmt.Errorf("the copy has replayed up to %v, beyond its target %v", replayed, lsn)
+		}
+		return replayed == lsn, nil
+	})
+}

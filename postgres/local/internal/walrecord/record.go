@@ -1,0 +1,195 @@
+package walrecord
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Resource managers (rmgrlist.h), and the kinds of their records.
+const (
+	managerXLog         = 0
+	xlogSwitch          = 0x40
+	xlogParameterChange = 0x60
+	xlogRestorePoint    = 0x70
+
+	managerTransaction = 1
+	xactCommit         = 0x00
+	xactAbort          = 0x20
+	xactCommitPrepared = 0x30
+	xactAbortPrepared  = 0x40
+	xactKindMask       = 0x70
+	xactHasInfo        = 0x80
+
+	managerTablespace = 5
+	tablespaceCreate  = 0x00
+
+	managerStandby = 8
+	standbyLock    = 0x00
+)
+
+// The optional parts of a commit or abort record (XACT_XINFO_ in xact.h).
+const (
+	hasDatabase        = 1 << 0
+	hasSubtransactions = 1 << 1
+	hasRelations       = 1 << 2
+	hasInvalidations   = 1 << 3
+	hasTwoPhase        = 1 << 4
+	hasDroppedStats    = 1 << 8
+)
+
+// The headers that can precede the main data of a record without blocks (XLR_BLOCK_ID_ in xlogrecord.h).
+const (
+	idDataShort   = 255
+	idDataLong    = 254
+	idOrigin      = 253
+	idTopLevelXID = 252
+)
+
+// Record is a WAL record with a valid checksum.
+type Record struct {
+	// Start is where the record begins. End is the replay position after it, which for a WAL switch is the next segment.
+	Start, End wal.LSN
+
+	content     []byte
+	segmentSize wal.LSN
+}
+
+func (r Record) is(manager, kind byte) bool {
+	return r.content[managerOffset] == manager && r.content[infoOffset]&0xF0 == kind
+}
+
+// dataOffset returns where the main data begins in a record that refers to no blocks.
+func (r Record) dataOffset() int {
+	for at := headerSize; at < len(r.content); {
+		switch r.content[at] {
+		case idDataShort:
+			return at + 2
+		case idDataLong:
+			return at + 5
+		case idOrigin:
+			at += 3
+		case idTopLevelXID:
+			at += 5
+		default:
+			return len(r.content)
+		}
+	}
+	return len(r.content)
+}
+
+// fields reads the main data of a record in order. Past its end, everything is zero.
+type fields []byte
+
+func (r Record) fields() fields { return r.content[min(r.dataOffset(), len(r.content)):] }
+
+func (f *fields) skip(n int) { *f = (*f)[min(n, len(*f)):] }
+
+func (f *fields) uint32() uint32 {
+	var b [4]byte
+	f.skip(copy(b[:], *f))
+	return order.Uint32(b[:])
+}
+
+func (f *fields) time() time.Time {
+	const epochMicros = 946684800_000000 // PostgreSQL counts from the year 2000.
+	var b [8]byte
+	f.skip(copy(b[:], *f))
+	return time.UnixMicro(epochMicros + int64(order.Uint64(b[:]))).UTC()
+}
+
+// skipArray skips a count and that many elements, if they are present.
+func (f *fields) skipArray(present bool, elementSize int) {
+	if present {
+		f.skip(int(f.uint32()) * elementSize)
+	}
+}
+
+func (f *fields) text() string {
+	text, _, _ := bytes.Cut(*f, []byte{0})
+	return string(text)
+}
+
+// Completion is the commit or the abort of a transaction, which may have been prepared.
+type Completion struct {
+	XID       uint32
+	Time      time.Time
+	Committed bool
+	// MayDropTable is false if the transaction has not dropped a permanent or unlogged relation that has files.
+	MayDropTable bool
+}
+
+// Completion decodes a commit or an abort in the WAL of the given major version.
+func (r Record) Completion(major int) (_ Completion, ok bool) {
+	info := r.content[infoOffset]
+	kind := info & xactKindMask
+	isCommit := kind == xactCommit || kind == xactCommitPrepared
+	isAbort := kind == xactAbort || kind == xactAbortPrepared
+	if isCompletion := isCommit || isAbort; r.content[managerOffset] != managerTransaction || !isCompletion {
+		return Completion{}, false
+	}
+	f := r.fields()
+	c := Completion{XID: order.Uint32(r.content[xidOffset:]), Time: f.time(), Committed: isCommit}
+	if info&xactHasInfo == 0 {
+		return c, true
+	}
+	parts := f.uint32()
+	// TRUNCATE also deletes files, but keeps the statistics. Those are logged since version 15.
+	dropsObjects := major < 15 || parts&hasDroppedStats != 0
+	c.MayDropTable = isCommit && parts&hasRelations != 0 && dropsObjects
+	if parts&hasTwoPhase == 0 {
+		return c, true
+	}
+	statsItemSize := 12
+	if major >= 18 {
+		statsItemSize = 16
+	}
+	if parts&hasDatabase != 0 {
+		f.skip(8)
+	}
+	f.skipArray(parts&hasSubtransactions != 0, 4)
+	f.skipArray(parts&hasRelations != 0, 12)
+	f.skipArray(parts&hasDroppedStats != 0, statsItemSize)
+	f.skipArray(parts&hasInvalidations != 0, 16)
+	c.XID = f.uint32()
+	return c, true
+}
+
+// RestorePoint decodes a record of pg_create_restore_point.
+func (r Record) RestorePoint() (name string, at time.Time, ok bool) {
+	if !r.is(managerXLog, xlogRestorePoint) {
+		return "", time.Time{}, false
+	}
+	f := r.fields()
+	at = f.time()
+	return f.text(), at, true
+}
+
+// Limits returns the primary's new values of pgconf.HotStandbyLimitParameters, or nil if the record does not change them.
+func (r Record) Limits() map[string]int {
+	if !r.is(managerXLog, xlogParameterChange) {
+		return nil
+	}
+	f := r.fields()
+	limits := map[string]int{}
+	for _, name := range pgconf.HotStandbyLimitParameters() {
+		limits[name] = int(f.uint32())
+	}
+	return limits
+}
+
+// TablespaceLocation returns the directory of the tablespace that the record creates. It returns "" for other records, and for
+// a tablespace inside the data directory.
+func (r Record) TablespaceLocation() string {
+	if !r.is(managerTablespace, tablespaceCreate) {
+		return ""
+	}
+	f := r.fields()
+	f.skip(4) // the OID
+	return f.text()
+}
+
+// TakesLocks reports whether the record makes a hot standby take ACCESS EXCLUSIVE locks.
+func (r Record) TakesLocks() bool { return r.is(managerStandby, standbyLock) }
