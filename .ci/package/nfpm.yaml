@@ -13,6 +13,9 @@ description: |-
   running. It has an embedded etcd, and also works with etcd, Consul, ZooKeeper
   or Kubernetes. It reads Patroni's configuration and can take over its clusters.
 
+# Backups need it. A cluster also runs without.
+recommends: [pgbackrest]
+
 # These dependencies create the postgres user without starting a server.
 overrides:
   deb:
