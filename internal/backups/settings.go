@@ -40,6 +40,10 @@ func PostgresSettings(ctx context.Context, tool backup.Tool, s protected.Setting
 	}
 	settings.Parameters = map[string]string{"archive_mode": "on", "archive_command": commands.Archive, "archive_timeout": archiveTimeout}
 	settings.RecoveryConf = map[string]string{"restore_command": commands.Restore}
+	if method := commands.Clone; s.Backups.Policy.CloneFromRepository && method.Name != "" {
+		settings.Methods = postgres.Methods{Order: []string{method.Name, "basebackup"},
+			Sections: map[string]map[string]any{method.Name: method.Section}}
+	}
 	return settings, nil
 }
 

@@ -30,9 +30,18 @@ type Tool interface {
 	Uninstall(ctx context.Context) error
 }
 
-// Commands are the values of PostgreSQL's parameters archive_command and restore_command.
+// Commands say how a member uses the repository without the [Tool].
 type Commands struct {
+	// Archive and Restore are the values of PostgreSQL's parameters archive_command and restore_command.
 	Archive, Restore string
+	// Clone restores a backup for a new replica. Without it, [Policy.CloneFromRepository] has no effect.
+	Clone Method
+}
+
+// Method is a replica creation method, with the fields of postgres.Method.
+type Method struct {
+	Name    string
+	Section map[string]any
 }
 
 // Errors of a [Repository], which errors.Is recognizes.

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // savedControlPrefix and the size of WAL segments form the name of a copy of pg_control in each archive. archive-get selects the
@@ -30,12 +31,12 @@ func (r *repository) Attach(ctx context.Context, systemID, formerSystemID string
 	case errors.Is(err, backup.ErrNotFound):
 		err = r.createStanza(ctx)
 	case err != nil:
-	case info.currentDatabase().SystemID.String() == systemID:
-		return r.saveControlFile(ctx, info.currentDatabase(), control)
-	case info.currentDatabase().SystemID.String() == formerSystemID:
+	case info.CurrentDatabase().SystemID.String() == systemID:
+		return r.saveControlFile(ctx, info.CurrentDatabase(), control)
+	case info.CurrentDatabase().SystemID.String() == formerSystemID:
 		_, err = r.request(ctx, "stanza-upgrade", stanzaOption, "--no-online")
 	default:
-		return fmt.Errorf("%w: its system identifier is %s, not %s", backup.ErrOtherCluster, info.currentDatabase().SystemID, systemID)
+		return fmt.Errorf("%w: its system identifier is %s, not %s", backup.ErrOtherCluster, info.CurrentDatabase().SystemID, systemID)
 	}
 	if err != nil && strings.Contains(err.Error(), "unexpected control version") {
 		return fmt.Errorf("pgBackRest 2.%d does not support this version of PostgreSQL: install a later one on every data member: %w",
@@ -47,7 +48,7 @@ func (r *repository) Attach(ctx context.Context, systemID, formerSystemID string
 	if info, err = r.readInfo(ctx); err != nil {
 		return err
 	}
-	return r.saveControlFile(ctx, info.currentDatabase(), control)
+	return r.saveControlFile(ctx, info.CurrentDatabase(), control)
 }
 
 // createStanza also succeeds after an interrupted attempt, which leaves a description of the archive that pgBackRest refuses to
@@ -77,8 +78,8 @@ func (r *repository) localControlFile(systemID string) []byte {
 }
 
 // findSavedControlFile returns the path of a database's copy of pg_control in the repository, or "".
-func (r *repository) findSavedControlFile(ctx context.Context, d database) (string, error) {
-	dir := archiveRoot + "/" + d.archiveDir()
+func (r *repository) findSavedControlFile(ctx context.Context, d backrest.Database) (string, error) {
+	dir := archiveRoot + "/" + d.ArchiveDir()
 	out, err := r.request(ctx, "repo-ls", "--filter=^"+savedControlPrefix+"[0-9]+$", dir)
 	if names := strings.Fields(string(out)); len(names) > 0 {
 		return dir + "/" + names[0], nil
@@ -86,8 +87,8 @@ func (r *repository) findSavedControlFile(ctx context.Context, d database) (stri
 	return "", err
 }
 
-// saveControlFile stores pg_control in the archive of the current database, unless it is there.
-func (r *repository) saveControlFile(ctx context.Context, current database, control []byte) error {
+// saveControlFile stores pg_control in the archive of the current backrest.Database, unless it is there.
+func (r *repository) saveControlFile(ctx context.Context, current backrest.Database, control []byte) error {
 	if saved, err := r.findSavedControlFile(ctx, current); saved != "" || err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -61,13 +62,13 @@ func (r *repository) list(ctx context.Context, dir string, options ...string) ([
 }
 
 // filesOf returns the files in the archive of a system identifier, which has several directories after a reversed upgrade.
-func (s stanzaInfo) filesOf(systemID string, files []storedFile) []storedFile {
+func filesOf(s backrest.Stanza, systemID string, files []storedFile) []storedFile {
 	var own []storedFile
 	for _, d := range s.Databases {
 		if d.SystemID.String() != systemID {
 			continue
 		}
-		prefix := d.archiveDir() + "/"
+		prefix := d.ArchiveDir() + "/"
 		for _, f := range files {
 			if strings.HasPrefix(f.Path, prefix) {
 				own = append(own, f)
@@ -95,11 +96,11 @@ func (r *repository) Catalog(ctx context.Context) (backup.Catalog, error) {
 	}
 	var c backup.Catalog
 	for _, b := range info.Backups {
-		c.Backups = append(c.Backups, info.describe(b))
+		c.Backups = append(c.Backups, info.Describe(b))
 	}
 	for _, d := range info.Databases {
-		a := backup.Archive{SystemID: d.SystemID.String(), Major: d.major(), SegmentSize: segmentSize}
-		addFiles(&a, info.filesOf(a.SystemID, files))
+		a := backup.Archive{SystemID: d.SystemID.String(), Major: d.Major(), SegmentSize: segmentSize}
+		addFiles(&a, filesOf(info, a.SystemID, files))
 		c.Archives = slices.DeleteFunc(c.Archives, func(earlier backup.Archive) bool { return earlier.SystemID == a.SystemID })
 		c.Archives = append(c.Archives, a)
 	}
@@ -127,7 +128,7 @@ func addFiles(a *backup.Archive, files []storedFile) {
 }
 
 // findSegmentSize returns the size of WAL segments, which pg_upgrade cannot change, or 0 if the repository does not show it.
-func findSegmentSize(info stanzaInfo, files []storedFile) uint64 {
+func findSegmentSize(info backrest.Stanza, files []storedFile) uint64 {
 	for _, f := range files {
 		if text, found := strings.CutPrefix(f.name(), savedControlPrefix); found {
 			if size, err := strconv.ParseUint(text, 10, 64); err == nil {
@@ -138,7 +139,7 @@ func findSegmentSize(info stanzaInfo, files []storedFile) uint64 {
 	// The loss of that file must not prevent a restore. The name of a backup's first segment nearly always implies the size.
 	for _, b := range info.Backups {
 		for size := uint64(1 << 20); size <= min(1<<30, uint64(uint32(b.LSN.Start))); size <<= 1 {
-			if wal.SegmentName(timelineOf(b.Archive.Start), b.LSN.Start, size) == b.Archive.Start {
+			if wal.SegmentName(backrest.TimelineOf(b.Archive.Start), b.LSN.Start, size) == b.Archive.Start {
 				return size
 			}
 		}

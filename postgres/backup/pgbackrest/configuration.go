@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/shell"
 )
 
 const stanza = "pgregent"
@@ -69,8 +70,8 @@ func (c configuration) write(dir string) error {
 	}
 	processes, _ := strconv.Atoi(c.location.general["process-max"])
 	return writePrivate(dir, scriptName, strings.NewReplacer(
-		"@PROGRAM@", shellQuote(c.program.path),
-		"@DIR@", shellQuote(dir),
+		"@PROGRAM@", shell.Quote(c.program.path),
+		"@DIR@", shell.Quote(dir),
 		"@PUSHES@", strconv.Itoa(max(processes, 4)),
 		"@REPOSITORY@", fmt.Sprintf("%.4x", sha256.Sum256([]byte(c.url))),
 	).Replace(scriptTemplate))
@@ -178,8 +179,6 @@ func connectionEnv(dir string) []string {
 // scriptCommand returns the beginning of an archive_command or a restore_command. The shell reads the script, so that dir
 // may be on a file system that forbids executables.
 func scriptCommand(dir, action, dataDir string) string {
-	command := fmt.Sprintf("/bin/sh %s %s %s", shellQuote(filepath.Join(dir, scriptName)), action, shellQuote(dataDir))
+	command := fmt.Sprintf("/bin/sh %s %s %s", shell.Quote(filepath.Join(dir, scriptName)), action, shell.Quote(dataDir))
 	return strings.ReplaceAll(command, "%", "%%")
 }
-
-func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

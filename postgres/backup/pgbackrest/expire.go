@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"path"
 	"slices"
+
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Expire implements backup.Repository. It ignores a label that the repository lacks, so that it can be repeated.
@@ -15,7 +17,7 @@ func (r *repository) Expire(ctx context.Context, labels []string) error {
 	}
 	var expired []string
 	for _, b := range info.Backups {
-		base := info.describe(b).Base
+		base := info.Describe(b).Base
 		switch {
 		case slices.Contains(labels, base): // pgBackRest expires it together with its base.
 			if !slices.Contains(labels, b.Label) {
@@ -56,7 +58,7 @@ func (r *repository) expireWAL(ctx context.Context) error {
 // obsoleteWAL returns the files and directories whose WAL precedes all backups of its system identifier, oldest first. Names are
 // ordered by timeline first, and recovery never goes to a lower timeline, so every branch that a backup can reach remains.
 // History files remain too, because they keep their timeline IDs from being used again.
-func obsoleteWAL(info stanzaInfo, files []storedFile) []string {
+func obsoleteWAL(info backrest.Stanza, files []storedFile) []string {
 	if len(info.Backups) == 0 {
 		return nil
 	}
@@ -66,15 +68,15 @@ func obsoleteWAL(info stanzaInfo, files []storedFile) []string {
 		firstNeeded[d.SystemID.String()] = afterAllWAL
 	}
 	for _, b := range info.Backups {
-		systemID := info.databaseOf(b).SystemID.String()
+		systemID := info.DatabaseOf(b).SystemID.String()
 		firstNeeded[systemID] = min(firstNeeded[systemID], b.Archive.Start)
 	}
-	if current := info.currentDatabase().SystemID.String(); firstNeeded[current] == afterAllWAL {
+	if current := info.CurrentDatabase().SystemID.String(); firstNeeded[current] == afterAllWAL {
 		delete(firstNeeded, current) // Its first backup is still to come.
 	}
 	var obsolete []string
 	for systemID, first := range firstNeeded {
-		for _, f := range info.filesOf(systemID, files) {
+		for _, f := range filesOf(info, systemID, files) {
 			if !walNamePattern.MatchString(f.name()) || f.name()[:segmentNameLength] >= first {
 				continue
 			}

@@ -99,6 +99,8 @@ func (t *Tool) Install(ctx context.Context, at backup.Location) (backup.Commands
 	return backup.Commands{
 		Archive: scriptCommand(t.cfg.Dir, "push", t.cfg.DataDir) + ` "%p"`,
 		Restore: scriptCommand(t.cfg.Dir, "get", t.cfg.DataDir) + ` %f "%p"`,
+		Clone: backup.Method{Name: "pgbackrest",
+			Section: map[string]any{"stanza": stanza, "config": filepath.Join(t.cfg.Dir, configName)}},
 	}, nil
 }
 

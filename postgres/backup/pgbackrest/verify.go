@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Verify implements backup.Repository. The command exits with status 0 whatever it finds, so its output is parsed.
@@ -46,7 +47,7 @@ var (
 
 // verification collects the output of verify.
 type verification struct {
-	info        stanzaInfo
+	info        backrest.Stanza
 	statuses    map[string]string // by label
 	details     map[string]string // the first damaged file, by label
 	segments    []backup.Damage
@@ -80,7 +81,7 @@ func (v *verification) parse(line string, secrets []string) {
 			v.err = fmt.Errorf("pgbackrest verify: cannot read %s/%s: %s", dir, file, problem)
 		}
 	}
-	if i := slices.IndexFunc(v.info.Databases, func(d database) bool { return d.archiveDir() == dir }); i >= 0 {
+	if i := slices.IndexFunc(v.info.Databases, func(d backrest.Database) bool { return d.ArchiveDir() == dir }); i >= 0 {
 		v.segments = append(v.segments, backup.Damage{Segment: walNamePattern.FindString(filepath.Base(file)),
 			SystemID: v.info.Databases[i].SystemID.String(), Detail: problem})
 	} else if v.details[dir] == "" {
@@ -100,7 +101,7 @@ func (v *verification) result() ([]backup.Damage, error) {
 	// The output also covers the remains of interrupted backups, which info omits.
 	var damage []backup.Damage
 	for _, b := range v.info.Backups {
-		status, base := v.statuses[b.Label], v.info.describe(b).Base
+		status, base := v.statuses[b.Label], v.info.Describe(b).Base
 		switch {
 		case status == "":
 			return nil, fmt.Errorf("pgbackrest verify did not check the backup %s", b.Label)
@@ -116,14 +117,14 @@ func (v *verification) result() ([]backup.Damage, error) {
 }
 
 // verifyFirstSegments returns the damage that makes verify abort: it reads the segment size from the first segment of an archive.
-func (r *repository) verifyFirstSegments(ctx context.Context, info stanzaInfo) (damage []backup.Damage) {
+func (r *repository) verifyFirstSegments(ctx context.Context, info backrest.Stanza) (damage []backup.Damage) {
 	files, err := r.list(ctx, archiveRoot)
 	if err != nil {
 		return nil
 	}
 	for _, d := range info.Databases {
 		i := slices.IndexFunc(files, func(f storedFile) bool {
-			return strings.HasPrefix(f.Path, d.archiveDir()+"/") && segmentPattern.MatchString(f.name())
+			return strings.HasPrefix(f.Path, d.ArchiveDir()+"/") && segmentPattern.MatchString(f.name())
 		})
 		if i < 0 {
 			continue

@@ -22,7 +22,7 @@ func (cl *Cloner) checkSpaceForBackup(b pgbackrest.Backup) error {
 	if len(b.Tablespaces) > 0 {
 		return nil
 	}
-	return cl.checkFreeSpace(b.Info.Size, "the backup "+b.Label)
+	return cl.checkFreeSpace(uint64(b.Size), "the backup "+b.Label)
 }
 
 // cloneWithBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
@@ -33,7 +33,11 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 	if err != nil {
 		return nil, err
 	}
-	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout)
+	var source postgres.TimelineInfo
+	if from.Host != "" {
+		source, _ = cl.remote.Identify(ctx, from) // prepareAsReplica deals with a source that is unreachable.
+	}
+	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, source)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +72,7 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 func (cl *Cloner) tablespacesOf(b pgbackrest.Method, last pgbackrest.Backup) (spaces []externalDir) {
 	all := programs.OptionValue(b.Options, "tablespace-map-all")
 	for _, t := range last.Tablespaces {
-		at := filepath.Clean(t.At)
+		at := filepath.Clean(t.Destination)
 		at = cmp.Or(cl.mappedTablespaceLocation(at), at)
 		if all != "" {
 			at = filepath.Join(all, t.Name)
@@ -91,15 +95,15 @@ func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last p
 	if programs.OptionValue(b.Options, "set") == "" && last.Label != "" {
 		more = append(more, "--set="+last.Label)
 		if b.Repo == "" {
-			more = append(more, "--repo="+strconv.Itoa(last.Database.Repo))
+			more = append(more, "--repo="+strconv.Itoa(last.Repo))
 		}
 	}
 	restored := regexp.MustCompile(`restore file .*, ([0-9.]+)%\)`)
 	lines := func(line string) {
 		if found := restored.FindStringSubmatch(line); found != nil {
 			percent, _ := strconv.ParseFloat(found[1], 64)
-			progress(postgres.Progress{DoneBytes: uint64(percent / 100 * float64(last.Info.Size)),
-				TotalBytes: last.Info.Size})
+			progress(postgres.Progress{DoneBytes: uint64(percent / 100 * float64(last.Size)),
+				TotalBytes: uint64(last.Size)})
 		}
 	}
 	_, err := cl.programs.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("restore", more...), IsUserProgram: true, OnStderrLine: lines,
@@ -127,7 +131,7 @@ func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
 	if err != nil {
 		return nil, nil, err
 	}
-	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout)
+	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, postgres.TimelineInfo{})
 	if err == nil {
 		err = cl.checkSpaceForBackup(last)
 	}

@@ -2,9 +2,9 @@
 package pgbackrest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
@@ -110,81 +113,69 @@ func quoteShell(word string) string {
 	if shellSafePattern.MatchString(word) {
 		return word
 	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return shell.Quote(word)
 }
 
-// Backup holds the relevant fields of a backup in the output of pgbackrest info --output=json.
+// Backup is a backup that can be restored.
 type Backup struct {
-	Label    string `json:"label"`
-	Damaged  bool   `json:"error"`
-	Database struct {
-		ID   int `json:"id"`
-		Repo int `json:"repo-key"`
-	} `json:"database"`
-	Info struct {
-		Size uint64 `json:"size"`
-	} `json:"info"`
-	Tablespaces []struct {
-		At   string `json:"destination"`
-		Name string `json:"name"`
-	} `json:"tablespace"`
-	SystemID string `json:"-"`
+	backup.Backup
+	Repo        int // the number of its repository
+	Tablespaces []backrest.Tablespace
 }
 
-// listBackups lists the stanza's backups, oldest first. Given a label, it returns that backup with its tablespaces.
-func (b Method) listBackups(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration, label string) ([]Backup, error) {
+// readInfo describes the stanza, which must have a backup. Given a label, it lists only that backup, with its tablespaces.
+func (b Method) readInfo(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration, label string) (backrest.Stanza, error) {
 	args := []string{"--output=json"}
 	if label != "" {
 		args = append(args, "--set="+label)
 	}
-	out, err := runner.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("info", args...), IsUserProgram: true, StallTimeout: stallTimeout})
+	var out bytes.Buffer
+	_, err := runner.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("info", args...), IsUserProgram: true,
+		Stdout: &out, StallTimeout: stallTimeout})
 	if err != nil {
-		return nil, err
+		return backrest.Stanza{}, err
 	}
-	var stanzas []struct {
-		Backups   []Backup `json:"backup"`
-		Databases []struct {
-			ID       int    `json:"id"`
-			Repo     int    `json:"repo-key"`
-			SystemID uint64 `json:"system-id"`
-		} `json:"db"`
-		Status struct {
-			Message string `json:"message"`
-		} `json:"status"`
+	stanza, err := backrest.ParseInfo(out.Bytes())
+	if err == nil && len(stanza.Backups) == 0 {
+		err = fmt.Errorf("stanza %s has no backup: %s", b.stanza, stanza.Status.Message)
 	}
-	if err := json.Unmarshal([]byte(out.Stdout), &stanzas); err != nil || len(stanzas) == 0 {
-		return nil, fmt.Errorf("parse the output of pgbackrest info for stanza %s: %w", b.stanza, err)
-	}
-	stanza := stanzas[0]
-	if len(stanza.Backups) == 0 {
-		return nil, fmt.Errorf("stanza %s has no backup: %s", b.stanza, stanza.Status.Message)
-	}
-	for i := range stanza.Backups {
-		for _, d := range stanza.Databases {
-			if one := &stanza.Backups[i]; d.ID == one.Database.ID && d.Repo == one.Database.Repo {
-				one.SystemID = strconv.FormatUint(d.SystemID, 10)
-			}
-		}
-	}
-	return stanza.Backups, nil
+	return stanza, err
 }
 
-// SelectBackup returns the newest usable backup, or the one named by the option set.
-func (b Method) SelectBackup(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration) (Backup, error) {
-	all, err := b.listBackups(ctx, runner, stallTimeout, "")
+// SelectBackup returns the newest usable backup, or the one named by the option set. If the history of the source is known, it
+// passes over the backups that the source's cluster has abandoned.
+func (b Method) SelectBackup(ctx context.Context, runner *programs.Runner, stallTimeout time.Duration,
+	source postgres.TimelineInfo) (Backup, error) {
+	stanza, err := b.readInfo(ctx, runner, stallTimeout, "")
 	if err != nil {
 		return Backup{}, err
 	}
 	wanted := programs.OptionValue(b.Options, "set")
-	for _, one := range slices.Backward(all) {
-		if !one.Damaged && (wanted == "" || wanted == one.Label) {
-			b.Repo = strconv.Itoa(one.Database.Repo)
-			set, err := b.listBackups(ctx, runner, stallTimeout, one.Label) // only this form lists the tablespaces
-			if err == nil && len(set) > 0 {
-				one.Tablespaces = set[0].Tablespaces
-			}
-			return one, err
+	for _, one := range slices.Backward(stanza.Backups) {
+		isSuitable := one.Label == wanted || wanted == "" && !isAbandoned(stanza, one, source)
+		if one.HasBadPages || !isSuitable {
+			continue
 		}
+		found := Backup{Backup: stanza.Describe(one), Repo: one.Database.Repo}
+		b.Repo = strconv.Itoa(found.Repo)
+		set, err := b.readInfo(ctx, runner, stallTimeout, one.Label)
+		if err == nil {
+			found.Tablespaces = set.Backups[0].Tablespaces
+		}
+		return found, err
 	}
 	return Backup{}, fmt.Errorf("stanza %s has no usable backup", b.stanza)
+}
+
+// isAbandoned reports whether a backup, or the full backup that it depends on, has ended outside the history of the source. It
+// then holds changes that the cluster has lost, even if it began before the fork.
+func isAbandoned(stanza backrest.Stanza, b backrest.Backup, source postgres.TimelineInfo) bool {
+	described := stanza.Describe(b)
+	if !source.History.Known() || described.SystemID != source.SystemID {
+		return false // The caller refuses a backup of another cluster.
+	}
+	return slices.ContainsFunc(stanza.Backups, func(part backrest.Backup) bool {
+		isPart := part.Database == b.Database && (part.Label == b.Label || part.Label == described.Base)
+		return isPart && part.LSN.Stop != 0 && !source.History.Contains(stanza.Describe(part).Stop)
+	})
 }

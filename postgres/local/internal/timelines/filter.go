@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
@@ -48,7 +49,7 @@ var filterTemplate string
 // InstallFilterScript writes FilterScript for a restore_command. followArchive lets the archive supply the history
 // files that pg_wal lacks. A running server needs no reload.
 func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
-	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(quoteShell(restoreCommand))
+	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(shell.Quote(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
 	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
@@ -59,12 +60,12 @@ const ZeroRestartPointSegment = "000000000000000000000000"
 
 // WrapRestoreCommand returns a restore_command that runs command through FilterScript.
 func WrapRestoreCommand(command string) string {
-	return restorePrefix + quoteShell(UnwrapCommand(command))
+	return restorePrefix + shell.Quote(UnwrapCommand(command))
 }
 
 // WrapArchiveCommand returns an archive_command that runs command through FilterScript.
 func WrapArchiveCommand(command string) string {
-	return archivePrefix + quoteShell(UnwrapCommand(command))
+	return archivePrefix + shell.Quote(UnwrapCommand(command))
 }
 
 // UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand. It returns any other value unchanged.
@@ -76,6 +77,3 @@ func UnwrapCommand(value string) string {
 	}
 	return value
 }
-
-// quoteShell makes s one word for the shell.
-func quoteShell(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
