@@ -89,6 +89,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			o.runCommand(),
 			o.initCommand(),
 			o.joinCommand(),
+			o.setupStepCommand(),
 			withDefaultConfigFile(o.validateCommand(in), env),
 			withDefaultConfigFile(o.detachCommand(), env),
 			demo.Command(env.AdminConfig),

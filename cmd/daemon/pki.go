@@ -141,6 +141,9 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 	if shared.HBA == nil { // Otherwise the rules in this member's file are an exception for this member.
 		cluster.HBA = c.LocalSettings.HBA
 	}
+	if b := shared.Backups; b != nil {
+		cluster.Repository = &join.Repository{URL: b.Location.URL, Options: b.Location.Options, ReadOnly: b.ReadOnly}
+	}
 	for account, credentials := range map[string]local.Credentials{
 		pki.Superuser: c.PostgreSQL.Superuser, pki.Replication: c.PostgreSQL.Replication, pki.Rewind: c.PostgreSQL.Rewind,
 	} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
@@ -24,7 +25,8 @@ import (
 
 func (o Options) setupEnv(out io.Writer) setup.Env {
 	return setup.Env{
-		Out: out,
+		Out:          out,
+		IsOutPrivate: isPrivateTerminal(out),
 		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
 			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
 		},
@@ -34,6 +36,7 @@ func (o Options) setupEnv(out io.Writer) setup.Env {
 
 func (o Options) initCommand() *cobra.Command {
 	var options setup.InitOptions
+	var repository initRepositoryFlags
 	c := &cobra.Command{
 		Use:   "init --advertise HOST",
 		Short: "Create a cluster with this machine as its first member",
@@ -41,16 +44,23 @@ func (o Options) initCommand() *cobra.Command {
 
 init creates a certificate authority and passwords, writes the configuration file, and starts the member: through
 systemd if root runs it without --dir, and otherwise in the foreground. If the configuration file exists, init only
-starts the member and prints a new token.`,
+starts the member and prints a new token.
+
+With --backup, the cluster archives to a repository from the start, as after "pgregent backup enable". With --restore,
+init restores a cluster of which only the repository and its key are left, by default up to the end of the archive. That
+cluster does not write to the repository until you confirm that the original is gone.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			if err := repository.parse(&options); err != nil {
+				return err
+			}
 			return setup.Init(c.Context(), o.setupEnv(c.OutOrStdout()), options)
 		},
 	}
 	c.SetFlagErrorFunc(ctl.FlagError)
 	f := c.Flags()
 	f.StringVar(&options.Advertise, "advertise", "", "`host` (IP address or name) at which the other machines reach this one")
-	f.StringVar(&options.Cluster, "cluster", setup.DefaultClusterName, "`name` of the cluster")
+	f.StringVar(&options.Cluster, "cluster", "", "`name` of the cluster (default "+setup.DefaultClusterName+", or that of a restored one)")
 	f.StringVar(&options.Adopt, "adopt", "", "take over the running server in this data `directory`, which restarts it")
 	f.StringVar(&options.DCSURL, "dcs", "", "use the external DCS at this `URL`, such as etcd3://host1:2379,host2:2379")
 	f.StringVar(&options.DCSFile, "dcs-file", "", "use the external DCS whose configuration section is in this `file`")
@@ -58,6 +68,7 @@ starts the member and prints a new token.`,
 	f.DurationVar(&options.CertificateLifetime, "certificate-lifetime", pki.DefaultLifetime,
 		"lifetime of the members' certificates")
 	addMemberFlags(f, &options.Options)
+	repository.add(f)
 	return c
 }
 
@@ -89,8 +100,23 @@ or omit the argument and set ` + setup.TokenEnv + `.`,
 	f.StringVar(&options.Advertise, "advertise", "",
 		"`host` at which the others reach this machine (default: its address toward them)")
 	f.StringVar(&server, "server", "", "`host:port` of a data member's REST API (default: those in the token)")
+	f.BoolVar(&options.SkipBackupCheck, "skip-backup-check", false, "join even if this machine cannot use the backup repository")
 	addMemberFlags(f, &options.Options)
 	return c
+}
+
+func (o Options) setupStepCommand() *cobra.Command {
+	return &cobra.Command{Use: setup.StepCommand + " NAME", Short: "Run a part of init or join", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			return setup.RunStep(c.Context(), o.setupEnv(c.ErrOrStderr()), args[0], c.InOrStdin(), c.OutOrStdout())
+		}}
+}
+
+// isPrivateTerminal reports whether out is a terminal, other than that of a container's main process, which the runtime records.
+func isPrivateTerminal(out io.Writer) bool {
+	f, ok := out.(*os.File)
+	isMainProcess := os.Getpid() == 1 || os.Getppid() == 1
+	return ok && term.IsTerminal(int(f.Fd())) && !isMainProcess
 }
 
 func readJoinToken(args []string, in io.Reader) (join.Token, error) {

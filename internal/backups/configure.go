@@ -241,7 +241,12 @@ func (m *Manager) checkContent(ctx context.Context, repo backup.Repository, next
 	case isTakeover && written.After(cmp.Or(before.Backups.LastWrite, before.ChangedAt)):
 		return manifest, nil, refuse("the original cluster wrote to the repository at %s, after this cluster was restored; "+
 			"restore again to get those commits, or give this cluster another repository", formatTime(written))
-	case !isTakeover && owner != nil && owner.Owner != next.Owner:
+	case isTakeover:
+		manifest.requireFullBackup(catalog)
+		// The branch that the restore has left stays restorable only as far as the manifest knows it.
+		err = (&surveyor{repo: repo}).catchUp(ctx, &manifest, catalog)
+		return manifest, nil, err
+	case owner != nil && owner.Owner != next.Owner:
 		warnings = append(warnings, fmt.Sprintf("the repository already has backups of this cluster or of a copy of it (last "+
 			"written at %s); no other cluster may use it from now on, and they expire with this cluster's retention period",
 			formatTime(written)))
@@ -327,12 +332,7 @@ func (m *Manager) Probe(ctx context.Context, q api.RepositoryProbe) error {
 	case err != nil:
 		return refuse("cannot read the repository: %v", err)
 	}
-	// A file system may be mounted read-only, or the member's user may have another ID.
-	own := q.File + "-" + strings.ToLower(rand.Text())
-	if err := errors.Join(repo.WriteFile(ctx, own, nil), repo.RemoveFile(ctx, own)); err != nil {
-		return refuse("cannot write to the repository: %v", err)
-	}
-	return nil
+	return checkWritable(ctx, repo)
 }
 
 // Disable ends archiving and backups, and makes the cluster forget the repository and its key. The repository stays as it is.

@@ -35,6 +35,9 @@ type Manifest struct {
 	Settings protected.Settings `json:"settings"`
 	Config   map[string]any     `json:"config,omitempty"`
 
+	// InheritedBackup is the full backup that was the newest when a restored cluster took the repository over.
+	InheritedBackup string `json:"inherited_backup,omitempty"`
+
 	Verdicts map[string]Verdict `json:"verdicts,omitempty"` // by the label of the backup
 	LastTest *backup.Test       `json:"last_test,omitempty"`
 	Damage   []backup.Damage    `json:"damage,omitempty"` // what the last verification of the repository found

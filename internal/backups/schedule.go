@@ -34,6 +34,8 @@ func (inv *inventory) nextBackup(p backup.Policy) due {
 		next.reason = "the latest backup is not usable"
 	case !reachesEnd:
 		next.reason = "the archive has a gap after the latest backup"
+	case base.Label == inv.manifest.InheritedBackup:
+		next.reason = "the cluster was restored from the repository"
 	default:
 		next.reason = "scheduled"
 		next.at = latest.StartedAt.Add(p.Interval)
@@ -54,7 +56,9 @@ func (inv *inventory) nextBackup(p backup.Policy) due {
 // backup, whatever the value of that one is.
 func (inv *inventory) needsFullBackup() bool {
 	newest, _ := last(inv.catalog.Backups)
-	return !hasLabel(inv.current.backups(), inv.newestFull().Label) || inv.flawOf(newest) != ""
+	base := inv.newestFull().Label
+	isOwn := hasLabel(inv.current.backups(), base) && base != inv.manifest.InheritedBackup
+	return !isOwn || inv.flawOf(newest) != ""
 }
 
 // newestFull returns the newest full backup, or the zero value.

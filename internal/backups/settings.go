@@ -26,6 +26,9 @@ func PostgresSettings(ctx context.Context, tool backup.Tool, s protected.Setting
 		if s.DiscardWAL {
 			settings.Parameters = map[string]string{"archive_command": discardCommand}
 		}
+		if s.Backups != nil { // Without a command, PostgreSQL keeps the WAL, so that the archive can continue without a gap.
+			settings.Parameters = map[string]string{"archive_mode": "on", "archive_command": ""}
+		}
 		if tool != nil {
 			err = tool.Uninstall(ctx)
 		}

@@ -119,11 +119,20 @@ type ClusterInfo struct {
 	Users map[string]string `json:"users,omitempty"`
 	// HBA is pg_hba for the member's file. It is nil if the protected settings have it.
 	HBA []string `json:"pg_hba,omitempty"`
+	// Repository is nil unless backups are enabled.
+	Repository *Repository `json:"repository,omitempty"`
 	// ExternalDCS holds the configuration section of an external DCS under its name. It is nil with the embedded DCS.
 	ExternalDCS map[string]any `json:"external_dcs,omitempty"`
 	// Etcd lists the members of the embedded DCS.
 	Etcd                []EtcdMember  `json:"etcd,omitempty"`
 	CertificateLifetime time.Duration `json:"certificate_lifetime"`
+}
+
+// Repository says how to reach the cluster's backup repository. Its options may be secrets, but it lacks the key.
+type Repository struct {
+	URL      string            `json:"url"`
+	Options  map[string]string `json:"options,omitempty"`
+	ReadOnly bool              `json:"read_only,omitempty"` // see protected.Backups
 }
 
 // HasEmbeddedDCS reports whether the members run the DCS themselves.

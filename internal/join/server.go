@@ -136,7 +136,7 @@ func (s *server) validateJoinRequest(ctx context.Context, r *http.Request, ca *p
 		if !a.cluster.HasEmbeddedDCS() {
 			return nil, refusef("a witness is a member of the embedded DCS, but this cluster uses an external one")
 		}
-		a.cluster.Users, a.cluster.HBA = nil, nil
+		a.cluster.Users, a.cluster.HBA, a.cluster.Repository = nil, nil, nil
 	}
 	return a, a.checkUnique(reg)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -26,13 +27,38 @@ type restoreTargetFlags struct {
 const restoreTargetFlagNames = "--to, --to-lsn, --to-xid, --to-name and --before-drop"
 
 func (o *restoreTargetFlags) addFlags(f *pflag.FlagSet) {
+	o.addPointFlags(f)
+	f.StringVar(&o.beforeDrop, "before-drop", "", "restore up to the moment before this `table` was last dropped")
+	f.StringVar(&o.database, "database", "", "`name` of the database that has the tables (default: postgres)")
+}
+
+// addPointFlags adds the flags that need no running cluster.
+func (o *restoreTargetFlags) addPointFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.to, "to", "", "restore the commits up to this `time`, such as \"2026-12-24 08:07:16\", \"10 minutes ago\" or latest")
 	f.StringVar(&o.lsn, "to-lsn", "", "restore the WAL that precedes this `LSN`")
 	f.StringVar(&o.xid, "to-xid", "", "restore the commits that precede the transaction with this `ID`")
 	f.StringVar(&o.name, "to-name", "", "restore up to the restore point with this `name`")
-	f.StringVar(&o.beforeDrop, "before-drop", "", "restore up to the moment before this `table` was last dropped")
-	f.StringVar(&o.database, "database", "", "`name` of the database that has the tables (default: postgres)")
 	f.Uint32Var(&o.timeline, "timeline", 0, "`ID` of a timeline that a restore in place has abandoned; see pgregent backup list")
+}
+
+// AddRecoveryTargetFlags adds the flags of restore that name a point, except for --before-drop. The result parses them; without
+// any, the target is the end of the archive.
+func AddRecoveryTargetFlags(f *pflag.FlagSet) func(now time.Time) (backup.Target, error) {
+	var o restoreTargetFlags
+	o.addPointFlags(f)
+	return func(now time.Time) (backup.Target, error) {
+		switch o.count() {
+		case 0:
+			return backup.Target{Timeline: wal.Timeline(o.timeline)}, nil
+		case 1:
+			t, err := o.parse(now)
+			if t.Ago != 0 {
+				t.Time = now.Add(-t.Ago)
+			}
+			return t.Target, err
+		}
+		return backup.Target{}, errors.New("specify at most one of --to, --to-lsn, --to-xid and --to-name")
+	}
 }
 
 // count returns how many flags name a point.

@@ -92,6 +92,10 @@ func printResultIfReady(ctx context.Context, env Env, store dcs.Store, c *config
 		fmt.Fprint(env.Out, ready)
 		return nil
 	}
+	backups, err := describeBackups(c)
+	if err != nil {
+		return err
+	}
 	dir := pki.Dir(c.PKI.Dir)
 	ca, err := dir.LoadAuthority()
 	if err != nil {
@@ -102,11 +106,12 @@ func printResultIfReady(ctx context.Context, env Env, store dcs.Store, c *config
 		return err
 	}
 	fmt.Fprintf(env.Out, `%sThe password of the superuser %s is in %s.
+%s
 To add a member, run this on its machine within an hour. The token gives full access to the cluster; keep it secret.
 
     pgregent join %s
 
-`, ready, c.PostgreSQL.Superuser.Username, dir.PasswordPath(pki.Superuser), token.Encode())
+`, ready, c.PostgreSQL.Superuser.Username, dir.PasswordPath(pki.Superuser), backups, token.Encode())
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
@@ -25,10 +26,12 @@ import (
 // DefaultClusterName is the name of a cluster unless --cluster is given.
 const DefaultClusterName = "main"
 
+const defaultReplicator = "replicator"
+
 // InitOptions are the command-line options of init.
 type InitOptions struct {
 	Options
-	Cluster string
+	Cluster string // by default DefaultClusterName, or the name of the restored cluster
 	// Adopt is the data directory of a running standalone server that becomes the first member.
 	Adopt string
 	// DCSURL, of the form scheme://host:port,host:port, or DCSFile, a YAML file with one section, selects an external
@@ -37,6 +40,9 @@ type InitOptions struct {
 	// Set holds changes to the initial dynamic configuration, each of the form "dotted.path=YAML value".
 	Set                 []string
 	CertificateLifetime time.Duration
+	// Backup enables backups, and Restore restores a cluster instead of creating an empty one. At most one is set.
+	Backup  *api.EnableBackupsRequest
+	Restore *RestoreOptions
 }
 
 // Init creates the first member of a new cluster and starts it. If the member runs in the foreground, Init replaces the
@@ -44,6 +50,9 @@ type InitOptions struct {
 func Init(ctx context.Context, env Env, o InitOptions) error {
 	if o.Adopt != "" && o.DataDir != "" {
 		return errors.New("--adopt and --data-dir are both set; the adopted data directory stays where it is")
+	}
+	if o.Adopt != "" && o.Restore != nil {
+		return errors.New("--adopt and --restore are both set; remove one")
 	}
 	o.DataDir = cmp.Or(o.Adopt, o.DataDir)
 	m, err := newMachine(env, o.Options)
@@ -78,6 +87,9 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	self, err := m.joinCandidate(ctx, o.Advertise, false)
 	if err != nil {
 		return err
+	}
+	if o.Restore != nil {
+		return m.configureRestoredMember(ctx, o, self)
 	}
 	cl, err := newCluster(o)
 	if err != nil {
@@ -124,18 +136,29 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	if err := m.checkDCSUnused(ctx, cl, self); err != nil {
 		return err
 	}
+	var finish finishFunc
+	if o.Backup != nil {
+		if finish, err = m.prepareBackups(ctx, *o.Backup, &file); err != nil {
+			return err
+		}
+	}
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
+	return m.installFirstMember(ctx, file, server, finish)
+}
+
+// installFirstMember creates the secrets of a new cluster and installs the member's files. adopted may be nil.
+func (m *machine) installFirstMember(ctx context.Context, file configFile, adopted *standaloneServer, finish finishFunc) error {
 	return m.installMemberFiles(file, func(dir pki.Dir) error {
-		if err := protected.Seed(file.StateDir, cl.Scope, file.Protected); err != nil {
+		if err := protected.Seed(file.StateDir, file.Cluster.Scope, file.Protected); err != nil {
 			return err
 		}
-		secrets, err := createSecrets(dir, self.Identity(rand.Text()), cl)
-		if err != nil || server == nil {
+		secrets, err := createSecrets(dir, file.Identity(rand.Text()), file.Cluster)
+		if err != nil || adopted == nil {
 			return err
 		}
-		return server.prepareForAdoption(ctx, secrets)
-	}, embedded.PrepareBootstrap)
+		return adopted.prepareForAdoption(ctx, secrets)
+	}, embedded.PrepareBootstrap, finish)
 }
 
 // newCluster returns the properties of a new cluster.
@@ -143,7 +166,7 @@ func newCluster(o InitOptions) (c join.ClusterInfo, err error) {
 	c = join.ClusterInfo{
 		Scope:               cmp.Or(o.Cluster, DefaultClusterName),
 		Namespace:           "service",
-		Users:               map[string]string{pki.Superuser: "postgres", pki.Replication: "replicator", pki.Rewind: "rewinder"},
+		Users:               map[string]string{pki.Superuser: "postgres", pki.Replication: defaultReplicator, pki.Rewind: "rewinder"},
 		CertificateLifetime: cmp.Or(o.CertificateLifetime, pki.DefaultLifetime),
 	}
 	if err := join.CheckName("--cluster", c.Scope); err != nil {
@@ -228,16 +251,20 @@ func defaultDynamicConfig() map[string]any {
 }
 
 func defaultProtectedSettings() protected.Settings {
-	return protected.Settings{Author: "pgregent init", ChangedAt: time.Now().UTC(), HBA: []string{
-		"local all all peer",
-		"hostssl all all all scram-sha-256",
-		"hostssl replication replicator all scram-sha-256",
-	}}
+	return protected.Settings{Author: "pgregent init", ChangedAt: time.Now().UTC(), HBA: defaultHBA(defaultReplicator)}
+}
+
+func defaultHBA(replicator string) []string {
+	return []string{"local all all peer", "hostssl all all all scram-sha-256", "hostssl replication " + replicator + " all scram-sha-256"}
 }
 
 // applySetFlags applies the values of --set to a dynamic configuration and validates the result. The settings that members
 // would not accept from there go to shared.
 func applySetFlags(dynamic map[string]any, shared *protected.Settings, settings []string) error {
+	before, err := dynconfig.Clone(dynamic)
+	if err != nil {
+		return err
+	}
 	for _, setting := range settings {
 		path, text, ok := strings.Cut(setting, "=")
 		value, _, err := yaml11.Read([]byte(text), false)
@@ -266,7 +293,7 @@ func applySetFlags(dynamic map[string]any, shared *protected.Settings, settings 
 	maps.Copy(shared.Parameters, given.Parameters)
 	parsed := dynconfig.Parse(dynamic)
 	problems := slices.Clone(parsed.Unsupported)
-	for _, invalid := range dynconfig.ValidateChange(defaultDynamicConfig(), dynamic) {
+	for _, invalid := range dynconfig.ValidateChange(before, dynamic) {
 		problems = append(problems, invalid.Text)
 	}
 	if _, ignored := parsed.WithoutExecutableSettings(nil); len(ignored) > 0 {

@@ -19,6 +19,8 @@ type JoinOptions struct {
 	Options
 	Token   join.Token
 	Witness bool
+	// SkipBackupCheck lets a data member join although it cannot use the backup repository.
+	SkipBackupCheck bool
 }
 
 // Join adds a member to the cluster that the token names and starts it. If the member runs in the foreground, Join
@@ -70,6 +72,11 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 			return err
 		}
 	}
+	if cl.Repository != nil && !o.SkipBackupCheck {
+		if err := m.checkRepositoryForJoin(ctx, *cl.Repository); err != nil {
+			return err
+		}
+	}
 	if cl.HasEmbeddedDCS() {
 		err = m.checkEmbeddedDCSCanStart()
 	} else {
@@ -103,7 +110,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 			}
 			return saveCredentials(dir, key, credentials, o.Witness)
 		},
-		func(e embedded.Config) error { return embedded.PrepareJoin(e, seeds) })
+		func(e embedded.Config) error { return embedded.PrepareJoin(e, seeds) }, nil)
 }
 
 // checkDataDir accepts an empty data directory, or one of the same cluster, which the agent rewinds if necessary.

@@ -30,8 +30,10 @@ import (
 
 // Env holds the dependencies that the main program provides.
 type Env struct {
-	Out     io.Writer
-	OpenDCS func(context.Context, *config.Config) (dcs.Store, error)
+	Out io.Writer
+	// IsOutPrivate reports that only the caller sees Out, and that no log records it.
+	IsOutPrivate bool
+	OpenDCS      func(context.Context, *config.Config) (dcs.Store, error)
 	// CustomSections are the configuration sections that a custom build adds.
 	CustomSections []configfile.CustomSection
 }
@@ -203,9 +205,14 @@ func (m *machine) readExternalDCS(ctx context.Context, cluster join.ClusterInfo)
 	return snap, nil
 }
 
-// installMemberFiles creates the member's directory, calls populate and then prepareDCS as the member's account, and
-// finally writes the configuration file. prepareDCS is called only with the embedded DCS.
-func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) error, prepareDCS func(embedded.Config) error) error {
+// finishFunc is the last step before the configuration file is written. It receives that file's text, and returns the lines to
+// print afterward.
+type finishFunc func(text []byte) (notes []string, err error)
+
+// installMemberFiles creates the member's directory, calls populate and then prepareDCS as the member's account, then finish
+// unless it is nil, and finally writes the configuration file. prepareDCS is called only with the embedded DCS.
+func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) error, prepareDCS func(embedded.Config) error,
+	finish finishFunc) error {
 	text, err := file.render()
 	if err != nil {
 		return err
@@ -240,6 +247,10 @@ func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) err
 		}
 		return prepareDCS(*c.Embedded)
 	})
+	var notes []string
+	if err == nil && finish != nil {
+		notes, err = finish(text)
+	}
 	if err != nil {
 		return err
 	}
@@ -247,6 +258,9 @@ func (m *machine) installMemberFiles(file configFile, populate func(pki.Dir) err
 		return fmt.Errorf("write the configuration: %w", err)
 	}
 	m.printf("Wrote %s. The member's data and keys are in %s.", m.configFile, m.dir)
+	for _, note := range notes {
+		m.printf("%s", note)
+	}
 	return nil
 }
 

@@ -66,14 +66,14 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 		return err
 	}
 	if text, found := b.dir.ReadMarker(datadir.InitdbMarker); found && text == markerFromBackup && b.dir.CheckStopped() == nil {
-		if err := b.clearFailedRestore(ctx); err != nil {
+		if err := b.clearFailedRestore(ctx, b.cfg.Bootstrap); err != nil {
 			return err
 		}
 	}
 	if err := b.checkSafeToInitdb(); err != nil {
 		return err
 	}
-	if b.bootstrapsFromBackup() {
+	if restoresBackup(b.cfg.Bootstrap) {
 		return b.bootstrapFromBackup(ctx, b.cfg.Bootstrap, progress)
 	}
 	if err := b.cloner.RemoveStagingLeftovers(); err != nil {
@@ -99,9 +99,7 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 	return b.dir.RemoveMarker(datadir.InitdbMarker)
 }
 
-func (b *Bootstrapper) bootstrapsFromBackup() bool {
-	return b.cfg.Bootstrap.Name != "" && b.cfg.Bootstrap.Name != "initdb"
-}
+func restoresBackup(m postgres.Method) bool { return m.Name != "" && m.Name != "initdb" }
 
 // checkSafeToInitdb returns an error if initdb could endanger existing data.
 func (b *Bootstrapper) checkSafeToInitdb() error {
@@ -115,7 +113,7 @@ func (b *Bootstrapper) checkSafeToInitdb() error {
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, b.dir.Path)
 	}
-	if _, found := b.dir.ReadMarker(datadir.SameFileSystemMarker); found && b.bootstrapsFromBackup() {
+	if _, found := b.dir.ReadMarker(datadir.SameFileSystemMarker); found && restoresBackup(b.cfg.Bootstrap) {
 		return nil // The file system is mounted, so the data was removed to make room for the backup.
 	}
 	if id, found := b.dir.ReadMarker(datadir.SystemIDFile); found {

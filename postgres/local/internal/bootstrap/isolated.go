@@ -141,9 +141,25 @@ func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, disableSubscr
 	if disableSubscriptions {
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
+	if err := b.runInSingleUserMode(ctx, sql); err != nil {
+		return fmt.Errorf("set the superuser's password: %w", err)
+	}
+	return nil
+}
+
+// runInSingleUserMode runs statements, one per line, in the stopped cluster. It stops at the first error.
+func (b *Bootstrapper) runInSingleUserMode(ctx context.Context, sql string) error {
+	c, err := datadir.ReadFullControl(b.dir.Path)
+	if err != nil {
+		return err
+	}
 	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.
-	args, remove, err := b.prepareIsolatedServerArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
-		"log_statement": "none", "allow_system_table_mods": "on", "archive_mode": "on"})
+	parameters := map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic", "log_statement": "none",
+		"allow_system_table_mods": "on", "archive_mode": "on"}
+	for name, value := range c.Settings { // Prepared transactions, for example, do not fit into the defaults.
+		parameters[name] = strconv.Itoa(value)
+	}
+	args, remove, err := b.prepareIsolatedServerArgs(parameters)
 	if err != nil {
 		return err
 	}
@@ -151,7 +167,7 @@ func (b *Bootstrapper) resetSuperuserPassword(ctx context.Context, disableSubscr
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Dir: b.dir.Path, Stdin: sql,
 		Args: append(append([]string{"--single", "-D", b.dir.Path}, args...), "template1")})
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("set the superuser's password: %s", serverlog.StartupError(out.Stderr))
+		return errors.New(serverlog.StartupError(out.Stderr))
 	}
 	return err
 }

@@ -32,6 +32,15 @@ const markerFromBackup = "from a backup"
 //
 // A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
 func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
+	return b.fillFromBackup(ctx, m, progress, func(ownConfig bool, progress func(postgres.Progress)) (clone.ExternalDirs, error) {
+		return b.restoreAndRecover(ctx, m, ownConfig, progress)
+	})
+}
+
+// fillFromBackup calls restore, which fills the data directory, and installs the external directories that it has staged. A
+// marker keeps the data from being started until it is complete, and a failure leaves the directory empty.
+func (b *Bootstrapper) fillFromBackup(ctx context.Context, m postgres.Method, progress func(postgres.Progress),
+	restore func(ownConfig bool, progress func(postgres.Progress)) (clone.ExternalDirs, error)) error {
 	ownConfig := fsutil.Exists(b.dir.ConfigFile()) || fsutil.Exists(b.dir.BaseConfigFile()) // user-provided, in a separate ConfigDir
 	if err := errors.Join(b.cloner.RemoveStagingLeftovers(), b.dir.WriteMarker(datadir.InitdbMarker, markerFromBackup)); err != nil {
 		return err
@@ -42,13 +51,13 @@ func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Metho
 		}
 	}
 	report(postgres.Progress{})
-	external, err := b.restoreAndRecover(ctx, m, ownConfig, report)
+	external, err := restore(ownConfig, report)
 	if err == nil {
 		err = errors.Join(b.cloner.SwapExternalDirs(external, b.dir.Path), datadir.WriteStandbySignal(b.dir.Path, ""))
 	}
 	if err != nil {
 		err = errors.Join(err, external.RemoveStaging())
-		if clearErr := b.clearFailedRestore(ctx); clearErr != nil {
+		if clearErr := b.clearFailedRestore(ctx, m); clearErr != nil {
 			return errors.Join(err, clearErr) // The marker file stays, so the partial data is never started.
 		}
 	}
@@ -57,11 +66,11 @@ func (b *Bootstrapper) bootstrapFromBackup(ctx context.Context, m postgres.Metho
 
 // clearFailedRestore empties the data directory after a bootstrap from a backup has failed or was interrupted. It
 // never deletes what a script has put there, because the script may have moved the only copy.
-func (b *Bootstrapper) clearFailedRestore(ctx context.Context) error {
+func (b *Bootstrapper) clearFailedRestore(ctx context.Context, m postgres.Method) error {
 	if empty, err := fsutil.IsEmptyDir(b.dir.Path); empty || err != nil {
 		return err
 	}
-	if b.bootstrapsFromBackup() && b.cfg.Bootstrap.Command() == "" {
+	if restoresBackup(m) && m.Command() == "" {
 		return fsutil.RemoveContent(b.dir.Path)
 	}
 	if fsutil.IsUnmovable(b.dir.Path) || fsutil.Exists(b.dir.Path+".failed") {

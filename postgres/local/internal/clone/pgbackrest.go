@@ -124,28 +124,45 @@ func (o ExternalDirs) moveWALToExternalDir(dir string) error {
 	return nil
 }
 
+// restorePlan is a backup that fits into the data directory and its external directories.
+type restorePlan struct {
+	method   pgbackrest.Method
+	backup   pgbackrest.Backup
+	external ExternalDirs
+}
+
+func (cl *Cloner) planRestore(ctx context.Context, m postgres.Method) (p restorePlan, err error) {
+	if p.method, err = pgbackrest.ParseMethod(m); err != nil {
+		return p, err
+	}
+	if p.backup, err = p.method.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, postgres.TimelineInfo{}); err != nil {
+		return p, err
+	}
+	if err := cl.checkSpaceForBackup(p.backup); err != nil {
+		return p, err
+	}
+	p.external, err = cl.planExternalDirs(cl.tablespacesOf(p.method, p.backup), p.backup.SystemID)
+	return p, err
+}
+
+// CheckRestoreWithBackRest makes the checks of RestoreWithBackRest, and changes nothing.
+func (cl *Cloner) CheckRestoreWithBackRest(ctx context.Context, m postgres.Method) error {
+	_, err := cl.planRestore(ctx, m)
+	return err
+}
+
 // RestoreWithBackRest restores a pgBackRest backup into the data directory and returns its recovery parameters.
 func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
 	progress func(postgres.Progress)) (map[string]string, ExternalDirs, error) {
-	b, err := pgbackrest.ParseMethod(m)
-	if err != nil {
-		return nil, nil, err
-	}
-	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, postgres.TimelineInfo{})
+	p, err := cl.planRestore(ctx, m)
 	if err == nil {
-		err = cl.checkSpaceForBackup(last)
+		err = errors.Join(p.external.RemoveStaging(), os.MkdirAll(cl.dir.Path, 0o700))
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	external, err := cl.planExternalDirs(cl.tablespacesOf(b, last), last.SystemID)
-	if err == nil {
-		err = errors.Join(external.RemoveStaging(), os.MkdirAll(cl.dir.Path, 0o700))
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	last.Label = "" // pgBackRest selects the backup by the recovery target
+	b := p.method
+	p.backup.Label = "" // pgBackRest selects the backup by the recovery target
 	b.Recovery["restore_command"] = b.RestoreCommand(cl.dir.Path)
-	return b.Recovery, external, cl.restoreBackup(ctx, b, last, cl.dir.Path, external, progress, b.RecoveryTargetOptions()...)
+	return b.Recovery, p.external, cl.restoreBackup(ctx, b, p.backup, cl.dir.Path, p.external, progress, b.RecoveryTargetOptions()...)
 }

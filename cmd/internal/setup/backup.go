@@ -1,0 +1,104 @@
+package setup
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/backups"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// prepareBackups checks the repository of a new cluster, and adds it to the cluster's settings. It returns the function that
+// claims the repository once the member's files exist.
+func (m *machine) prepareBackups(ctx context.Context, q api.EnableBackupsRequest, file *configFile) (finishFunc, error) {
+	isKeyNew := q.Key == "" && !q.NoEncryption
+	if isKeyNew {
+		q.Key = rand.Text() + rand.Text()
+	}
+	settings, warnings, err := backups.SettingsForNewCluster(q, file.Protected)
+	if err == nil {
+		err = m.runStep(ctx, settings.Location, &checkNewRepository{})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--backup: %w", err)
+	}
+	file.Protected.Backups = &settings
+	return func([]byte) (notes []string, err error) {
+		claim := &claimRepository{Scope: file.Cluster.Scope, Settings: file.Protected, Config: file.Bootstrap}
+		if err := m.runStep(ctx, settings.Location, claim); err != nil {
+			return nil, fmt.Errorf("--backup: %w", err)
+		}
+		for _, warning := range warnings {
+			notes = append(notes, "Warning: "+warning+".")
+		}
+		if isKeyNew {
+			notes = append(notes, m.describeKey(settings.Location)...)
+		}
+		return notes, nil
+	}, nil
+}
+
+// describeKey returns the advice to keep a generated key. Unlike a token, the key never expires, so it must stay out of logs.
+func (m *machine) describeKey(at backup.Location) (lines []string) {
+	if !m.IsOutPrivate {
+		return []string{"The backups are encrypted. This output may be recorded, so it omits the key. Run `pgregent backup key`, and keep",
+			"the key outside the cluster: if all members are lost, nothing can be restored without it."}
+	}
+	ctl.PrintBackupKey(func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }, at.URL, at.Key)
+	return lines
+}
+
+type checkNewRepository struct{}
+
+func (*checkNewRepository) run(ctx context.Context, r stepEnv) error {
+	return backups.CheckUnused(ctx, r.repo)
+}
+
+type claimRepository struct {
+	Scope    string
+	Settings protected.Settings
+	Config   map[string]any
+}
+
+func (s *claimRepository) run(ctx context.Context, r stepEnv) error {
+	return backups.Claim(ctx, r.repo, s.Scope, s.Settings, s.Config)
+}
+
+// checkRepositoryForJoin returns an error unless this machine could archive to the cluster's repository after a failover.
+func (m *machine) checkRepositoryForJoin(ctx context.Context, repo join.Repository) error {
+	err := m.runStep(ctx, backup.Location{URL: repo.URL, Options: repo.Options}, &checkSharedRepository{ReadOnly: repo.ReadOnly})
+	if err != nil {
+		return fmt.Errorf("this machine cannot use the cluster's backup repository: %w; if the repository itself is down, "+
+			"join with --skip-backup-check", err)
+	}
+	return nil
+}
+
+type checkSharedRepository struct{ ReadOnly bool }
+
+func (s *checkSharedRepository) run(ctx context.Context, r stepEnv) error {
+	return backups.CheckShared(ctx, r.repo, r.location.URL, s.ReadOnly)
+}
+
+// describeBackups returns what the closing output of init says about backups.
+func describeBackups(c *config.Config) (string, error) {
+	s, _, err := protected.Export(c.PostgreSQL.StateDir, c.Scope)
+	switch {
+	case err != nil:
+		return "", err
+	case s.Backups == nil:
+		return "The cluster has no backups. To turn them on, run: pgregent backup enable REPOSITORY", nil
+	case s.Backups.ReadOnly:
+		return "The cluster takes no backups yet, and keeps all of its WAL. Once the original cluster is gone for good, run:\n" +
+			"pgregent backup enable --original-is-gone", nil
+	}
+	return fmt.Sprintf("Backups go to %s. To see when one has passed its restore test, run: pgregent backup list",
+		redact.URLs(s.Backups.Location.URL)), nil
+}

@@ -1,0 +1,142 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/knownstate"
+	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// RestoreOptions are the options of init --restore.
+type RestoreOptions struct {
+	Location backup.Location
+	Target   backup.Target
+	Policy   backup.PolicyChange // applied to the policy of the original
+	// OriginalIsGone lets the restored cluster write to the repository from the start.
+	OriginalIsGone bool
+}
+
+// timelineMargin is how many timeline numbers a restored cluster leaves to an original that may still exist. The two do not see
+// each other's promotions until both archive, and WAL whose timeline number is taken by then can never be archived.
+const timelineMargin = 16
+
+// restoreMarker is a file in the member's directory. It holds the path of the data directory that init --restore is filling.
+const restoreMarker = "restoring"
+
+// hasInterruptedRestore reports whether the data directory holds only what an earlier init --restore has put there. Once an agent
+// has run, it may hold commits that exist nowhere else.
+func (l layout) hasInterruptedRestore() bool {
+	path, err := os.ReadFile(filepath.Join(l.dir, restoreMarker))
+	return err == nil && string(path) == l.dataDir && !l.hasRunAgent()
+}
+
+func (l layout) hasRunAgent() bool {
+	_, err := os.Stat(filepath.Join(l.stateDir(), knownstate.File))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// configureRestoredMember is like configureFirstMember for a cluster that is restored from its repository.
+func (m *machine) configureRestoredMember(ctx context.Context, o InitOptions, self join.Candidate) error {
+	if _, err := newCluster(o); err != nil { // Reading the repository may take long.
+		return err
+	}
+	if m.hasRunAgent() {
+		return fmt.Errorf("%s was left by an earlier member; move it away", m.stateDir())
+	}
+	startsOver := m.hasInterruptedRestore()
+	if empty, err := isEmptyDir(m.dataDir); err != nil {
+		return err
+	} else if !empty && !startsOver {
+		return fmt.Errorf("the data directory %s is not empty; move it away", m.dataDir)
+	}
+	plan := &planRestore{Target: o.Restore.Target, BinDir: m.options.BinDir, StartsOver: startsOver}
+	if plan.BinDir != "" { // The step has another working directory.
+		plan.BinDir, _ = filepath.Abs(plan.BinDir)
+	}
+	if err := m.runStep(ctx, o.Restore.Location, plan); err != nil {
+		return fmt.Errorf("--restore: %w", err)
+	}
+	if o.Cluster == "" {
+		o.Cluster = plan.Manifest.Scope
+	}
+	cl, err := newCluster(o)
+	if err != nil {
+		return err
+	}
+	if len(plan.Manifest.Users) > 0 {
+		cl.Users = plan.Manifest.Users
+	}
+	file, err := m.newConfigFile(self, cl, installation{plan.BinDir, plan.Recovery.Backup.Major})
+	if err != nil {
+		return err
+	}
+	changes := restoreSettings(&file, plan.Manifest)
+	file.Protected.Backups = &protected.Backups{Location: o.Restore.Location, ReadOnly: true, LastWrite: plan.LastWrite,
+		Policy: o.Restore.Policy.Apply(plan.Manifest.Settings.Backups.Policy)}
+	if err := applySetFlags(file.Bootstrap, &file.Protected, o.Set); err != nil {
+		return err
+	}
+	if err := join.CheckPortsAvailable(self, self.Services(cl.HasEmbeddedDCS())); err != nil {
+		return err
+	}
+	if err := m.checkDCSUnused(ctx, cl, self); err != nil {
+		return err
+	}
+
+	m.printf("Restoring cluster %s with PostgreSQL %d from backup %s. The repository was last written at %s.", cl.Scope,
+		plan.Recovery.Backup.Major, plan.Recovery.Backup.Label, plan.LastWrite.Local().Format(time.DateTime+" MST"))
+	marker := filepath.Join(m.dir, restoreMarker)
+	err = m.installFirstMember(ctx, file, nil, func(text []byte) ([]string, error) {
+		if err := m.account.runAs(func() error { return atomicfile.Write(marker, []byte(m.dataDir), 0o600) }); err != nil {
+			return nil, err
+		}
+		data := &restoreData{Plan: plan.LostCluster, ConfigFile: m.configFile, ConfigText: text, Settings: file.Protected,
+			StartsOver: startsOver, OriginalIsGone: o.Restore.OriginalIsGone}
+		if err := m.runStep(ctx, o.Restore.Location, data); err != nil {
+			return nil, err
+		}
+		return m.describeRestore(file, data, changes), nil
+	})
+	if empty, _ := isEmptyDir(m.dataDir); err == nil || empty {
+		_ = m.account.runAs(func() error { return atomicfile.Remove(marker) }) // It has no effect once the agent has run.
+	}
+	return err
+}
+
+// describeRestore returns what the operator must know about a restored cluster.
+func (m *machine) describeRestore(file configFile, data *restoreData, changes []string) []string {
+	dir := m.pkiDir()
+	notes := []string{
+		fmt.Sprintf("The data is restored up to LSN %v of timeline %d.", data.Result.Fork.LSN, data.Result.Fork.Timeline),
+		"Application roles keep their passwords. Clients must replace:",
+		fmt.Sprintf("  - the addresses of the members: PostgreSQL is at %s, and the REST API at %s", file.Address(join.PostgreSQL),
+			file.Address(join.RestAPI)),
+		"  - the CA certificate: " + dir.CACertPath(),
+	}
+	for _, account := range []string{pki.Superuser, pki.Replication, pki.Rewind} {
+		if role := file.Cluster.Users[account]; role != "" {
+			notes = append(notes, fmt.Sprintf("  - the password of the role %s: %s", role, dir.PasswordPath(account)))
+		}
+	}
+	notes = append(notes, "  - the password of the REST API's user monitor: "+dir.PasswordPath(pki.Monitor))
+	notes = append(notes, changes...)
+	if names := data.Result.DisabledSubscriptions; len(names) > 0 {
+		notes = append(notes, fmt.Sprintf("These subscriptions are now disabled: %s. Their publishers may be further ahead than the "+
+			"restored data. Once the original cluster is gone, copy their tables again or enable them.", strings.Join(names, ", ")))
+	}
+	if data.OriginalIsAlive {
+		notes = append(notes, "Warning: --original-is-gone is ignored, because the original cluster has written to the repository "+
+			"during the restore. Stop that cluster and restore again, or give this one another repository.")
+	}
+	return notes
+}

@@ -1,0 +1,94 @@
+package setup
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/backups"
+	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/redact"
+)
+
+// restoreSettings gives the first member of a restored cluster the settings of the original, except for the backups. It returns
+// sentences that describe what it had to change.
+func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
+	file.Protected = protected.Settings{Generation: m.Settings.Generation + 1, Author: "pgregent init --restore",
+		ChangedAt: time.Now().UTC(), HBA: m.Settings.HBA, Ident: m.Settings.Ident, Parameters: m.Settings.Parameters}
+	notes = admitFirstMember(&file.Protected, file.Cluster.Users)
+
+	file.Bootstrap = m.Config
+	if len(file.Bootstrap) == 0 {
+		file.Bootstrap = defaultDynamicConfig()
+	}
+	if dropped := dropUnsuitableSettings(file.Bootstrap); len(dropped) > 0 {
+		notes = append(notes, "These settings of the original cluster were not restored: "+strings.Join(dropped, ", ")+".")
+	}
+	dynamic := dynconfig.Parse(file.Bootstrap)
+	if len(dynamic.Slots) > 0 {
+		notes = append(notes, "Backups contain no replication slots. These begin again at the restored position, so their consumers "+
+			"must copy the data again: "+strings.Join(slices.Sorted(maps.Keys(dynamic.Slots)), ", ")+".")
+	}
+	if dynamic.SynchronousModeStrict {
+		notes = append(notes, "synchronous_mode_strict is on, so commits wait until another member has joined.")
+	}
+	if strings.Contains(fmt.Sprint(file.Bootstrap, file.Protected.PostgreSQL()), redact.Placeholder) {
+		notes = append(notes, "A repository without encryption holds no passwords. Replace "+redact.Placeholder+
+			" in the settings with pgregent edit-config, with and without --protected.")
+	}
+	return notes
+}
+
+// admitFirstMember makes sure that pg_hba lets the agent connect to its server, whose address the original cluster did not know.
+func admitFirstMember(s *protected.Settings, users map[string]string) (notes []string) {
+	superuser, replication := users[pki.Superuser], users[pki.Replication]
+	if s.HBA == nil {
+		s.HBA = defaultHBA(replication)
+		return []string{"The original members had pg_hba in their own files, so the cluster now has the default rules."}
+	}
+	rule := func(database, user, address string) string {
+		return fmt.Sprintf("hostssl %s %s %s scram-sha-256", database, user, address)
+	}
+	admitsSuperuser := slices.Contains(s.HBA, rule("all", "all", "all")) || slices.Contains(s.HBA, rule("all", superuser, "all"))
+	if admitsSuperuser && slices.Contains(s.HBA, rule("replication", replication, "all")) {
+		return nil
+	}
+	s.HBA = append([]string{rule("all", superuser, "samehost"), rule("replication", replication, "samehost")}, s.HBA...)
+	return []string{"pg_hba has two new rules for connections from this machine. If the others name the addresses of the lost " +
+		"members, correct them before members join: pgregent edit-config --protected"}
+}
+
+// dropUnsuitableSettings removes from a dynamic configuration what the restored cluster must not have, and returns the names.
+func dropUnsuitableSettings(dynamic map[string]any) (dropped []string) {
+	// Whoever could write to the DCS has chosen these. They must not become protected settings, as those of --set do.
+	parsed, dropped := dynconfig.Parse(dynamic).WithoutExecutableSettings(nil)
+	if _, ok := dynamic["postgresql"]; ok {
+		dynamic["postgresql"] = parsed.PostgreSQL
+	}
+	drop := func(section map[string]any, prefix, name string) {
+		if _, ok := section[name]; ok {
+			delete(section, name)
+			dropped = append(dropped, redact.Printable(prefix+name))
+		}
+	}
+	drop(dynamic, "", "pause")
+	drop(dynamic, "", "standby_cluster")
+	parameters, _ := parsed.PostgreSQL["parameters"].(map[string]any)
+	drop(parameters, "postgresql.parameters.", "synchronous_standby_names")
+	drop(parameters, "postgresql.parameters.", "synchronized_standby_slots")
+	// A physical slot belongs to a lost member, or to a standby that cannot follow the restored cluster. It would keep all WAL.
+	for _, key := range []string{"slots", "permanent_slots", "permanent_replication_slots"} {
+		slots, _ := dynamic[key].(map[string]any)
+		for name := range slots {
+			if !parsed.Slots[name].Logical() {
+				drop(slots, key+".", name)
+			}
+		}
+	}
+	slices.Sort(dropped)
+	return slices.Compact(dropped)
+}

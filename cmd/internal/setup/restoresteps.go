@@ -1,0 +1,177 @@
+package setup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/backups"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/local"
+)
+
+// planRestore checks that this machine can restore the cluster up to Target. It changes nothing.
+type planRestore struct {
+	Target backup.Target
+	// BinDir is the value of --bin-dir. The step replaces it by the directory that has the backup's major version.
+	BinDir     string
+	StartsOver bool
+
+	backups.LostCluster // the result
+}
+
+func (s *planRestore) run(ctx context.Context, r stepEnv) error {
+	manifest, err := backups.ReadManifest(ctx, r.repo, r.location.Key)
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		return errors.New("there is no repository of pgregent at this location; check the path, and that it is mounted")
+	case errors.Is(err, backup.ErrWrongKey):
+		return fmt.Errorf("%w; --key-file must name a file with the key that the cluster has printed", err)
+	case err != nil:
+		return err
+	case manifest.Current.SystemID == "" || manifest.Settings.Backups == nil:
+		return errors.New("the repository is empty, because its cluster never began to archive")
+	}
+	finder := &machine{options: Options{BinDir: s.BinDir}}
+	pg, err := finder.findPostgreSQL(ctx, manifest.Major)
+	if err != nil {
+		return err
+	}
+	scanner, err := r.openUnusedServer(pg, filepath.Join(r.tempDir, "data"))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = scanner.Close() }()
+	if s.LostCluster, err = backups.PlanLostCluster(ctx, r.repo, scanner.Capabilities().Copies, manifest, s.Target); err != nil {
+		return err
+	}
+	if pg, err = finder.findPostgreSQL(ctx, s.Recovery.Backup.Major); err != nil { // The target may precede a major upgrade.
+		return err
+	}
+	s.BinDir = pg.binDir
+	if s.StartsOver {
+		return nil // The files of the earlier attempt still occupy space. The restore checks again when they are gone.
+	}
+	return r.checkRoom(ctx, pg, s.LostCluster)
+}
+
+// checkRoom checks the free space and the directories of the tablespaces.
+func (r stepEnv) checkRoom(ctx context.Context, pg installation, plan backups.LostCluster) error {
+	// The data directory may be missing or belong to root for now, so the check is made for a neighbor on its file system.
+	dir := r.dataDir
+	for _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist); _, err = os.Stat(dir) {
+		dir = filepath.Dir(dir)
+	}
+	server, err := r.openUnusedServer(pg, filepath.Join(dir, "pgregent-"+rand.Text()))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = server.Close() }()
+	lost, err := r.describeLostCluster(ctx, plan)
+	if err != nil {
+		return err
+	}
+	return server.CheckLostCluster(ctx, lost)
+}
+
+// openUnusedServer returns a controller for a server that is never started.
+func (r stepEnv) openUnusedServer(pg installation, dataDir string) (*local.Server, error) {
+	nobody := local.Credentials{Username: "unused", NoPassword: true}
+	return local.Open(local.Config{Name: "init", Scope: "init", DataDir: dataDir, StateDir: filepath.Join(r.tempDir, "state"),
+		BinDir: pg.binDir, Listen: "127.0.0.1", Superuser: nobody, Replication: nobody})
+}
+
+func (r stepEnv) describeLostCluster(ctx context.Context, plan backups.LostCluster) (local.LostCluster, error) {
+	commands, err := r.tool.Install(ctx, r.location)
+	return local.LostCluster{Method: postgres.Method(commands.Clone), RestoreCommand: r.repo.RestoreCommand(r.dataDir),
+		Recovery: plan.Recovery, Timeline: plan.FreeTimeline}, err
+}
+
+// restoreData fills the data directory of a member whose other files exist, except for the configuration file.
+type restoreData struct {
+	Plan           backups.LostCluster
+	ConfigFile     string
+	ConfigText     []byte
+	Settings       protected.Settings
+	StartsOver     bool
+	OriginalIsGone bool
+
+	Result local.RestoredCluster
+	// OriginalIsAlive reports that the repository contradicts OriginalIsGone.
+	OriginalIsAlive bool
+}
+
+func (s *restoreData) run(ctx context.Context, r stepEnv) error {
+	c, _, err := config.Validate(s.ConfigFile, s.ConfigText, nil, r.CustomSections...)
+	if err != nil {
+		return err
+	}
+	if s.StartsOver {
+		fmt.Fprintln(r.Out, "Removing the files of an interrupted restore.")
+		if err := emptyDir(r.dataDir); err != nil {
+			return err
+		}
+	}
+	server, err := local.Open(c.PostgreSQL)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = server.Close() }()
+	lost, err := r.describeLostCluster(ctx, s.Plan)
+	if err != nil {
+		return err
+	}
+	lost.PromotionID = cluster.PromotionID(0, c.Name, rand.Text())
+	if !s.OriginalIsGone {
+		lost.Timeline += timelineMargin
+	}
+	if s.Result, err = server.RestoreLostCluster(ctx, lost, r.progressPrinter()); err != nil || !s.OriginalIsGone {
+		return err
+	}
+	owned, err := backups.TakeOver(ctx, r.repo, s.Plan.Manifest, s.Settings)
+	if s.OriginalIsAlive = errors.Is(err, backups.ErrOriginalIsAlive); s.OriginalIsAlive {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return protected.Seed(c.PostgreSQL.StateDir, c.Scope, owned)
+}
+
+// progressPrinter returns a function that prints a line for every quarter of the backup.
+func (r stepEnv) progressPrinter() func(postgres.Progress) {
+	const parts = 4
+	var printed uint64
+	return func(p postgres.Progress) {
+		if p.TotalBytes == 0 || p.DoneBytes*parts/p.TotalBytes <= printed {
+			return
+		}
+		if printed = p.DoneBytes * parts / p.TotalBytes; printed < parts {
+			fmt.Fprintf(r.Out, "Copied %s of %s.\n", humanize.Bytes(p.DoneBytes), humanize.Bytes(p.TotalBytes))
+		} else {
+			fmt.Fprintf(r.Out, "Copied %s. Replaying the archived WAL.\n", humanize.Bytes(p.TotalBytes))
+		}
+	}
+}
+
+// emptyDir removes what keeps isEmptyDir from being true.
+func emptyDir(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if e.Name() != "lost+found" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}

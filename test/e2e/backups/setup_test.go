@@ -1,0 +1,196 @@
+package backups
+
+import (
+	"crypto/sha256"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// initWithBackups returns a cluster of one member that init --backup has created, and the file with its key.
+func initWithBackups(t *testing.T, options ...string) (c *cluster, keyFile string) {
+	t.Helper()
+	c = &cluster{Cluster: initrig.New(t)}
+	c.repository = filepath.Join(c.RootDir, "repository")
+	require.NoError(t, os.Mkdir(c.repository, 0o700))
+	first := c.Init("pg1", append([]string{"--backup", c.repository}, options...)...)
+	key := c.run("backup", "key")
+	require.NotContains(t, first.Output()+first.Log(), strings.TrimSpace(key), "the output is not a terminal")
+	keyFile = filepath.Join(c.RootDir, "key")
+	require.NoError(t, os.WriteFile(keyFile, []byte(key), 0o600))
+	return c, keyFile
+}
+
+// awaitTestedFullBackup waits until a full backup of the given timeline or a later one has passed its restore test.
+func (c *cluster) awaitTestedFullBackup(from wal.Timeline) backup.Status {
+	c.T.Helper()
+	return c.awaitBackups("a full backup is tested", func(s backup.Status) bool {
+		return slices.ContainsFunc(s.Backups, func(e backup.Entry) bool {
+			return e.Base == "" && e.Start.Timeline >= from && !e.TestedAt.IsZero()
+		})
+	})
+}
+
+// switchAndAwaitArchive waits until the primary has archived all of its commits.
+func switchAndAwaitArchive(t *testing.T, primary *initrig.Member) {
+	t.Helper()
+	segment, err := queryColumn[string](t, primary, "SELECT pg_walfile_name(pg_switch_wal())")
+	require.NoError(t, err)
+	primary.AwaitValue("SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name = '"+segment[0]+".ready'", "0")
+}
+
+// hashFiles returns the checksums of the files under dir.
+func hashFiles(t *testing.T, dir string) map[string][sha256.Size]byte {
+	t.Helper()
+	sums := map[string][sha256.Size]byte{}
+	require.NoError(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		sums[path] = sha256.Sum256(content)
+		return err
+	}))
+	return sums
+}
+
+// requireRefused runs init or join, and requires that it fails with a message and creates nothing.
+func requireRefused(t *testing.T, m *initrig.Member, message string, args ...string) {
+	t.Helper()
+	_, err := m.Command(slices.Concat(args, m.Options(), []string{"--no-start"})...)
+	require.ErrorContains(t, err, message)
+	require.NoDirExists(t, m.Dir)
+}
+
+func TestRestoreLostCluster(t *testing.T) {
+	c, keyFile := initWithBackups(t, "--cluster", "shop", "--backup-clone-from-repository", "--set", "postgresql.parameters.work_mem=5MB",
+		"--set", "postgresql.parameters.shared_preload_libraries=auto_explain", "--set", "postgresql.parameters.max_prepared_transactions=2")
+	pg1 := c.Members[0]
+	pg1.AwaitValue("SHOW archive_mode", "on")
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id; CREATE ROLE app LOGIN PASSWORD 'kept'")
+	c.awaitTestedFullBackup(1)
+	pg2 := c.Join("pg2")
+	witness := c.Join("witness", "--witness")
+	c.AwaitHealthy()
+
+	manifests, err := filepath.Glob(c.repository + "/archive/*/*/manifest")
+	require.NoError(t, err)
+	require.Len(t, manifests, 1)
+	staleManifest, err := os.ReadFile(manifests[0])
+	require.NoError(t, err)
+	pg1.Kill()
+	pg2.AwaitValue("SELECT pg_is_in_recovery()", "f")
+	c.Exec("INSERT INTO orders VALUES (2); CREATE SUBSCRIPTION feed CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false); " +
+		"ALTER SUBSCRIPTION feed ENABLE")
+	c.Exec("BEGIN; INSERT INTO orders VALUES (100); PREPARE TRANSACTION 'open'")
+	c.Exec("ALTER SYSTEM SET archive_timeout = '1h'")
+	switchAndAwaitArchive(t, pg2)
+	c.awaitBackups("the archive has the WAL of both leaders", func(s backup.Status) bool {
+		return len(s.Ranges) == 1 && len(s.Defects) == 0 && s.Running == nil && time.Since(s.ArchivedAt) < time.Minute
+	})
+	password, err := queryColumn[string](t, pg2, "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'")
+	require.NoError(t, err)
+	pg2.Kill()
+	witness.Kill()
+
+	// The cluster is lost before its manifest has the new timeline, and somebody's test restore has archived a later one.
+	require.NoError(t, os.WriteFile(manifests[0], staleManifest, 0o600))
+	stray := filepath.Join(c.RootDir, wal.HistoryFileName(3))
+	require.NoError(t, os.WriteFile(stray, []byte("1\t0/3000000\tby hand\n"), 0o600))
+	out, err := exec.Command("/bin/sh", pg2.Dir+"/data.pgregent/pgbackrest/pgregent-pgbackrest.sh", "archive-push", stray).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	original := hashFiles(t, c.repository)
+
+	restored := c.NewMember("new1")
+	restore := []string{"--restore", c.repository, "--key-file", keyFile}
+	requireRefused(t, restored, "belongs to another cluster", "init", "--backup", c.repository)
+	requireRefused(t, restored, "--key-file", "init", "--restore", c.repository)
+	requireRefused(t, restored, "no repository", "init", "--restore", c.repository+"-typo")
+	requireRefused(t, restored, "outside the restorable range", slices.Concat([]string{"init", "--to", "2 days ago"}, restore)...)
+
+	restored.Launch(slices.Concat([]string{"init"}, restored.Options(), restore)...)
+	rig.Eventually(t, initrig.Timeout, "the backup is being restored", func() bool {
+		_, err := os.Stat(restored.Dir + "/data/backup_label")
+		return err == nil || !restored.Running()
+	})
+	restored.Kill()
+	require.NoFileExists(t, restored.Config)
+	restored.Init(restore...)
+	t.Log(restored.Output())
+	require.Contains(t, restored.Output(), "interrupted restore")
+	require.Contains(t, restored.Output(), "cluster shop")
+	require.Contains(t, restored.Output(), "subscriptions are now disabled: feed")
+	require.NotEqual(t, pg2.Password("superuser"), restored.Password("superuser"))
+	restored.AwaitValue("SELECT sum(id) FROM orders", "3")
+	restored.AwaitValue("SELECT rolpassword FROM pg_authid WHERE rolname = 'app'", password[0])
+	restored.AwaitValue("SELECT bool_or(subenabled) FROM pg_subscription", "f")
+	restored.AwaitValue("SELECT current_setting('work_mem') || ' ' || current_setting('shared_preload_libraries')", "5MB auto_explain")
+	c.Exec("COMMIT PREPARED 'open'")
+	for range 3 { // The checkpoints would remove the WAL since the restore.
+		c.Exec("INSERT INTO orders VALUES (1000); SELECT pg_switch_wal(); CHECKPOINT")
+	}
+	c.awaitBackups("the repository is read", func(s backup.Status) bool { return s.ReadOnly && len(s.Backups) > 0 })
+	_, err = restored.Command("backup", "run")
+	require.ErrorContains(t, err, "--original-is-gone")
+
+	joiner := c.NewMember("new2")
+	require.NoError(t, os.Rename(c.repository, c.repository+"-unmounted"))
+	requireRefused(t, joiner, "not shared", "join", c.Token)
+	require.NoError(t, os.Rename(c.repository+"-unmounted", c.repository))
+	t.Run("without pgBackRest", func(t *testing.T) {
+		t.Setenv("PATH", t.TempDir())
+		requireRefused(t, joiner, "pgBackRest is not installed", "join", c.Token)
+		requireRefused(t, joiner, "pgBackRest is not installed", "init", "--backup", c.repository+"-new")
+	})
+	require.Equal(t, original, hashFiles(t, c.repository))
+
+	c.run("backup", "enable", "--original-is-gone", "--force")
+	status := c.awaitTestedFullBackup(4)
+	require.Len(t, status.Ranges, 1, "the archive continues without a gap")
+	require.EqualValues(t, 1, status.Backups[0].Start.Timeline)
+	require.Empty(t, status.Backups[0].Unusable)
+	require.False(t, slices.ContainsFunc(status.Defects, func(d backup.Defect) bool { return d.Kind == backup.DefectArchiveGap }), status.Defects)
+
+	joiner.StartJoin()
+	joiner.AwaitReady()
+	joiner.AwaitValue("SELECT sum(id) FROM orders", "3103")
+	label, err := os.ReadFile(joiner.Dir + "/data/backup_label.old")
+	require.NoError(t, err)
+	require.Contains(t, string(label), "pgBackRest", "the replica comes from the repository")
+	c.AwaitHealthy()
+	c.run("switchover", "--candidate", "new2", "--force")
+	require.Same(t, joiner, c.AwaitHealthy())
+	c.run("backup", "test")
+}
+
+func TestRestoreLostClusterToTime(t *testing.T) {
+	c, keyFile := initWithBackups(t)
+	pg1 := c.Members[0]
+	c.awaitTestedFullBackup(1)
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
+	before := time.Now()
+	c.Exec("DROP TABLE orders")
+	switchAndAwaitArchive(t, pg1)
+	c.Exec("CREATE TABLE later ()")
+	switchAndAwaitArchive(t, pg1)
+	pg1.Kill()
+
+	restored := c.Init("new1", "--restore", c.repository, "--key-file", keyFile, "--to", before.Format(time.RFC3339Nano), "--original-is-gone")
+	restored.AwaitValue("SELECT sum(id) FROM orders", "1")
+	status := c.awaitTestedFullBackup(2)
+	require.Empty(t, status.Defects)
+	require.True(t, slices.ContainsFunc(status.Ranges, func(r backup.Range) bool { return r.Timeline == 1 && r.To.After(before) }),
+		"the discarded commits stay restorable: %+v", status.Ranges)
+}
