@@ -37,6 +37,10 @@ pgregent switchover --candidate pg2`,
 
 	"pgregent init": `
 pgregent init --advertise 10.0.0.1
+# Take backups from the start.
+pgregent init --advertise 10.0.0.1 --backup s3://example-backups/shop
+# Restore that cluster after all of its members are lost.
+pgregent init --advertise 10.0.1.1 --restore s3://example-backups/shop --key-file key.txt
 # Make an existing server the first member.
 pgregent init --advertise 10.0.0.1 --adopt /var/lib/postgresql/15/main
 # Use an existing etcd, and never acknowledge a commit that is on only one machine.
