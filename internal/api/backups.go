@@ -12,6 +12,7 @@ const (
 	// Members use the remaining paths.
 	RepositoryProbePath = "/repository-probe"
 	RestoreTestPath     = "/restore-test"
+	BackupSourcePath    = "/backup-source"
 )
 
 // EnableBackupsRequest is the body of POST /backups.
@@ -88,4 +89,10 @@ type RestoreTestResult struct {
 	// Error says why the backup could not be restored or checked, if that is not known to be its fault. Test.Damage is valid
 	// even then.
 	Error string `json:"error,omitempty"`
+}
+
+// BackupSource is the response to POST /backup-source.
+type BackupSource struct {
+	// Standby tells the leader's backup tool how to reach the member's files. Its format is the tool's.
+	Standby string `json:"standby"`
 }

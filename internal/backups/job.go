@@ -36,23 +36,14 @@ func (j job) run(ctx context.Context) (o outcome) {
 }
 
 func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
-	var standby string
-	if found := usableStandbys(j.Member.Report()); j.settings.Backups.Policy.FromStandby && len(found) > 0 {
-		standby = found[0].Name
-	}
-	options := backup.Options{Full: j.full, Standby: standby, Progress: func(done, total int64) {
+	options := backup.Options{Full: j.full, Progress: func(done, total int64) {
 		j.progress(fmt.Sprintf("copied %s of %s", humanize.Bytes(uint64(done)), humanize.Bytes(uint64(total))))
 	}}
-	b, err := j.surveyor.repo.Backup(ctx, options)
-	if err != nil && standby != "" && ctx.Err() == nil {
-		j.Log.Warn("failed to back up from a standby; using the primary", "standby", standby, "error", err)
-		options.Standby = ""
-		b, err = j.surveyor.repo.Backup(ctx, options)
-	}
+	b, from, err := j.copyFiles(ctx, options)
 	if err != nil {
 		return nil, err
 	}
-	j.Log.Info("backup complete", "label", b.Label, "size", b.Size, "stored_size", b.StoredSize)
+	j.Log.Info("backup complete", "label", b.Label, "from", from, "size", b.Size, "stored_size", b.StoredSize)
 
 	// No time can be restored from the backup until a later commit is archived, which may be never if the cluster is idle.
 	j.progress("archiving the latest WAL")
@@ -64,6 +55,19 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 		j.Log.Warn("failed to archive the WAL after a backup", "error", err)
 	}
 	return &b, nil
+}
+
+// copyFiles takes a backup, from a standby if the policy asks for that and one can serve it. It returns the member that it read.
+func (j job) copyFiles(ctx context.Context, options backup.Options) (b backup.Backup, from string, err error) {
+	r := j.Member.Report()
+	if standbys := usableStandbys(r); j.settings.Backups.Policy.FromStandby && len(standbys) > 0 {
+		if b, err = j.backUpFromStandby(ctx, standbys[0], options); err == nil || ctx.Err() != nil {
+			return b, standbys[0].Name, err
+		}
+		j.Log.Warn("failed to back up from a standby; using the primary", "standby", standbys[0].Name, "error", err)
+	}
+	b, err = j.surveyor.repo.Backup(ctx, options)
+	return b, r.Name, err
 }
 
 // usableStandbys returns the standbys that can take over work from the primary, first those on which commits do not wait.

@@ -68,6 +68,9 @@ type Manager struct {
 	leader atomic.Pointer[scheduler]
 	// testing is held while this member runs a restore test.
 	testing sync.Mutex
+	// fileServer is the server from which the leader's backup reads, or nil. It stops when Run has returned.
+	fileServer atomic.Pointer[fileServer]
+	hasStopped atomic.Bool
 }
 
 // NewManager returns a Manager that does nothing until Run is called.
@@ -77,6 +80,7 @@ func NewManager(c Config) *Manager {
 
 // Run runs a scheduler whenever this member is the primary of a cluster with backups, until ctx is done.
 func (m *Manager) Run(ctx context.Context) {
+	defer m.hasStopped.Store(true)
 	var removeLeftovers sync.Once
 	var nextCleanupAt time.Time
 	for ctx.Err() == nil {

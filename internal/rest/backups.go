@@ -77,6 +77,12 @@ func backupEndpoints() []Endpoint {
 		Codes: StatusCodeDescriptions{200: "The result.", 412: "The member is busy or lacks the space.",
 			503: "The member cannot read the repository."},
 	}, {
+		Method: "POST", Path: api.BackupSourcePath, ID: "serveBackup", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		serve:       withBackups(serveBackup),
+		Description: "Used by the leader to have a standby serve its files to a backup for the next minute.",
+		Result:      api.BackupSource{},
+		Codes:       StatusCodeDescriptions{200: "How to reach the files.", 412: "The member cannot serve them."},
+	}, {
 		Method: "POST", Path: api.FlushWALPath, ID: "flushWAL", Role: RoleAdmin, Extension: true, MemberToMember: true,
 		serve:       withBackups(flushWAL),
 		Description: "Used by a standby to have the leader archive its latest WAL before a restore.",
@@ -206,6 +212,10 @@ func runRestoreTest(ctx context.Context, m *backups.Manager, x *exchange) (any, 
 		return nil, badRequest("invalid request body: %s", truncate(err.Error()))
 	}
 	return m.RunRestoreTest(ctx, q)
+}
+
+func serveBackup(ctx context.Context, m *backups.Manager, _ *exchange) (any, error) {
+	return m.ServeBackup(ctx)
 }
 
 func flushWAL(ctx context.Context, m *backups.Manager, _ *exchange) (any, error) {

@@ -30,6 +30,13 @@ type Tool interface {
 	Uninstall(ctx context.Context) error
 }
 
+// StandbyServer is implemented by a [Tool] that can back up from a standby.
+type StandbyServer interface {
+	// ServeStandby lets the leader's Backup read the files of this member, until ctx is done or an error occurs. Once that is
+	// possible, it calls ready with the value for [Options.Standby], which contains no secrets. It never returns nil.
+	ServeStandby(ctx context.Context, ready func(standby string)) error
+}
+
 // Commands say how a member uses the repository without the [Tool].
 type Commands struct {
 	// Archive and Restore are the values of PostgreSQL's parameters archive_command and restore_command.
@@ -91,7 +98,8 @@ type Repository interface {
 type Options struct {
 	// Full requests a backup that depends on no other. Otherwise it holds the differences from the latest full backup.
 	Full bool
-	// Standby is the member from which the files are read, or empty for the primary.
+	// Standby is what the [StandbyServer] of the member from which the files are read has reported, or empty for the primary.
+	// Backup fails if it cannot use that member.
 	Standby string
 	// Progress, if not nil, receives the number of bytes that are copied, and the total.
 	Progress func(done, total int64)

@@ -19,6 +19,13 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 	if o.Full {
 		args[len(args)-1] = "--type=full"
 	}
+	if o.Standby != "" {
+		options, err := r.tool.cfg.standbyOptions(o.Standby, r.dir)
+		if err != nil {
+			return backup.Backup{}, err
+		}
+		args = append(args, options...)
+	}
 	var label string
 	reportProgress := newProgressParser(o.Progress)
 	_, err := r.execute(ctx, invocation{args: args, lowPriority: true, onLine: func(line string) {

@@ -85,15 +85,9 @@ func writePrivate(dir, name, text string) error {
 // configFile returns the text of pgbackrest.conf.
 func (c configuration) configFile(params map[string]string) string {
 	general := map[string]string{
-		"lock-path":        filepath.Join(c.member.Dir, "lock"),
-		"spool-path":       filepath.Join(c.member.Dir, "spool"),
-		"log-path":         c.member.Dir,
-		"log-level-file":   "off",
-		"log-level-stderr": "warn",
-		"log-timestamp":    "n",
-		"compress-type":    "zst",
-		"repo1-bundle":     "y",
-		"start-fast":       "y",
+		"compress-type": "zst",
+		"repo1-bundle":  "y",
+		"start-fast":    "y",
 		// A resumed backup can keep the files of a former primary, and then restores writes that the cluster has lost.
 		"resume": "n",
 		// pgBackRest would count backups of abandoned branches and those with bad pages, and expire the usable ones.
@@ -101,6 +95,7 @@ func (c configuration) configFile(params map[string]string) string {
 		// A backup fails after it has copied everything if the archiver lags by more than this many seconds.
 		"archive-timeout": "300",
 	}
+	maps.Copy(general, localOptions(c.member.Dir))
 	maps.Copy(general, c.location.general)
 	own := map[string]string{
 		"pg1-path":     c.member.DataDir,
@@ -120,6 +115,18 @@ func (c configuration) configFile(params map[string]string) string {
 		sections = append(sections, section{"global:archive-push", map[string]string{"compress-level": "1"}})
 	}
 	return formatSections(sections...)
+}
+
+// localOptions keeps pgBackRest's own files in dir, and sends its errors to standard error.
+func localOptions(dir string) map[string]string {
+	return map[string]string{
+		"lock-path":        filepath.Join(dir, "lock"),
+		"spool-path":       filepath.Join(dir, "spool"),
+		"log-path":         dir,
+		"log-level-file":   "off",
+		"log-level-stderr": "warn",
+		"log-timestamp":    "n",
+	}
 }
 
 // section is a section of pgbackrest.conf or pg_service.conf.

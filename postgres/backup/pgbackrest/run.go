@@ -41,8 +41,7 @@ type invocation struct {
 	timeout     time.Duration // 0: none
 	lowPriority bool
 	onLine      func(string) // if not nil, it receives the standard output, which run then does not return
-	onStart     func(pid int)
-	secrets     []string // removed from the error
+	secrets     []string     // removed from the error
 }
 
 // commandError is the failure of a command that ran to its end.
@@ -96,9 +95,6 @@ func run(ctx context.Context, in invocation) ([]byte, error) {
 			osproc.LowerPriority(pid)
 		} else {
 			osproc.ResetPriority(pid)
-		}
-		if in.onStart != nil {
-			in.onStart(pid)
 		}
 	})
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) {

@@ -27,8 +27,10 @@ type Config struct {
 	// DataDir is the absolute path of the member's data directory.
 	DataDir string
 	// ConnParams returns the libpq keywords with which a superuser connects to the member's server, such as host, port, user
-	// and password. It is called before every backup, so the values may change. Only Backup requires it.
+	// and password. It is called before every backup, so the values may change. Only backups require it.
 	ConnParams func() map[string]string
+	// Standby enables backups from a standby; optional. Both the leader and the standby need it.
+	Standby *StandbyConfig
 	// Program is the path of pgBackRest; optional, by default PATH is searched.
 	Program string
 	// Log is the logger; optional, nil discards all output.
@@ -58,12 +60,7 @@ func (t *Tool) Open(ctx context.Context, at backup.Location) (backup.Repository,
 	if err != nil {
 		return nil, err
 	}
-	parent := filepath.Join(t.cfg.Dir, "open")
-	if err := os.MkdirAll(parent, 0o700); err != nil {
-		return nil, err
-	}
-	removeDirsOfExitedProcesses(parent)
-	dir, err := os.MkdirTemp(parent, strconv.Itoa(os.Getpid())+"-")
+	dir, err := t.createPrivateDir()
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +68,16 @@ func (t *Tool) Open(ctx context.Context, at backup.Location) (backup.Repository,
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return &repository{tool: t, config: c, dir: dir}, nil
+}
+
+// createPrivateDir creates a directory for the files of an open repository or of a server.
+func (t *Tool) createPrivateDir() (string, error) {
+	parent := filepath.Join(t.cfg.Dir, "open")
+	if err := os.MkdirAll(parent, 0o700); err != nil {
+		return "", err
+	}
+	removeDirsOfExitedProcesses(parent)
+	return os.MkdirTemp(parent, strconv.Itoa(os.Getpid())+"-")
 }
 
 // removeDirsOfExitedProcesses removes the files of repositories that were never closed, which contain secrets.
