@@ -41,6 +41,12 @@ func (a *Authority) IssueServerCert(name string, addresses ...net.IP) {
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 }
 
+// IssueHostCert writes a server certificate for a DNS name, in the same files as IssueClientCert.
+func (a *Authority) IssueHostCert(name string) {
+	a.t.Helper()
+	a.sign(name, &x509.Certificate{DNSNames: []string{name}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+}
+
 // IssueClientCert writes a client certificate with the given common name: name.crt holds the certificate, name.key the
 // key, and name.pem both.
 func (a *Authority) IssueClientCert(name string) {

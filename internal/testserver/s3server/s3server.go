@@ -48,7 +48,7 @@ func Start(t testing.TB) *Server {
 	program, err := process.FindExecutable("weed", "PGREGENT_SEAWEEDFS", ".ci/deps all")
 	process.SkipIfUnavailable(t, "s3server", err)
 	s := &Server{t: t, program: program, ca: certs.New(t)}
-	s.ca.IssueServerCert("localhost")
+	s.ca.IssueHostCert("localhost") // pgBackRest 2.45 ignores the IP addresses in a certificate.
 	process.Start(t, "s3server", s.create, s.Kill)
 	return s
 }
@@ -97,7 +97,7 @@ func (s *Server) launch() error {
 		if err != nil {
 			return err
 		}
-		dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool()}}
+		dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}}
 		dialer.Config.RootCAs.AppendCertsFromPEM(pem)
 		conn, err := dialer.DialContext(ctx, "tcp", s.s3)
 		if err != nil {

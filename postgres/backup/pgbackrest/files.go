@@ -59,7 +59,7 @@ func (r *repository) WriteFile(ctx context.Context, name string, data []byte) er
 			_, err := r.request(ctx, append([]string{"archive-push", file}, unencrypted...)...)
 			return err
 		}
-		// Asking first costs less than a failed push, which pgBackRest retries for an unreachable repository.
+		// A failed push would not tell a missing stanza from an unreachable repository.
 		_, err := r.request(ctx, "repo-get", "--raw", "archive/"+filesStanza+"/archive.info")
 		if !hasStatus(err, statusFileMissing) {
 			if err != nil {

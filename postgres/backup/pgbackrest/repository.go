@@ -36,6 +36,10 @@ func (r *repository) execute(ctx context.Context, in invocation) ([]byte, error)
 
 // request runs a command that takes little time.
 func (r *repository) request(ctx context.Context, args ...string) ([]byte, error) {
+	// pgBackRest retries for this long, even after an invalid certificate, and an operator may be waiting for the error.
+	if r.config.location.general["io-timeout"] == "" {
+		args = append(args, "--io-timeout=15")
+	}
 	return r.execute(ctx, invocation{args: args, timeout: requestTimeout})
 }
 
