@@ -87,7 +87,7 @@ func (r *repository) findSavedControlFile(ctx context.Context, d backrest.Databa
 	return "", err
 }
 
-// saveControlFile stores pg_control in the archive of the current backrest.Database, unless it is there.
+// saveControlFile stores pg_control in the archive of the current database, unless it is there.
 func (r *repository) saveControlFile(ctx context.Context, current backrest.Database, control []byte) error {
 	if saved, err := r.findSavedControlFile(ctx, current); saved != "" || err != nil {
 		return err

@@ -16,6 +16,12 @@
 // process-max (default: a quarter of the CPUs for a backup, and all for a restore), compress-type (zst), compress-level,
 // io-timeout and archive-timeout are accepted.
 //
+// # Archiving
+//
+// The archive_command returns when its segment is in the repository, and never discards WAL. While segments are waiting, it pushes
+// up to four at a time, or process-max if that is higher. It fails after about 90 seconds if the repository hangs. The
+// restore_command of a member gives up after a few seconds without a response, so that it does not hold up a promotion.
+//
 // # Files
 //
 // The package writes its own configuration, with mode 0600. It ignores /etc/pgbackrest and the variables PGBACKREST_*, and

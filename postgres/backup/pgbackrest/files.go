@@ -47,8 +47,12 @@ func (r *repository) WriteFile(ctx context.Context, name string, data []byte) er
 	if err := checkFileName(name); err != nil {
 		return err
 	}
-	r.tool.writeMu.Lock()
-	defer r.tool.writeMu.Unlock()
+	select {
+	case r.tool.writeLock <- struct{}{}:
+		defer func() { <-r.tool.writeLock }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	return r.withTempDir(func(dir string) error {
 		file := filepath.Join(dir, "files", name)
 		if err := writeNewFile(file, data); err != nil {

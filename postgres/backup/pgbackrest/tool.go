@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 
 	"github.com/pgregent/pgregent/internal/osproc"
@@ -40,8 +39,8 @@ type Config struct {
 // Tool implements [backup.Tool].
 type Tool struct {
 	cfg Config
-	// writeMu serializes WriteFile, because pgBackRest writes a file under a fixed temporary name.
-	writeMu sync.Mutex
+	// writeLock serializes WriteFile, because pgBackRest writes a file under a fixed temporary name.
+	writeLock chan struct{}
 }
 
 var _ backup.Tool = (*Tool)(nil)
@@ -51,7 +50,7 @@ func New(cfg Config) *Tool {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Tool{cfg: cfg}
+	return &Tool{cfg: cfg, writeLock: make(chan struct{}, 1)}
 }
 
 // Open implements [backup.Tool].
