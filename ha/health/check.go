@@ -14,9 +14,10 @@ import (
 
 // The codes of the findings that programs commonly treat specially. Package problem has those that members detect.
 const (
-	CodeCheckFailed        problem.Code = "check_failed"        // the check itself could not be run
-	CodeFailoverImpossible problem.Code = "failover_impossible" // no member would take over from the leader
-	CodePlannedOperation   problem.Code = "planned_operation"   // a switchover or restart explains the cluster's state
+	CodeCheckFailed        problem.Code = "check_failed"           // the check itself could not be run
+	CodeFailoverImpossible problem.Code = "failover_impossible"    // no member would take over from the leader
+	CodeNewBinaries        problem.Code = "new_binaries_installed" // a minor upgrade takes effect at the member's next restart
+	CodePlannedOperation   problem.Code = "planned_operation"      // a switchover or restart explains the cluster's state
 )
 
 // CheckResult is the outcome of a check. Its JSON form is the output of `pgregent check --format json`.

@@ -54,7 +54,7 @@ const (
 	codePostgresUnavailable    problem.Code = "postgres_unavailable"
 	codeReplicaLagging         problem.Code = "replica_lagging"
 	codeRestartPending         problem.Code = "restart_pending"
-	codeNewBinaries            problem.Code = "new_binaries_installed"
+	codeNewBinaries            problem.Code = health.CodeNewBinaries
 	codeRollingRestartFailed   problem.Code = "rolling_restart_failed"
 
 	codeSlotRetainsWAL      problem.Code = "slot_retains_wal"

@@ -118,6 +118,7 @@ func TestRollingMinorUpgrade(t *testing.T) {
 	rig.Eventually(t, 60*time.Second, "list shows the new binaries", func() bool {
 		return strings.Count(list(t, leader), "needs a restart: PostgreSQL 15.99 is installed") == 3
 	})
+	require.Equal(t, 3, strings.Count(list(t, leader), "15.99 is installed"), "each member is mentioned once")
 	out, _, _ := tool("", rig.ProgramPath("pgregent"), "check", "-c", leader.ConfigFile)
 	require.Contains(t, out, "new_binaries_installed")
 

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -98,7 +99,7 @@ func (a *app) listCommand() *cobra.Command {
 					return err
 				}
 				s.printMemberWarnings(o)
-				a.printHealthFindings(o)
+				a.printHealthFindings(o, health.CodeNewBinaries)
 				if verbose {
 					a.printFencingAndGuarantees(o)
 				} else if o.Survival != "" {

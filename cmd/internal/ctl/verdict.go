@@ -10,8 +10,8 @@ import (
 )
 
 // printHealthFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the
-// lines about single members do not give.
-func (a *app) printHealthFindings(o health.Overview) {
+// lines about single members do not give. The caller has already printed the causes of the codes in described.
+func (a *app) printHealthFindings(o health.Overview, described ...problem.Code) {
 	v := o.Verdict
 	if v == nil || v.Severity == health.SeverityOK {
 		return
@@ -21,7 +21,7 @@ func (a *app) printHealthFindings(o health.Overview) {
 		result.Summary()+"; run `pgregent check` for the remedies")
 	for _, f := range v.Findings {
 		switch {
-		case isRedundantFinding(o, f):
+		case isRedundantFinding(o, f), slices.Contains(described, f.Code):
 		case f.Member == "":
 			a.printTableFootnote("   ", f.Cause)
 		default:
