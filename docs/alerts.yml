@@ -44,7 +44,7 @@ groups:
             Writes or failover do not work. Run "pgregent check {{ $labels.scope }}" for the cause and the remedy.
 
       - alert: PgregentFinding
-        # To accept a finding, add a matcher such as code!="failover_manual".
+        # To accept a warning, add its code to the cluster's setting acknowledged_findings.
         expr: group by (scope, code, member) (pgregent_findings{severity!="critical"})
         for: 30m
         labels: {severity: warning}

@@ -75,6 +75,7 @@ func Evaluate(facts Facts, options Options) Result {
 	e.suppressPlannedOperationFindings()
 	e.checkProbes()
 	e.checkAnyWALArchived()
+	e.demoteAcknowledgedWarnings()
 
 	for _, f := range e.findings {
 		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
@@ -263,7 +264,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	case e.clusterState.Config.ManualFailover:
 		failover = &Failover{Obstacle: "failover is manual"}
 		e.addFinding(Warning, codeFailoverManual, "", "automatic failover is off because failover is manual",
-			"set failover to automatic; if this is intended, pass --ignore "+string(codeFailoverManual))
+			"set failover to automatic"+e.orAcknowledge(codeFailoverManual))
 	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:

@@ -461,6 +461,13 @@ var evaluateTests = []struct {
 	{"collation", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection.Collations["libc"] = "2.17"
 	}, Warning, "collation_version_differs:pg2"},
+	{"acknowledged warning", func(f *fixture) {
+		f.configure(`,"failover":"manual","acknowledged_findings":["failover_manual"]`)
+	}, OK, "failover_manual"},
+	{"a critical finding cannot be acknowledged", func(f *fixture) {
+		f.configure(`,"acknowledged_findings":["member_unreachable"]`)
+		fail(f.pg1, errRefused)
+	}, Critical, "member_unreachable:pg1"},
 	{"ignored finding", func(f *fixture) {
 		f.pg3.Status.ServerVersion++
 		f.options.IgnoredCodes = []string{"postgres_version_differs"}

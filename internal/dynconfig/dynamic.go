@@ -29,6 +29,7 @@ type Dynamic struct {
 	PrewarmTimeout              time.Duration
 	DeepCheckInterval           time.Duration // 0 disables the schedule
 	DeepCheckRate               int64         // bytes per second; 0 is unlimited
+	AcknowledgedFindings        []string      // the codes of warnings that do not affect the verdict
 	CheckTimeline               bool
 	Pause                       bool
 	MemberSlotsTTL              time.Duration

@@ -56,6 +56,7 @@ func Parse(raw map[string]any) Dynamic {
 	d.CrashFailoverThreshold = p.intSetting("crash_failover_threshold", 128<<20)
 	d.DeepCheckInterval = p.timeoutSetting(0, "deep_check_interval")
 	d.DeepCheckRate = max(0, p.intSetting("deep_check_rate", 64<<20))
+	d.AcknowledgedFindings = p.listSetting("acknowledged_findings")
 	d.Slots, d.IgnoreSlots = p.permanentSlots()
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()
@@ -99,6 +100,17 @@ func (p *dynamicParser) intSetting(key string, def int64) int64 {
 }
 
 func (p *dynamicParser) boolSetting(key string) bool { return pyvalue.ParseBool(p.raw[key]) }
+
+// listSetting returns the strings in a list.
+func (p *dynamicParser) listSetting(key string) (texts []string) {
+	list, _ := p.raw[key].([]any)
+	for _, element := range list {
+		if text, ok := element.(string); ok {
+			texts = append(texts, text)
+		}
+	}
+	return texts
+}
 
 // synchronousMode returns "", "on" or "quorum".
 func (p *dynamicParser) synchronousMode() string {

@@ -86,6 +86,9 @@ func Settings() []Setting {
 			"How often each member verifies its data files, as `pgregent check --deep` does. 0 turns the schedule off."},
 		{"deep_check_rate", TypeBytes, "67108864", false,
 			"How much of its data files a member verifies per second. 0 removes the limit."},
+		{"acknowledged_findings", TypeList, "", false,
+			"Codes of warnings that are accepted, such as no_backups. `pgregent check` shows them as notes, and they affect " +
+				"neither the verdict nor the alert on findings. It does not apply to critical and unknown findings."},
 		{"check_timeline", TypeBool, "off", false,
 			"Has no effect. Timelines are always compared, including the promotion that created each."},
 		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +
