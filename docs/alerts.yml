@@ -123,6 +123,26 @@ groups:
             steps down; if no replica can take over, PostgreSQL exits when the disk is full. Check for inactive
             replication slots (pgregent list) and failing WAL archiving (pg_stat_archiver).
 
+      - alert: PgregentBackupArchiveBehind
+        # The age alone is no reason to alert, because an idle cluster archives nothing.
+        expr: time() - pgregent_backup_archived_timestamp_seconds > 900 and pgregent_archive_pending_bytes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: no WAL has reached the backup repository for {{ $value | humanizeDuration }}"
+          description: >-
+            Later commits cannot be restored, and WAL accumulates on {{ $labels.name }}. "pgregent check {{ $labels.scope }}"
+            shows the cause, the restorable range, and how long it takes until pg_wal is full.
+
+      - alert: PgregentRestoreTestFailed
+        expr: group by (scope) (pgregent_backup_test_passed == 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the latest backup has failed its restore test"
+          description: >-
+            Do not rely on this backup. "pgregent check {{ $labels.scope }}" shows what the test found and what to do.
+
       - alert: PgregentLeaseRenewalsFailing
         expr: |
           increase(pgregent_renewals_failed_total[5m]) >= 3

@@ -85,6 +85,36 @@ tests:
         expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
         exp_samples: [{labels: '{alertname="PgregentCertificateExpiring"}', value: 1}]
 
+  - name: an idle cluster whose archive is old, and which then completes a segment
+    interval: 1m
+    input_series:
+      - {series: 'pgregent_backup_archived_timestamp_seconds{scope="orders",name="pg1"}', values: '1x125 7300x14'}
+      - {series: 'pgregent_archive_pending_bytes{scope="orders",name="pg1"}', values: '0x120 16777216 0x18'}
+      - {series: 'pgregent_backup_test_passed{scope="orders",name="pg1"}', values: '1x140'}
+    promql_expr_test:
+      - {eval_time: 140m, expr: 'last_over_time(ALERTS{alertstate="firing"}[1d])', exp_samples: []}
+
+  - name: WAL does not reach the backup repository
+    interval: 1m
+    input_series:
+      - {series: 'pgregent_backup_archived_timestamp_seconds{scope="orders",name="pg1"}', values: '1x30'}
+      - {series: 'pgregent_archive_pending_bytes{scope="orders",name="pg1"}', values: '0+16777216x30'}
+    promql_expr_test:
+      - {eval_time: 20m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 30m
+        expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples: [{labels: '{alertname="PgregentBackupArchiveBehind"}', value: 1}]
+
+  - name: a restore test fails
+    interval: 1m
+    input_series:
+      - {series: 'pgregent_backup_test_passed{scope="orders",name="pg1"}', values: '1x10 0x10'}
+    promql_expr_test:
+      - {eval_time: 10m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 20m
+        expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples: [{labels: '{alertname="PgregentRestoreTestFailed"}', value: 1}]
+
   - name: DCS calls take 0.8 s and lease renewals take 4 s
     interval: 15s
     input_series:

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Node is one member of a cluster. Its methods are safe for concurrent use.
@@ -38,6 +39,9 @@ func New(c Config) (*Node, error) {
 	}
 	config := c.agentConfig()
 	config.OnSnapshot = func(snap dcs.Snapshot, c *cluster.Cluster) { s.protected.Observe(snap, c) }
+	if c.Backups != nil {
+		config.BackupStatus = func() backup.Status { return s.backups.Status() }
+	}
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
 	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {

@@ -33,8 +33,10 @@ type CheckResult struct {
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
-	Sites    []SiteOverview `json:"sites,omitempty"`
-	Findings []Finding      `json:"findings"` // by descending severity
+	Sites []SiteOverview `json:"sites,omitempty"`
+	// Backups is nil unless backups are known to be enabled.
+	Backups  *Backups  `json:"backups,omitempty"`
+	Findings []Finding `json:"findings"` // by descending severity
 	// Verifications holds the results of a deep check by member.
 	Verifications map[string]postgres.Verification `json:"verifications,omitempty"`
 }
@@ -84,6 +86,12 @@ func (r CheckResult) Text() string {
 			members[i] += " (leader)"
 		}
 		line("Members:  %s", strings.Join(members, ", "))
+	}
+	if b := r.Backups; b != nil {
+		line("Backups:  %s", b.Restorable)
+		line("          last backup: %s", b.LastBackup)
+		line("          last WAL archived: %s", b.LastArchived)
+		line("          last restore test: %s", b.LastTest)
 	}
 	if len(r.Verifications) > 0 {
 		line("Data:     %s", r.describeVerifications())

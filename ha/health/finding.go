@@ -39,4 +39,6 @@ type Verdict struct {
 	Findings []Finding `json:"findings,omitempty"`
 	// FailoverPossible reports whether a member would take over if the leader failed. It is nil if that is unknown.
 	FailoverPossible *bool `json:"failover_possible,omitempty"`
+	// Backups is nil unless backups are known to be enabled.
+	Backups *Backups `json:"backups,omitempty"`
 }

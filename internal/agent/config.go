@@ -42,6 +42,7 @@ import (
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Config configures a Node. Name, Scope, Store and Postgres are required.
@@ -138,6 +139,8 @@ type Config struct {
 	OnEvent func(events.Event)
 	// OnSnapshot, if not nil, is called from the HA loop with each read of the DCS. It must neither block nor retain c.
 	OnSnapshot func(snap dcs.Snapshot, c *cluster.Cluster)
+	// BackupStatus is the value of Report.Backups while the node is the leader. It may be nil.
+	BackupStatus func() backup.Status
 	// Judge, if not nil, evaluates the health of the cluster for the metrics and the overview.
 	Judge Judge
 

@@ -158,6 +158,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
 		r.Writable = s.RunsAsPrimary()
+		r.Backups = n.cfg.BackupStatus
 	}
 	n.report.planned.update(r)
 	n.report.task.Store(n.tasks.Current)

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Report is a snapshot of a node's latest observations and decision. It holds everything that the read-only endpoints
@@ -23,6 +24,9 @@ type Report struct {
 	Tags        cluster.Tags
 	// Verdict is the member's latest evaluation of the cluster's health, or nil if it has none yet.
 	Verdict *health.Verdict
+	// Backups returns the current state of the backups, which changes between HA cycles, without blocking. It is nil unless
+	// the member is the leader and has a backup tool.
+	Backups func() backup.Status
 
 	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...

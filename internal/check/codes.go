@@ -64,6 +64,21 @@ const (
 	codeAPIUnauthenticated  problem.Code = "api_unauthenticated"
 	codeAPIUnencrypted      problem.Code = "api_unencrypted"
 
+	codeNoBackups             problem.Code = "no_backups"
+	codeBackupsUnmanaged      problem.Code = "backups_unmanaged"
+	codeBackupsUnknown        problem.Code = "backups_unknown"
+	codeRepositoryUnreachable problem.Code = "repository_unreachable"
+	codeRepositoryReadOnly    problem.Code = "repository_read_only"
+	codeArchivingOff          problem.Code = "archiving_off"
+	codeNoUsableBackup        problem.Code = "no_usable_backup"
+	codeBackupOverdue         problem.Code = "backup_overdue"
+	codeBackupFailed          problem.Code = "backup_failed"
+	codeExpiryFailed          problem.Code = "expiry_failed"
+	codeRestoreTestFailed     problem.Code = "restore_test_failed"
+	codeRestoreUntested       problem.Code = "restore_untested"
+	codeRepositoryDefect      problem.Code = "repository_defect"
+	codeRetentionNotReached   problem.Code = "retention_not_reached"
+
 	codeRouteBroken     problem.Code = "route_broken"
 	codeConsumerStalled problem.Code = "consumer_stalled"
 

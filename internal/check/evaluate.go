@@ -62,6 +62,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkSiteNames()
 		e.checkMemberDifferences()
 		e.checkProtectedGenerations()
+		result.Backups = e.checkBackups()
 		if !e.checkUpgradeCutover() {
 			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
 		}
@@ -378,8 +379,7 @@ func (e *evaluation) checkLeaderCanCommit() {
 	if !ok || e.clusterState.Config.StandbyCluster {
 		return
 	}
-	runsAsPrimary := leader.Status.HasPosition && !leader.Status.InRecovery
-	if !leader.agentStatus().Writable && !runsAsPrimary {
+	if !leader.agentStatus().Writable && !leader.runsAsPrimary() {
 		e.addFinding(Critical, codeLeaderNotWritable, leader.Name,
 			"the leader does not accept writes: "+leader.describeState(),
 			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")

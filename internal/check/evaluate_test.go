@@ -135,12 +135,14 @@ func noFailover(members ...*Member) {
 	}
 }
 
-var evaluateTests = []struct {
+type evaluateTest struct {
 	name    string
 	change  func(*fixture)
 	verdict Severity
 	want    string // the findings, as code or code:member
-}{
+}
+
+var evaluateTests = []evaluateTest{
 	{"healthy", func(*fixture) {}, OK, ""},
 	{"healthy and synchronous", func(f *fixture) { f.synchronous("") }, OK, ""},
 	{"healthy standby cluster", func(f *fixture) {
@@ -475,7 +477,7 @@ var evaluateTests = []struct {
 }
 
 func TestEvaluate(t *testing.T) {
-	for _, test := range evaluateTests {
+	for _, test := range slices.Concat(evaluateTests, backupTests) {
 		t.Run(test.name, func(t *testing.T) {
 			f := healthy()
 			test.change(f)
@@ -537,7 +539,7 @@ func TestCodes(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/tasks/check.md")
 	require.NoError(t, err)
 	tested := ""
-	for _, test := range evaluateTests {
+	for _, test := range slices.Concat(evaluateTests, backupTests) {
 		tested += " " + test.want
 	}
 	codes := regexp.MustCompile(`problem\.Code = "(\w+)"`).FindAllStringSubmatch(string(source), -1)

@@ -22,6 +22,8 @@ func (m Member) agentStatus() rest.PgregentStatus {
 	return *m.Status.Pgregent
 }
 
+func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.InRecovery }
+
 // describeState returns the member's state and, if known, its agent's last decision.
 func (m Member) describeState() string {
 	if detail := m.agentStatus().Detail; detail != "" {

@@ -258,10 +258,11 @@ func (e *evaluation) checkAnyWALArchived() {
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	switch inspection := leader.Diagnostics.Inspection; {
 	case inspection == nil, leader.Probes.Member == "", leader.Status.InRecovery:
+	case inspection.Archiver == nil && leader.Diagnostics.Backups != nil: // checkBackups has reported it.
 	case inspection.Archiver == nil:
 		e.addFinding(OK, codeNotArchived, leader.Name, "archive_mode is off, so no WAL is archived for point-in-time recovery",
 			"set up backups and a WAL archive; replicas do not protect against a mistaken DELETE or DROP")
-	case inspection.Archiver.Archived == 0:
+	case inspection.Archiver.Archived == 0 && e.backupStatus().Repository == "":
 		e.addFinding(OK, codeNotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
 			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/slotname"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -97,14 +98,42 @@ func (e *evaluation) checkArchiver(m Member) {
 	switch waited := e.At.Sub(archiver.PendingSince); {
 	case archiver.FailedFile != "":
 		e.addFinding(Warning, problem.ArchiveFailing, m.Name,
-			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)",
-				archiver.FailedFile, archiver.Pending),
+			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
+				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			"correct archive_command or its destination; the member's PostgreSQL log has the command's error")
 	case waited > e.options.MaxArchiveDelay:
 		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
-			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)", waited.Round(time.Second), archiver.Pending),
+			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
+				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			"check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log")
 	}
+}
+
+// minWALRateInterval is the shortest time from which the WAL rate is extrapolated.
+const minWALRateInterval = 10 * time.Second
+
+// describeTimeUntilWALIsFull returns a clause that says how long a primary can go on if archiving makes no more progress, or
+// "" if that is unknown. waited is the time since the oldest pending segment was completed. All later WAL was written in that
+// time, which gives the rate, including the unused ends of segments that archive_timeout has closed.
+func (m Member) describeTimeUntilWALIsFull(waited time.Duration) string {
+	archived, segmentSize, disks := m.agentStatus().Archived, m.Diagnostics.WALSegmentSize, m.Diagnostics.Disks
+	if archived == 0 || segmentSize == 0 || len(disks) == 0 {
+		return ""
+	}
+	disk := disks[max(0, slices.IndexFunc(disks, func(d postgres.Disk) bool { return d.Name == "wal" }))]
+	free := disk.Free - min(disk.Need, disk.Free)
+	written := float64(m.Status.Location) - float64(archived) - float64(segmentSize)
+	if waited < minWALRateInterval {
+		return fmt.Sprintf("; pg_wal has %s free, and it is too early to tell how fast it fills", humanize.Bytes(free))
+	}
+	rate := written / waited.Seconds()
+	const year = 365 * 24 * time.Hour
+	if float64(free) > rate*year.Seconds() {
+		return fmt.Sprintf("; pg_wal has %s free, and almost no WAL is being written", humanize.Bytes(free))
+	}
+	left := time.Duration(float64(free) / max(rate, 1) * float64(time.Second))
+	return fmt.Sprintf("; unless archiving resumes, pg_wal is full in about %s (%s free, %s of WAL per minute)",
+		humanize.Duration(left), humanize.Bytes(free), humanize.Bytes(uint64(max(rate, 0)*60)))
 }
 
 func (e *evaluation) checkDisks(m Member) {

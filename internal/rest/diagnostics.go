@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -27,6 +28,10 @@ type Diagnostics struct {
 	DataChecksums *bool        `json:"data_checksums,omitempty"`
 	Slots         []SlotUsage  `json:"slots,omitempty"`
 	Standbys      []StandbyLag `json:"standbys,omitempty"`
+	// WALSegmentSize is in bytes. It is 0 if the member has no usable data directory.
+	WALSegmentSize uint64 `json:"wal_segment_size,omitempty"`
+	// Backups is the state of the backups. It is nil unless the member is the leader and has a backup tool.
+	Backups *backup.Status `json:"backups,omitempty"`
 	// FailedProbes is Report.FailedProbes.
 	FailedProbes []postgres.ProbeResult `json:"failed_probes,omitempty"`
 	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
@@ -103,8 +108,13 @@ func NewDiagnostics(r *Report) Diagnostics {
 	d := Diagnostics{Member: r.Name, Disks: server.Disks, FailedProbes: r.FailedProbes, CertificateExpiry: map[string]time.Time{}}
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
+	if r.Backups != nil {
+		d.Backups = new(r.Backups())
+		d.Backups.Policy.TestQuery = backup.Query{} // Only administrators may read it.
+	}
 	if server.Data == postgres.DataReady {
 		d.DataChecksums = &server.Control.DataChecksums
+		d.WALSegmentSize = server.Control.WALSegmentSize
 	}
 	end := server.Position().LSN
 	behind := func(lsn wal.LSN) uint64 {

@@ -41,7 +41,7 @@ func pgregentMetrics() []Metric {
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
 	}, verdictMetrics(), fenceMetrics(), durabilityMetrics(), diskMetrics(), certificateMetrics(),
-		counterMetrics(), histogramMetrics(), dcsMetrics())
+		backupMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
 func fenceMetrics() []Metric {

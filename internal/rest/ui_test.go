@@ -49,7 +49,7 @@ func TestPageFields(t *testing.T) {
 	fields := map[string]bool{}
 	var collect func(reflect.Type)
 	collect = func(typ reflect.Type) {
-		if typ.Kind() == reflect.Slice {
+		if typ.Kind() == reflect.Slice || typ.Kind() == reflect.Pointer {
 			typ = typ.Elem()
 		}
 		if typ.Kind() != reflect.Struct {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -34,6 +35,16 @@ type Status struct {
 	LastTest     *Test     `json:"last_test,omitempty"`
 	// Waiting says why no job can start at present, such as a pending restart.
 	Waiting string `json:"waiting,omitempty"`
+}
+
+// LatestUsable returns the latest backup from which the cluster can be restored, and false if there is none.
+func (s Status) LatestUsable() (Entry, bool) {
+	for _, e := range slices.Backward(s.Backups) {
+		if e.Unusable == "" {
+			return e, true
+		}
+	}
+	return Entry{}, false
 }
 
 // Entry is a backup, and what is known about its value.

@@ -33,7 +33,8 @@ func TestInitAndJoin(t *testing.T) {
 	c := initrig.New(t)
 	pg1 := c.Init("pg1", "--set", "ttl=60") // no failover on a slow machine
 	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
-	require.YAMLEq(t, strings.Replace(rig.InitDCS, "ttl: 8", "ttl: 60", 1), pg1.Run("show-config"),
+	const ownSettings = "ttl: 60\n    acknowledged_findings: [no_backups]"
+	require.YAMLEq(t, strings.Replace(rig.InitDCS, "ttl: 8", ownSettings, 1), pg1.Run("show-config"),
 		"the single-writer and durability tests must use the configuration that init creates")
 	checkRefusedJoins(t, c, pg1)
 

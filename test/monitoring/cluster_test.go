@@ -22,10 +22,12 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/fencetest"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // testCluster is a cluster of three real nodes with fake PostgreSQL servers. It runs in a synctest bubble.
@@ -183,6 +185,20 @@ func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
 	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
+}
+
+// publishBackups turns archiving on, and writes the state of tested backups to the DCS.
+func (c *testCluster) publishBackups() {
+	for _, n := range c.nodes {
+		n.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN = s.LSN })
+	}
+	now := time.Now()
+	value := cluster.EncodeBackups(backup.Status{Repository: "/backups", ObservedAt: now, ArchivedAt: now,
+		Backups:  []backup.Entry{{Backup: backup.Backup{StoppedAt: now}}},
+		Ranges:   []backup.Range{{From: c.began, To: now}},
+		LastTest: &backup.Test{StartedAt: now, RecoveryTime: time.Minute}})
+	_, err := c.requireLeader().store.Commit(c.t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyBackups, value)}})
+	require.NoError(c.t, err)
 }
 
 // network passes requests between nodes in memory, because real network I/O does not work with synctest.

@@ -49,6 +49,7 @@ func TestDashboard(t *testing.T) {
 
 	seen := run(t, nil, func(c *testCluster) {
 		c.advance(5 * time.Minute)
+		c.publishBackups()
 		request := cluster.Failover{Leader: c.requireLeader().agent().Report().Name}
 		require.NoError(t, ops.WriteFailoverKey(c.t.Context(), c.requireLeader().agent(), request, nil))
 		c.advance(5 * time.Minute)
@@ -105,6 +106,8 @@ func requireResults(t *testing.T, seen series, queries []string) {
 func TestAlertsUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	seen := run(t, nil, func(c *testCluster) {
+		c.advance(time.Minute)
+		c.publishBackups()
 		c.advance(time.Minute)
 		c.lose(c.requireLeader())
 		c.lose(c.replica()) // A healthy cluster exports no findings.

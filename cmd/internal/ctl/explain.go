@@ -140,6 +140,13 @@ func (a *app) printClusterSummary(o health.Overview) {
 	}
 	a.printLabeledLine("Failsafe mode", o.Failsafe)
 	a.printLabeledLine("WAL archive", o.Archive)
+	if o.Verdict != nil && o.Verdict.Backups != nil {
+		b := o.Verdict.Backups
+		a.printLabeledLine("Backups", b.Restorable+", in "+b.Repository)
+		a.printLabeledLine("Last backup", b.LastBackup)
+		a.printLabeledLine("Last archived", b.LastArchived)
+		a.printLabeledLine("Restore test", b.LastTest)
+	}
 	a.printLabeledLine("Scheduled", o.Scheduled)
 }
 

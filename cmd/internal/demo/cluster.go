@@ -63,7 +63,8 @@ func (c *cluster) create(ctx context.Context) error {
 		return err
 	}
 	c.printStep("pg1", "pgregent init --advertise 127.0.0.1")
-	if err := c.addMember(ctx, "pg1", ports[:4], "", "init", "--cluster", "demo"); err != nil {
+	const noBackups = "acknowledged_findings=[no_backups]" // The demo's data is thrown away.
+	if err := c.addMember(ctx, "pg1", ports[:4], "", "init", "--cluster", "demo", "--set", noBackups); err != nil {
 		return err
 	}
 	token, err := c.runPgregent(c.members[0], "token", "create")

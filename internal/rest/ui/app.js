@@ -46,6 +46,7 @@ const decodeCluster = raw => ({
 	healthy: raw.healthy,
 	severity: raw.verdict?.severity,
 	findings: raw.verdict?.findings,
+	backups: raw.verdict?.backups && decodeBackups(raw.verdict.backups),
 	paused: raw.paused,
 	summary: raw.summary,
 	durability: raw.commits,
@@ -58,6 +59,14 @@ const decodeCluster = raw => ({
 	outages: (raw.outages ?? []).map(decodeOutage),
 	missingEvents: raw.missing_events ?? [],
 	incidents: (raw.incidents ?? []).map(decodeIncident),
+})
+
+const decodeBackups = raw => ({
+	repository: raw.repository,
+	restorable: raw.restorable,
+	lastBackup: raw.last_backup,
+	lastArchived: raw.last_archived,
+	lastTest: raw.last_test,
 })
 
 const decodeSite = raw => ({
@@ -808,6 +817,18 @@ function renderSafety() {
 	]))
 }
 
+function renderBackups() {
+	const { backups } = data.cluster
+	$('backups-card').hidden = !backups
+	update('backups', backups && facts([
+		['Range', backups.restorable],
+		['Last backup', backups.lastBackup],
+		['Last WAL archived', backups.lastArchived],
+		['Last restore test', backups.lastTest],
+		['Repository', backups.repository],
+	]))
+}
+
 function render() {
 	if (!data.cluster) return
 	$('loading').hidden = true
@@ -821,6 +842,7 @@ function render() {
 	$('outage').hidden = !outage
 	update('outage', outage && outageDetails(outage))
 	renderSafety()
+	renderBackups()
 }
 
 // ---- Input

@@ -100,7 +100,7 @@ func healthy() health.Overview {
 		Summary:          fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
 		Commits:          "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
 		FailoverForecast: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
-		Archive:          "complete up to 2B/5C000000",
+		Archive:          "nothing is pending before 2B/5C000000, and no gap is known; its contents were not checked",
 		Failsafe:         "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
 		Members: []health.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
 			member(fra2, "10.0.1.12:5432", "quorum standby", 0),

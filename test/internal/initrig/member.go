@@ -51,10 +51,11 @@ func (m *Member) Options() []string {
 
 var joinCommandPattern = regexp.MustCompile(`pgregent join (\S+)\n`)
 
-// Init runs pgregent init, waits until the member is ready, and sets the cluster's Token.
+// Init runs pgregent init, waits until the member is ready, and sets the cluster's Token. It acknowledges the warning
+// no_backups, unless options set acknowledged_findings.
 func (m *Member) Init(options ...string) {
 	m.Cluster.T.Helper()
-	m.Launch(slices.Concat([]string{"init"}, m.Options(), options)...)
+	m.Launch(slices.Concat([]string{"init", "--set", "acknowledged_findings=[no_backups]"}, m.Options(), options)...)
 	m.AwaitToken()
 }
 

@@ -1,0 +1,241 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// maxBackupStatusAge is twice the longest interval at which the leader reads the repository and writes the DCS key.
+const maxBackupStatusAge = 20 * time.Minute
+
+// backupStatus returns the state of the backups. The leader's own report takes precedence over the DCS key, which anyone with
+// write access to the DCS can forge.
+func (e *evaluation) backupStatus() backup.Status {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	if own := leader.Diagnostics.Backups; own != nil {
+		return *own
+	}
+	return e.clusterState.Backups.Status
+}
+
+// checkBackups reports whatever stands in the way of a restore. It returns what can be restored, or nil if backups are not
+// known to be enabled.
+func (e *evaluation) checkBackups() *health.Backups {
+	s := e.backupStatus()
+	if s.Repository == "" {
+		e.reportBackupsDisabled()
+		return nil
+	}
+	s.Policy = s.Policy.WithDefaults()
+	isKnown := e.checkRepositoryAccess(s)
+	if s.ReadOnly {
+		e.addFinding(Warning, codeRepositoryReadOnly, "",
+			"the cluster was restored from its repository and does not write to it yet, so nothing since the restore is backed up",
+			"make sure that the original cluster is gone for good, then run `pgregent backup enable --original-is-gone`")
+	} else {
+		e.checkArchivingIsOn()
+	}
+	if isKnown && !s.ReadOnly {
+		e.checkLatestBackup(s)
+		e.checkRestoreTest(s)
+		e.checkDefects(s)
+		e.checkRetention(s)
+	}
+	return describeBackups(s, e.At)
+}
+
+// reportBackupsDisabled reports a cluster that pgregent could back up, but does not. A standby cluster has no primary to back up.
+func (e *evaluation) reportBackupsDisabled() {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	key, _ := e.clusterState.Member(leader.Name)
+	// After `backup disable`, archive_mode stays on until the next restart, but the WAL is discarded.
+	_, isModeChanging := key.PendingRestartReason["archive_mode"]
+	switch {
+	case leader.Diagnostics.Backups == nil, !leader.runsAsPrimary():
+	case leader.agentStatus().Archived == 0, isModeChanging:
+		e.addFinding(Warning, codeNoBackups, "",
+			"backups are not enabled and no WAL is archived; replicas do not protect against a mistaken DELETE or DROP",
+			"run `pgregent backup enable REPOSITORY`"+e.orAcknowledge(codeNoBackups))
+	default:
+		e.addFinding(OK, codeBackupsUnmanaged, "",
+			"the cluster has its own setup for archiving, so pgregent neither takes its backups nor tests that they can be restored",
+			"test restores regularly, or leave both to pgregent with `pgregent backup enable REPOSITORY`")
+	}
+}
+
+// checkRepositoryAccess reports a state that is not current. It returns whether the state says enough to be judged.
+func (e *evaluation) checkRepositoryAccess(s backup.Status) (isKnown bool) {
+	// A time in the future would otherwise count as current forever.
+	isCurrent := !s.ObservedAt.IsZero() && e.At.Sub(s.ObservedAt).Abs() <= maxBackupStatusAge
+	switch {
+	case s.RepositoryError != "":
+		e.addFinding(Warning, codeRepositoryUnreachable, "",
+			"the leader cannot read the backup repository: "+printable(s.RepositoryError),
+			"repair the repository, its credentials or the network; until then, WAL may accumulate in pg_wal")
+		return !s.ObservedAt.IsZero()
+	case s.ObservedAt.IsZero():
+		e.addFinding(Unknown, codeBackupsUnknown, "", "the leader has not read the backup repository yet",
+			"run `pgregent check` again; if this remains, read the leader's log")
+	case !isCurrent:
+		e.addFinding(Unknown, codeBackupsUnknown, "",
+			"the state of the backups is not current: it dates from "+formatUTC(s.ObservedAt),
+			"check that the leader runs pgregent with a backup tool, that the clocks agree, and read the leader's log")
+	}
+	return isCurrent
+}
+
+func (e *evaluation) checkArchivingIsOn() {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	if agent := leader.Status.Pgregent; agent != nil && leader.runsAsPrimary() && agent.Archived == 0 {
+		e.addFinding(Warning, codeArchivingOff, leader.Name,
+			"backups are enabled, but archive_mode is off, so new commits cannot be restored",
+			"if the member's own file sets archive_mode, remove that and reload; then "+e.restartRemedy())
+	}
+}
+
+func (e *evaluation) checkLatestBackup(s backup.Status) {
+	const remedy = "correct the cause, which the leader's log shows, then run `pgregent backup run`"
+	failure := s.LastFailure
+	if failure != nil && failure.Kind == backup.JobExpiry {
+		e.addFinding(Warning, codeExpiryFailed, "", describeJobFailure(failure)+"; the repository grows until it succeeds",
+			"correct the cause; the expiry is repeated automatically")
+	}
+	hasFailed := failure != nil && failure.Kind == backup.JobBackup
+	if hasFailed {
+		e.addFinding(Warning, codeBackupFailed, "", describeJobFailure(failure), remedy)
+	}
+	latest, exists := s.LatestUsable()
+	switch {
+	case !exists && isRunning(s, backup.JobBackup):
+		e.addFinding(Warning, codeNoUsableBackup, "",
+			"the cluster cannot be restored until the backup that began "+describeAge(s.Running.StartedAt, e.At)+" is complete",
+			"wait; `pgregent backup list` shows the running backup")
+	case !exists:
+		cause := "the repository has no backup from which the cluster can be restored"
+		if n := len(s.Backups); n > 0 {
+			cause += "; the latest one is unusable: " + printable(s.Backups[n-1].Unusable)
+		}
+		e.addFinding(Warning, codeNoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
+	case !hasFailed && e.isOverdue(s, latest.StoppedAt, s.Policy.Interval):
+		e.addFinding(Warning, codeBackupOverdue, "", fmt.Sprintf("the latest usable backup ended %s, but one is due every %s%s",
+			describeAge(latest.StoppedAt, e.At), humanize.Duration(s.Policy.Interval), e.describeActivity(s)), remedy)
+	}
+}
+
+// isOverdue reports whether a job that last ran at the given time should have run again. Jobs run one at a time and can take
+// hours, so a running job extends the allowance, but not without limit, because it may hang.
+func (e *evaluation) isOverdue(s backup.Status, last time.Time, interval time.Duration) bool {
+	allowance := max(interval/4, maxBackupStatusAge)
+	if s.Running != nil {
+		allowance += interval
+	}
+	return e.At.Sub(last) > interval+allowance
+}
+
+func (e *evaluation) checkRestoreTest(s backup.Status) {
+	const remedy = "run `pgregent backup test`"
+	_, hasBackup := s.LatestUsable()
+	test, failure := s.LastTest, s.LastFailure
+	if test != nil && len(test.Failures) > 0 {
+		e.addFinding(Warning, codeRestoreTestFailed, "",
+			fmt.Sprintf("the restore test of backup %s failed %s: %s", printable(test.Label), describeAge(test.StartedAt, e.At),
+				printableList(test.Failures)),
+			"do not rely on this backup; run `pgregent check --deep` to rule out damage in the cluster itself, "+
+				"then `pgregent backup run --full` and `pgregent backup test`")
+		return
+	}
+	switch {
+	case failure != nil && failure.Kind == backup.JobTest:
+		e.addFinding(Warning, codeRestoreUntested, "", describeJobFailure(failure), "correct the cause, then "+remedy)
+	case !hasBackup: // checkLatestBackup has reported it.
+	case test == nil && isRunning(s, backup.JobTest):
+		e.addFinding(Warning, codeRestoreUntested, "", "no backup has passed a restore test yet"+e.describeActivity(s),
+			"wait for its result")
+	case test == nil:
+		e.addFinding(Warning, codeRestoreUntested, "", "no backup has passed a restore test yet", remedy)
+	case e.isOverdue(s, test.StartedAt, s.Policy.TestInterval):
+		e.addFinding(Warning, codeRestoreUntested, "", fmt.Sprintf("the last restore test ran %s, but one is due every %s%s",
+			describeAge(test.StartedAt, e.At), humanize.Duration(s.Policy.TestInterval), e.describeActivity(s)), remedy)
+	}
+}
+
+// checkDefects reports damage, gaps and stray timelines. Once a later backup does not depend on them, nothing is left for an
+// operator to do, and they are only noted.
+func (e *evaluation) checkDefects(s backup.Status) {
+	var current, superseded []string
+	remedy := "find out what damaged the repository, then run `pgregent backup run --full`"
+	for _, d := range s.Defects {
+		if d.Superseded {
+			superseded = append(superseded, d.Detail)
+			continue
+		}
+		current = append(current, d.Detail)
+		if d.Kind == backup.DefectStrayTimeline {
+			remedy = "stop the other server that archives to this repository, then run `pgregent backup run --full`"
+		}
+	}
+	if len(current) > 0 {
+		e.addFinding(Warning, codeRepositoryDefect, "", "the repository has a defect: "+printableList(current), remedy)
+	}
+	if len(superseded) > 0 {
+		e.addFinding(OK, codeRepositoryDefect, "",
+			"the repository has a defect on which the latest backup does not depend: "+printableList(superseded),
+			"`pgregent backup list` shows which earlier times can still be restored")
+	}
+}
+
+// checkRetention notes that the cluster cannot be restored as far back as its retention promises. That is normal for a while
+// after backups were enabled, and no action can extend the range into the past.
+func (e *evaluation) checkRetention(s backup.Status) {
+	ranges := rangesOfCurrentHistory(s)
+	if len(ranges) == 0 {
+		return
+	}
+	oldest, promised := ranges[0], e.At.Add(-s.Policy.Retention)
+	if oldest.From.After(promised) && initializedAt(oldest.SystemID, e.At).Before(promised) {
+		e.addFinding(OK, codeRetentionNotReached, "",
+			fmt.Sprintf("the cluster is restorable for only %s of the retention of %s",
+				humanize.Duration(max(e.At.Sub(oldest.From), 0)), humanize.Duration(s.Policy.Retention)),
+			"keep any other backups until "+formatUTC(oldest.From.Add(s.Policy.Retention)))
+	}
+}
+
+// initializedAt returns the time of initdb, which is the upper half of a system identifier.
+func initializedAt(systemID string, otherwise time.Time) time.Time {
+	id, err := strconv.ParseUint(systemID, 10, 64)
+	if err != nil {
+		return otherwise
+	}
+	return time.Unix(int64(id>>32), 0)
+}
+
+// describeActivity returns a clause on the running job or on why none can start, or "".
+func (e *evaluation) describeActivity(s backup.Status) string {
+	switch {
+	case s.Running != nil:
+		return fmt.Sprintf("; the running %s began %s", printable(string(s.Running.Kind)), describeAge(s.Running.StartedAt, e.At))
+	case s.Waiting != "":
+		return "; no job can start: " + printable(s.Waiting)
+	}
+	return ""
+}
+
+func describeJobFailure(j *backup.Job) string {
+	return fmt.Sprintf("the %s that began on %s at %s failed: %s", j.Kind, printable(j.Member), formatUTC(j.StartedAt),
+		printable(j.Error))
+}
+
+func isRunning(s backup.Status, kind backup.JobKind) bool {
+	return s.Running != nil && s.Running.Kind == kind
+}
+
+// rangesOfCurrentHistory omits the ranges that a restore in place has abandoned.
+func rangesOfCurrentHistory(s backup.Status) []backup.Range {
+	return slices.DeleteFunc(slices.Clone(s.Ranges), func(r backup.Range) bool { return r.Timeline != 0 })
+}
