@@ -31,6 +31,11 @@ func newInventory(m Manifest, c backup.Catalog, archivedUntil wal.LSN) (_ *inven
 	if inv.current, err = newLineage(KeptBranch{Branch: m.Current}, c, m.Damage); err != nil {
 		return nil, err
 	}
+	// A tool may archive several segments at once, so a hole in what the primary is still archiving is not a gap.
+	isUnconfirmed := func(s stretch) bool { return archivedUntil != 0 && s.to >= archivedUntil }
+	if i := slices.IndexFunc(inv.current.stretches, isUnconfirmed); i >= 0 {
+		inv.current.stretches = inv.current.stretches[:i+1]
+	}
 	for _, b := range m.Kept {
 		l, err := newLineage(b, c, m.Damage)
 		if err != nil {
