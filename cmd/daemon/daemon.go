@@ -202,6 +202,7 @@ func (d *daemon) run(ctx context.Context) error {
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
 		Backups:             d.newBackupTool(),
+		DatabaseUsers:       databaseUsers(c),
 		Roster:              d.embeddedMemberLister(),
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		ClusterKeys:         c.ClusterKeys(),

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/internal/binding"
@@ -131,7 +132,7 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 		Scope:               c.Scope,
 		Namespace:           c.Namespace,
 		Major:               major,
-		Users:               map[string]string{},
+		Users:               databaseUsers(c),
 		CertificateLifetime: d.config.PKI.CertificateLifetime,
 	}
 	shared, _, err := protected.Export(d.postgres.Paths().StateDir, c.Scope)
@@ -143,13 +144,6 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 	}
 	if b := shared.Backups; b != nil {
 		cluster.Repository = &join.Repository{URL: b.Location.URL, Options: b.Location.Options, ReadOnly: b.ReadOnly}
-	}
-	for account, credentials := range map[string]local.Credentials{
-		pki.Superuser: c.PostgreSQL.Superuser, pki.Replication: c.PostgreSQL.Replication, pki.Rewind: c.PostgreSQL.Rewind,
-	} {
-		if credentials.Username != "" {
-			cluster.Users[account] = credentials.Username
-		}
 	}
 	if c.Embedded == nil {
 		cluster.ExternalDCS = c.ExportDCSSection()
@@ -177,4 +171,17 @@ func listEtcdMembersForJoin(ctx context.Context, c embedded.Config) (described [
 			join.EtcdMember{Name: m.Name, Peer: address(m.PeerURLs), Client: address(m.ClientURLs), Learner: m.Learner})
 	}
 	return described, err
+}
+
+// databaseUsers returns the names of the configured users by account.
+func databaseUsers(c *config.Config) map[string]string {
+	users := map[string]string{}
+	for account, credentials := range map[string]local.Credentials{
+		pki.Superuser: c.PostgreSQL.Superuser, pki.Replication: c.PostgreSQL.Replication, pki.Rewind: c.PostgreSQL.Rewind,
+	} {
+		if credentials.Username != "" {
+			users[account] = credentials.Username
+		}
+	}
+	return users
 }

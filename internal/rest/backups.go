@@ -25,7 +25,7 @@ func backupEndpoints() []Endpoint {
 		notPrimary = "The member is not the primary."
 		notEnabled = "Backups are not enabled."
 	)
-	return []Endpoint{{
+	list := []Endpoint{{
 		Method: "GET", Path: api.BackupsPath, ID: "getBackups", Role: RoleRead, Extension: true, serve: withBackups(getBackups),
 		Description: "The backups, the restorable ranges, the running job and the last restore test. Only the leader has all backups.",
 		Query:       []Parameter{{"fresh", true, "Makes the leader read the repository first, for at most 15 seconds."}},
@@ -90,6 +90,10 @@ func backupEndpoints() []Endpoint {
 		Codes: StatusCodeDescriptions{200: "The WAL is archived.", 409: notPrimary, 412: "The cluster does not archive.",
 			503: "The WAL was not archived in time."},
 	}}
+	for _, e := range list {
+		e.Codes[http.StatusNotImplemented] = "This member does not manage backups."
+	}
+	return list
 }
 
 // backupHandler handles a request, which may take long. It returns the value of a JSON response, a *textResponse or an error.

@@ -135,7 +135,7 @@ func (a *archiveReader) next() (walrecord.Record, error) {
 	case errors.Is(err, walrecord.ErrInvalid) && isPastBranch: // The last segment of an abandoned branch need not be full.
 		err = io.EOF
 	case errors.Is(err, walrecord.ErrInvalid):
-		err = fmt.Errorf("WAL segment %s is damaged: %w", a.name(a.segmentOf(max(a.end, a.from))), err)
+		err = fmt.Errorf("%w: WAL segment %s is damaged: %w", backup.ErrRecoveryFailed, a.name(a.segmentOf(max(a.end, a.from))), err)
 	}
 	return record, err
 }

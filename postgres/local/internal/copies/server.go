@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -50,6 +52,11 @@ type server struct {
 	ready atomic.Bool
 }
 
+// corruptionPattern matches the messages with which a recovery ends because of the backup's content. Other failures, such as a
+// lack of memory, must not make a good backup unusable.
+var corruptionPattern = regexp.MustCompile(`(FATAL|PANIC): .*(invalid page|invalid magic|invalid checkpoint|invalid max offset|` +
+	`incorrect checksum|could not locate (a valid|required) checkpoint|WAL ends before|failed to add|invalid lp)`)
+
 // start starts the postmaster. It runs until it is stopped or the agent exits.
 func (s *server) start(runner *programs.Runner, args []string, lowPriority bool) error {
 	if err := removeStaleLocks(s.dataDir); err != nil {
@@ -65,6 +72,9 @@ func (s *server) start(runner *programs.Runner, args []string, lowPriority bool)
 			Args: append([]string{"-D", s.dataDir}, args...), LowPriority: lowPriority, OnStart: func(pid int) { started <- pid }})
 		if err != nil && out.Stderr != "" {
 			err = errors.New(serverlog.StartupError(out.Stderr))
+			if corruptionPattern.MatchString(out.Stderr) {
+				err = fmt.Errorf("%w: %w", backup.ErrRecoveryFailed, err)
+			}
 		}
 		if err != nil {
 			s.exitErr = fmt.Errorf("the server of the copy has failed: %w", err)
