@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 
@@ -88,8 +89,20 @@ func (r *repository) RemoveFile(ctx context.Context, name string) error {
 	if err := checkFileName(name); err != nil {
 		return err
 	}
-	_, err := r.request(ctx, "repo-rm", filesDir+name)
-	return err
+	if _, err := r.request(ctx, "repo-rm", filesDir+name); err != nil {
+		return err
+	}
+	// The stanza goes with its last file, so that a repository that was only probed is left without files.
+	if remaining, err := r.list(ctx, path.Clean(filesDir)); err != nil || len(remaining) > 0 {
+		return err
+	}
+	// WriteFile needs only the archive, so an interruption between the two steps does no harm.
+	for _, dir := range []string{"backup/", "archive/"} {
+		if _, err := r.request(ctx, "repo-rm", "--recurse", dir+filesStanza); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // placeholderControlFile returns a pg_control of PostgreSQL 15 with only the fields that stanza-create reads. The member's own

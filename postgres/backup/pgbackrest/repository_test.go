@@ -59,6 +59,7 @@ func TestFiles(t *testing.T) {
 		r.must(r.repo.RemoveFile(r.ctx, "manifest"))
 		_, err = r.repo.ReadFile(r.ctx, "manifest")
 		r.wantError("ReadFile after RemoveFile", err, backup.ErrNotFound)
+		r.must(r.repo.WriteFile(r.ctx, "manifest", []byte("after the last file was removed")))
 		if r.repo.WriteFile(r.ctx, "../archive.info", nil) == nil {
 			r.Error("WriteFile accepted a name with a slash")
 		}
