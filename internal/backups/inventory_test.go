@@ -300,3 +300,38 @@ func TestRecordTest(t *testing.T) {
 		})
 	}
 }
+
+// After a DROP TABLE, the test query fails with every backup. The backups that can undo it must stay usable.
+func TestFailingQueryKeepsEarlierTimesRestorable(t *testing.T) {
+	w := newWorld(t)
+	policy := backup.Policy{}.WithDefaults()
+	w.pass(w.backUp(true))
+	beforeDrop := backup.Target{Time: w.flush().Time}
+	w.flush()
+	w.now = w.now.Add(policy.TestInterval)
+
+	for end := w.now.Add(3 * day); w.now.Before(end); {
+		inv := w.survey()
+		next := inv.schedule(policy)[0]
+		if test, ok := inv.nextTest(policy); ok && !test.at.After(w.now) {
+			next = test
+		}
+		if next.at.After(w.now) {
+			w.now = next.at
+		}
+		if next.kind == backup.JobBackup {
+			w.backUp(next.full)
+			continue
+		}
+		require.Equal(t, backup.JobTest, next.kind)
+		w.flush()
+		recovery, err := w.plan(backup.Target{})
+		require.NoError(t, err)
+		test := backup.Test{Label: recovery.Backup.Label, StartedAt: w.now, Failures: []string{"no such table"}}
+		_, err = w.manifest.recordTest(w.survey().catalog, recovery, api.RestoreTestResult{Test: test})
+		require.NoError(t, err)
+	}
+	_, err := w.plan(beforeDrop)
+	assert.NoError(t, err)
+	assert.Len(t, w.backups, 6, "two attempts at once, and then one a day")
+}

@@ -104,6 +104,9 @@ func (m *Manifest) setSettings(s protected.Settings, config map[string]any) {
 	if old := m.Settings.Backups; old != nil && old.Policy.TestQuery != s.Backups.Policy.TestQuery {
 		m.Verdicts = maps.Clone(m.Verdicts)
 		maps.DeleteFunc(m.Verdicts, func(_ string, v Verdict) bool { return v.Failure != "" })
+		if m.LastTest != nil && len(m.LastTest.Failures) > 0 {
+			m.LastTest = nil
+		}
 	}
 	isEncrypted := s.Backups.Location.Key != ""
 	s.Backups = &protected.Backups{Location: backup.Location{URL: s.Backups.Location.URL}, Policy: s.Backups.Policy,

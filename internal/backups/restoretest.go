@@ -106,6 +106,9 @@ func (m *Manifest) recordTest(c backup.Catalog, r backup.Recovery, result api.Re
 	case defect != "":
 		// The defect already makes the backup unusable as far as that is warranted, and may be repaired.
 		test.Failures = append([]string{defect}, test.Failures...)
+	case len(test.Failures) > 0 && !m.Verdicts[test.Label].PassedAt.IsZero():
+		// The backup's files are the same as when it passed, so the cause lies in later WAL. That may be a DROP TABLE, which
+		// this very backup is needed to undo.
 	case len(test.Failures) > 0:
 		m.setVerdict(test.Label, Verdict{Failure: test.Failures[0]})
 	case result.Error != "":

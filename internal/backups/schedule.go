@@ -34,6 +34,8 @@ func (inv *inventory) nextBackup(p backup.Policy) due {
 		next.reason = "the latest backup is not usable"
 	case !reachesEnd:
 		next.reason = "the archive has a gap after the latest backup"
+	case inv.hasFailedLastTest(latest):
+		next.reason = "the latest backup has failed a restore test"
 	case base.Label == inv.manifest.InheritedBackup:
 		next.reason = "the cluster was restored from the repository"
 	default:
@@ -58,7 +60,12 @@ func (inv *inventory) needsFullBackup() bool {
 	newest, _ := last(inv.catalog.Backups)
 	base := inv.newestFull().Label
 	isOwn := hasLabel(inv.current.backups(), base) && base != inv.manifest.InheritedBackup
-	return !isOwn || inv.flawOf(newest) != ""
+	return !isOwn || inv.flawOf(newest) != "" || inv.hasFailedLastTest(newest)
+}
+
+func (inv *inventory) hasFailedLastTest(b backup.Backup) bool {
+	test := inv.manifest.LastTest
+	return test != nil && len(test.Failures) > 0 && test.Label == b.Label
 }
 
 // newestFull returns the newest full backup, or the zero value.
@@ -88,6 +95,16 @@ func (inv *inventory) flawedFullBackupsInARow() (n int) {
 func (inv *inventory) nextTest(p backup.Policy) (due, bool) {
 	latest, ok := inv.latest(inv.current)
 	if !ok {
+		return due{}, false
+	}
+	switch test := inv.manifest.LastTest; {
+	case test == nil:
+		return due{kind: backup.JobTest, reason: "backup " + latest.Label + " has not been tested"}, true
+	case len(test.Failures) == 0:
+	case latest.StoppedAt.After(test.StartedAt) && latest.Label != test.Label:
+		return due{kind: backup.JobTest, reason: "the last restore test has failed"}, true
+	default:
+		// An older backup would be replayed to the same end, and be blamed for the same failure.
 		return due{}, false
 	}
 	// The test of a differential backup also restores its base.

@@ -275,7 +275,10 @@ func (w *world) plan(t backup.Target) (backup.Recovery, error) {
 	return w.surveyor.planRecovery(w.t.Context(), w.survey(), t)
 }
 
-func (w *world) pass(b backup.Backup) { w.manifest.setVerdict(b.Label, Verdict{PassedAt: w.now}) }
+func (w *world) pass(b backup.Backup) {
+	w.manifest.setVerdict(b.Label, Verdict{PassedAt: w.now})
+	w.manifest.LastTest = &backup.Test{Label: b.Label, StartedAt: w.now}
+}
 
 func (w *world) damage(b backup.Backup) {
 	w.manifest.Damage = append(w.manifest.Damage, backup.Damage{Label: b.Label, Detail: "invalid checksum"})

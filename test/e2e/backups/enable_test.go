@@ -24,7 +24,7 @@ import (
 func TestBackupLifecycle(t *testing.T) {
 	c := newCluster(t, 2)
 	pg3 := joinWithPrivateDirectory(t, c, "pg3", "unshared")
-	leader := c.AwaitHealthy()
+	c.AwaitHealthy()
 
 	refuses := func(message string, args ...string) {
 		t.Helper()
@@ -40,9 +40,6 @@ func TestBackupLifecycle(t *testing.T) {
 	original, err := os.ReadFile(pg3.Config)
 	require.NoError(t, err)
 	own := strings.Replace(string(original), "\n  parameters:\n", "\n  parameters:\n    archive_command: cp %p /tmp\n", 1)
-	if own == string(original) {
-		own = strings.Replace(own, "\npostgresql:\n", "\npostgresql:\n  parameters: {archive_command: cp %p /tmp}\n", 1)
-	}
 	require.NoError(t, os.WriteFile(pg3.Config, []byte(own), 0o600))
 	c.run("reload", "pg3", "--force")
 	refuses("pg3: the member's own configuration file sets archive_command", c.repository)
@@ -59,7 +56,7 @@ func TestBackupLifecycle(t *testing.T) {
 	t.Log(out, c.run("backup", "list"))
 	key := strings.TrimSpace(c.run("backup", "key"))
 	assert.Contains(t, out, key)
-	leader = c.AwaitHealthy()
+	leader := c.AwaitHealthy()
 	status := c.awaitIdle()
 	require.Len(t, status.Backups, 1)
 	require.Len(t, status.Ranges, 1)
@@ -172,7 +169,8 @@ func TestDefectsAreReported(t *testing.T) {
 		t.Helper()
 		return c.awaitBackups("a new backup supersedes the "+string(kind), func(s backup.Status) bool {
 			isSuperseded := slices.ContainsFunc(s.Defects, func(d backup.Defect) bool { return d.Kind == kind && d.Superseded })
-			return isSuperseded && len(s.Backups) == backups && s.Running == nil
+			isTested := s.LastTest != nil && len(s.LastTest.Failures) == 0
+			return isSuperseded && isTested && len(s.Backups) == backups && s.Running == nil
 		})
 	}
 	overwriteMiddle := func(path string) {
@@ -200,7 +198,7 @@ func TestDefectsAreReported(t *testing.T) {
 	status := awaitRepair(backup.DefectDamagedBackup, 2)
 	assert.NotEmpty(t, status.Backups[0].Unusable)
 	assert.Empty(t, status.Backups[1].Base)
-	c.awaitBackups("the new backup is tested", func(s backup.Status) bool { return !s.Backups[1].TestedAt.IsZero() })
+	assert.NotZero(t, status.Backups[1].TestedAt)
 
 	require.NoError(t, os.Remove(archiveTwoSegments()))
 	assert.Len(t, awaitRepair(backup.DefectArchiveGap, 3).Ranges, 2)
@@ -211,6 +209,8 @@ func TestDefectsAreReported(t *testing.T) {
 
 	c.run("backup", "set", "--test-query", "SELECT false")
 	failsTest("query")
+	assert.Empty(t, c.awaitBackups("the status is known", func(backup.Status) bool { return true }).Backups[3].Unusable,
+		"the backup has passed before")
 	c.run("backup", "set", "--test-query", "")
 
 	// The archiver pushes whatever is marked as ready, like that of a copy which someone has promoted.
