@@ -200,6 +200,8 @@ func (c *Client) protectedOverrideWarnings(ctx context.Context, s ops.State, p p
 // awaitProtectedOnAllMembers waits until every member in the DCS has applied a generation of the protected settings.
 func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint64, progress ProgressFunc) error {
 	deadline := time.Now().Add(protectedApplyTimeout)
+	// A member publishes a pending restart before it reports the generation, so only a later read of the DCS is sure to have it.
+	wasApplied := false
 	return c.pollDCSUntil(ctx, protectedPollInterval, func(s ops.State) (bool, error) {
 		var lagging []string
 		var notes []Progress
@@ -219,6 +221,8 @@ func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint
 			}
 		}
 		switch {
+		case len(lagging) == 0 && !wasApplied:
+			wasApplied = true
 		case len(lagging) == 0:
 			for _, note := range notes {
 				progress.report(note)

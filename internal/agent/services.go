@@ -44,9 +44,10 @@ func (n *Node) ReportProblems(service string, found []problem.Problem) {
 }
 
 // appliedProtectedGeneration returns the generation of the protected settings to publish. It advances once a running
-// server has reloaded them, so that whoever waits for it then sees the restarts that are pending.
+// server has been observed after reloading them, so that whoever waits for it then sees the restarts that are pending.
 func (n *Node) appliedProtectedGeneration() uint64 {
-	if n.server.Responding && n.postgres.IsApplyingSettings() {
+	observedAt := n.host.Now() - n.server.StatusAge()
+	if n.server.Responding && !n.postgres.HadAppliedSettings(observedAt) {
 		return n.report.Load().ProtectedGeneration
 	}
 	return n.config.ProtectedGeneration()

@@ -108,7 +108,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 		return err
 	}
 	if err != nil {
-		k.config.Log.Warn("ignoring unreadable copy of the protected settings", "error", err)
+		k.config.Log.Warn("ignoring the saved protected settings", "error", err)
 	}
 	k.saved, k.accepted = saved, own
 	k.learn(own)

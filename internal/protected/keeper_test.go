@@ -62,7 +62,7 @@ func inCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{t: t, store: memory.NewServer(dcs.ProcessClock()).Open("/service/test")}
 		defer func() { _ = c.store.Close() }()
-		c.put(cluster.KeyInitialize, []byte("1234"))
+		c.put(cluster.KeyInitialize, []byte("7000000000000000001"))
 		c.put(cluster.KeyLeader, []byte("a"))
 		newMember := func(name string) *testMember {
 			c.put(cluster.MembersPrefix+name, []byte(`{"api_url":"http://`+name+`/patroni","pgregent":"dev"}`))
@@ -522,9 +522,8 @@ func TestSeedAndImport(t *testing.T) {
 		s, _, err := Export(dir, "test")
 		require.NoError(t, err)
 		require.Equal(t, uint64(1), s.Generation)
-		s, _, err = Export(dir, "another")
-		require.NoError(t, err)
-		require.Zero(t, s)
+		_, _, err = Export(dir, "another")
+		require.ErrorContains(t, err, "scope")
 
 		require.ErrorIs(t, c.a.update(withCommand(strings.Repeat("x", maxDocumentSize))), api.ErrInvalid)
 	})

@@ -31,17 +31,20 @@ type savedState struct {
 	Peers []string `json:"peers,omitempty"`
 }
 
-// load reads File. The results are zero if it is missing or belongs to another cluster.
+// load reads File. The results are zero if it is missing.
 func load(stateDir, scope string) (s savedState, d document, err error) {
 	text, err := os.ReadFile(filepath.Join(stateDir, File))
 	if err == nil {
 		err = savedFormat.Unmarshal(text, &s)
 	}
+	if err == nil && s.Scope != scope {
+		err = fmt.Errorf("they belong to the scope %q", s.Scope)
+	}
 	if err == nil {
 		d, err = parseDocument(s.Settings)
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && s.Scope != scope:
+	case errors.Is(err, fs.ErrNotExist):
 		return savedState{}, document{}, nil
 	case err != nil:
 		return savedState{}, document{}, fmt.Errorf("read the protected settings in %s: %w", stateDir, err)

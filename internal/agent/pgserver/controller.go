@@ -32,6 +32,7 @@ type Controller struct {
 	// The next fields describe the settings last applied. Changes are applied in the background and retried until they
 	// succeed.
 	isApplying          bool               // ReconcileSettings is applying settings in the background
+	applyEndedAt        time.Duration      // when it last finished
 	appliedSettings     *postgres.Settings // nil forces the next attempt
 	appliedRole         postgres.Role
 	lastApplyAt         time.Duration
@@ -119,7 +120,7 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 	wasApplying := p.isApplying
 	p.isApplying = true
 	begun := p.TryRunInBackground(ctx, "configuration", ApplyTimeout, func(ctx context.Context) error {
-		defer func() { p.isApplying = false }()
+		defer func() { p.isApplying, p.applyEndedAt = false, p.host.Now() }()
 		done, err := p.ApplySettings(ctx, wanted, role, up)
 		p.lastApplyFailed = err != nil
 		switch {
@@ -140,8 +141,10 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 	}
 }
 
-// IsApplyingSettings reports whether ReconcileSettings has yet to pass the latest settings to the server.
-func (p *Controller) IsApplyingSettings() bool { return p.isApplying || p.applyDue }
+// HadAppliedSettings reports whether ReconcileSettings had passed the latest settings to the server by the given time.
+func (p *Controller) HadAppliedSettings(at time.Duration) bool {
+	return !p.isApplying && !p.applyDue && p.applyEndedAt <= at
+}
 
 // ExpectedUpstream returns the upstream that a change of settings has to preserve, given the observed one.
 //

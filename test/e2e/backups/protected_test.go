@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
@@ -66,7 +65,7 @@ func TestProtectedSettings(t *testing.T) {
 	defer func() { _ = store.Close() }()
 	stored := func() []byte {
 		snap, _ := store.Read(t.Context())
-		item, _ := snap.Item(cluster.KeyProtected)
+		item, _ := snap.Item("protected")
 		return item.Value
 	}
 	old := stored()
@@ -76,7 +75,7 @@ func TestProtectedSettings(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(pg2.Dir, "data.pgregent", "protected.json")))
 	pg2.Start()
 	require.True(t, initrig.Await(func() bool {
-		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyProtected, old)}})
+		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("protected", old)}})
 		return err == nil
 	}))
 	require.True(t, initrig.Await(func() bool { now := stored(); return now != nil && !bytes.Equal(now, old) }))
