@@ -43,9 +43,9 @@ func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database,
 		return backup.Recovery{}, time.Time{}, err
 	}
 	defer func() { _ = repo.Close() }()
+	progress := func(step string) { p.progress("searching for the drop: " + step) }
 	for r := latest; ; {
-		p.progress(fmt.Sprintf("searching for the drop of %s after backup %s", table, r.Backup.Label))
-		target, droppedAt, err := p.copier.FindDrop(ctx, repo, r, database, table, p.progress)
+		target, droppedAt, err := p.copier.FindDrop(ctx, repo, r, database, table, progress)
 		if !errors.Is(err, backup.ErrNotFound) {
 			r.Target = target
 			return r, droppedAt, err

@@ -96,8 +96,8 @@ func newFaultBed(t *testing.T) *faultBed {
 	f := &faultBed{t: t, c: c, repository: filepath.Join(c.RootDir, "repository"), seenBackups: map[string]bool{}, history: map[int64]time.Time{}}
 	require.NoError(t, os.Mkdir(f.repository, 0o700))
 	// A failover that loses WAL loses at least a segment.
-	c.Init("pg1", "--backup", f.repository, "--set", "postgresql.parameters.track_commit_timestamp=on",
-		"--set", "maximum_lag_on_failover=1073741824")
+	c.Init("pg1", "--set", "postgresql.parameters.track_commit_timestamp=on",
+		"--set", "maximum_lag_on_failover=1073741824").Run("backup", "enable", f.repository, "--force")
 	c.Join("pg2")
 	c.Join("pg3")
 	f.leader = c.AwaitHealthy()
