@@ -150,7 +150,7 @@ func parseProtectedValues(values, current map[string]any) (p protected.PostgreSQ
 }
 
 func (c *Client) readProtected(ctx context.Context, members ...cluster.Member) (protected.View, error) {
-	return parseProtectedView(c.callAnyMember(ctx, members, http.MethodGet, protected.Path, nil, nil))
+	return parseProtectedView(c.callAnyMember(ctx, members, http.MethodPost, protected.Path, nil, nil))
 }
 
 func (c *Client) editProtected(ctx context.Context, s ops.State, e protected.Edit, progress ProgressFunc) (protected.View, error) {

@@ -459,6 +459,11 @@ var evaluateTests = []evaluateTest{
 		f.pg2.Comparison = &api.Comparison{Error: "timeout"}
 	}, Unknown, "not_compared:pg2"},
 	{"no comparison with Patroni", func(f *fixture) { f.pg2.Comparison = &api.Comparison{Error: "no profile"} }, OK, "not_compared:pg2"},
+	{"older protected settings", func(f *fixture) {
+		f.pg1.Status.Pgregent.ProtectedGeneration = 2
+		f.pg2.Status.Pgregent.ProtectedGeneration = 1
+		f.pg3.Status.Pgregent.ProtectedGeneration = 2
+	}, Warning, "protected_settings_lag:pg2"},
 	{"checksums", func(f *fixture) { f.pg2.Diagnostics.DataChecksums = new(false) }, Warning, "checksums_differ:pg2"},
 	{"collation", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection.Collations["libc"] = "2.17"

@@ -124,11 +124,6 @@ func readEndpoints() []Endpoint {
 		Result:      statusJSON{},
 		Codes:       StatusCodeDescriptions{200: "The status as of the latest HA cycle."},
 	}, {
-		Method: "GET", Path: protected.Path, ID: "getProtectedSettings", Role: RoleAdmin, Extension: true, serve: (*API).getProtected,
-		Description: "The protected pg_hba, pg_ident and parameters of this member, with their secrets.",
-		Result:      protected.View{},
-		Codes:       StatusCodeDescriptions{200: "The settings that the member has accepted."},
-	}, {
 		Method: "GET", Path: "/cluster", ID: "getCluster", serve: (*API).getCluster,
 		Description: "All members, read directly from the DCS.",
 		Result:      ClusterView{},
@@ -248,12 +243,18 @@ func writeEndpoints() []Endpoint {
 		Result:      dynamicConfig{},
 		Codes:       StatusCodeDescriptions{200: "The new configuration.", 409: concurrentWrite, 422: unsupported, 502: dcsUnavailable},
 	}, {
+		// The response has secrets, so all of access control applies, and every request is audited.
+		Method: "POST", Path: protected.Path, ID: "readProtectedSettings", Role: RoleAdmin, Extension: true, serve: (*API).readProtected,
+		Description: "Returns this member's protected pg_hba, pg_ident and parameters, with their secrets. It changes nothing.",
+		Result:      protected.View{},
+		Codes:       StatusCodeDescriptions{200: "The settings that the member has accepted.", 501: protectedUnsupported},
+	}, {
 		Method: "PUT", Path: protected.Path, ID: "replaceProtectedSettings", Role: RoleAdmin, Extension: true, serve: (*API).putProtected,
 		Description: "Replaces the protected pg_hba, pg_ident and parameters. Each member reports protected_generation once it has applied them.",
 		Body:        protected.Edit{},
 		Result:      protected.View{},
 		Codes: StatusCodeDescriptions{200: "The settings are stored, unless this was a dry run.", 409: concurrentWrite,
-			412: "The member has no cluster key, or cannot read the stored settings.", 503: dcsUnavailable},
+			412: "The member has no cluster key, or cannot read the stored settings.", 501: protectedUnsupported, 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: "/switchover", ID: "switchover", Role: RoleOperator,
 		serve:       func(a *API, x *exchange) *textResponse { return a.postFailover(x, ops.Switchover) },
@@ -393,7 +394,8 @@ func memberToMemberEndpoints() []Endpoint {
 		Description:   "Used by members to agree on the newest protected settings.",
 		Body:          protected.Envelope{},
 		Result:        protected.Envelope{},
-		Codes:         StatusCodeDescriptions{200: "The newest settings that the member knows.", 409: "The member's keys do not open the request."},
+		Codes: StatusCodeDescriptions{200: "The newest settings that the member knows.",
+			409: "The member's keys do not open the request.", 501: protectedUnsupported},
 	}, {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,

@@ -8,6 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/redact"
 )
 
+const protectedUnsupported = "The handler was created without the protected settings."
+
 var noProtectedSettings = &textResponse{http.StatusNotImplemented, "this member does not keep protected settings"}
 
 // postProtectedExchange handles protected.ExchangePath.
@@ -40,8 +42,8 @@ func (a *API) authorizeProtected(x *exchange) *textResponse {
 	return nil
 }
 
-// getProtected handles GET /protected.
-func (a *API) getProtected(x *exchange) *textResponse {
+// readProtected handles POST /protected.
+func (a *API) readProtected(x *exchange) *textResponse {
 	if rejection := a.authorizeProtected(x); rejection != nil {
 		return rejection
 	}
