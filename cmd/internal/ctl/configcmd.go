@@ -184,9 +184,10 @@ func (a *app) editConfigCommand() *cobra.Command {
 
 // configTarget is the configuration that edit-config changes.
 type configTarget struct {
-	values map[string]any
-	plan   func(after map[string]any) (plan admin.Plan, diff []string, err error)
-	apply  func(after map[string]any) error
+	command string // the command line that selects it
+	values  map[string]any
+	plan    func(after map[string]any) (plan admin.Plan, diff []string, err error)
+	apply   func(after map[string]any) error
 	// dryRunHint follows the step of a dry run.
 	dryRunHint string
 }
@@ -200,7 +201,8 @@ func (s *session) dynamicConfigTarget(ctx context.Context) (configTarget, error)
 		return admin.ConfigChange{Replace: after, IfVersion: have.Version}
 	}
 	return configTarget{
-		values: have.Values,
+		command: "edit-config",
+		values:  have.Values,
 		plan: func(after map[string]any) (admin.Plan, []string, error) {
 			plan, err := s.admin.PlanConfigChange(ctx, changeTo(after), admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings()})
 			plan.Warnings = append(plan.Warnings, s.forbiddenSettingWarnings(have.Values, after)...)
@@ -223,7 +225,7 @@ func (s *session) editConfig(ctx context.Context, target configTarget, ch config
 		text = FormatYAML(after)
 	default:
 		check := func(edited map[string]any) error { _, _, err := target.plan(edited); return err }
-		text, after, err = a.runEditor(ctx, target.values, s.config.Scope, check)
+		text, after, err = a.runEditor(ctx, target, s.config.Scope, check)
 	}
 	if err != nil {
 		return err
@@ -284,7 +286,7 @@ func (s *session) localMemberSettings() map[string]postgres.Settings {
 
 // runEditor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result
 // cannot be parsed or fails check, the temporary file is kept so that the edits are not lost.
-func (a *app) runEditor(ctx context.Context, before map[string]any, name string,
+func (a *app) runEditor(ctx context.Context, target configTarget, name string,
 	check func(edited map[string]any) error) (string, map[string]any, error) {
 	program := a.getenv("EDITOR")
 	for _, p := range []string{"editor", "vi"} {
@@ -305,7 +307,7 @@ func (a *app) runEditor(ctx context.Context, before map[string]any, name string,
 			_ = os.Remove(f.Name())
 		}
 	}()
-	_, err = io.WriteString(f, FormatYAML(before))
+	_, err = io.WriteString(f, FormatYAML(target.values))
 	if err = errors.Join(err, f.Close()); err != nil {
 		return "", nil, err
 	}
@@ -327,7 +329,8 @@ func (a *app) runEditor(ctx context.Context, before map[string]any, name string,
 	}
 	if err != nil {
 		keep = true
-		err = fmt.Errorf("%w\nYour changes are kept in %s; correct that file and pass it to edit-config --replace", err, f.Name())
+		err = fmt.Errorf("%w\nYour changes are kept in %s; correct that file and pass it to %s --replace", err, f.Name(),
+			target.command)
 	}
 	return string(b), after, err
 }

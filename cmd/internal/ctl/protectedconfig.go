@@ -37,7 +37,8 @@ func (s *session) protectedConfigTarget(ctx context.Context) (configTarget, erro
 		return admin.ProtectedConfigChange{Replace: after, Generation: have.Generation, Progress: s.app.printRequestProgress}
 	}
 	return configTarget{
-		values: have.Values,
+		command: "edit-config --protected",
+		values:  have.Values,
 		plan: func(after map[string]any) (admin.Plan, []string, error) {
 			plan, err := s.admin.PlanProtectedConfigChange(ctx, changeTo(after))
 			return plan.Plan, plan.Diff, err
