@@ -80,7 +80,8 @@ type ClientOptions struct {
 	// RootCAs for a private CA, or InsecureSkipVerify to accept any certificate.
 	TLS *tls.Config
 	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
-	// and one that says http would otherwise receive the password in clear text.
+	// and one that says http would otherwise receive the password in clear text. Requests that need the role admin, such as
+	// those with the credentials of a backup repository, are not sent to such a URL at all.
 	RequireTLS bool
 	// Transport, if not nil, replaces the default transport. TLS is then ignored.
 	Transport http.RoundTripper

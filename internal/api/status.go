@@ -244,8 +244,7 @@ func EndpointURL(apiURL, path string) (string, error) {
 	if err != nil || u.Host == "" {
 		return "", fmt.Errorf("api_url %q is not a URL", apiURL)
 	}
-	u.Path, u.RawPath, u.RawQuery, u.Fragment = path, "", "", ""
-	return u.String(), nil
+	return (&url.URL{Scheme: u.Scheme, User: u.User, Host: u.Host, Path: path}).String(), nil
 }
 
 // HeartbeatInterval is the time between two heartbeats of the leader, whether it sends them or a standby requests them.

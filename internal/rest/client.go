@@ -37,7 +37,7 @@ func NewClient(o ClientOptions) *Client {
 		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
 	return &Client{options: o, http: http.Client{Transport: &http.Transport{
-		TLSClientConfig:     o.TLS,
+		TLSClientConfig:     refusingWitnesses(o.TLS),
 		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,
@@ -87,13 +87,14 @@ func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	return s, err
 }
 
-// IsTLSFailure reports whether a server was reached but the TLS handshake failed.
+// IsTLSFailure reports whether a server was reached but the TLS handshake failed, or the request needs TLS and
+// the server has none.
 func IsTLSFailure(err error) bool {
 	var untrusted *tls.CertificateVerificationError
 	var noTLS tls.RecordHeaderError
 	var refused *net.OpError
 	return errors.As(err, &untrusted) || errors.As(err, &noTLS) || errors.Is(err, http.ErrSchemeMismatch) ||
-		errors.As(err, &refused) && refused.Op == "remote error"
+		errors.Is(err, errNoTLS) || errors.As(err, &refused) && refused.Op == "remote error"
 }
 
 // Post sends a JSON body to url and returns the response body and status code.
@@ -170,6 +171,9 @@ func (c *Client) newRequest(ctx context.Context, method, url string, body []byte
 	req, err = http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, false, fmt.Errorf("rest: invalid api_url %q: %w", url, err)
+	}
+	if err := c.checkTransport(req); err != nil {
+		return nil, false, err
 	}
 	withheld = c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
 	if c.options.Username != "" && !withheld {
