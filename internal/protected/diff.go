@@ -13,8 +13,10 @@ func Diff(before, after Settings) []string { return dynconfig.Diff(before.forDif
 func (s Settings) forDiff() (m map[string]any) {
 	all := map[string]any{"postgresql": s.PostgreSQL()}
 	if b := s.Backups; b != nil {
+		policy := b.Policy
+		policy.TestQuery.SQL = "" // It may reveal data.
 		all["backups"] = map[string]any{"url": b.Location.URL, "key": b.Location.Key, "credentials": b.Location.Options,
-			"policy": b.Policy, "read_only": b.ReadOnly}
+			"policy": policy, "secret_test_query": b.Policy.TestQuery.SQL, "read_only": b.ReadOnly}
 	}
 	if r := s.Restore; r != nil {
 		all["restore"] = map[string]any{"id": r.ID, "confirmed": r.Confirmed}
