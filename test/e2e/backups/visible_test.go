@@ -40,7 +40,7 @@ func TestCheckShowsBackups(t *testing.T) {
 
 	repository := filepath.Join(c.RootDir, "repository")
 	require.NoError(t, os.Mkdir(repository, 0o700))
-	pg1.Run("backup", "enable", repository, "--force")
+	pg1.Run("backup", "enable", repository, "--force", "--allow-degraded")
 	result = awaitCheck("tested backups", func(r health.CheckResult) bool { return r.Backups != nil && len(r.Findings) == 0 })
 	require.Contains(t, result.Backups.Restorable, "restorable from")
 	require.Contains(t, result.Backups.LastTest, "recovery time")
