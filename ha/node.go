@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/backups"
 	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
@@ -47,11 +48,19 @@ func New(c Config) (*Node, error) {
 	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {
 		return check.EvaluateObservation(ctx, diagnostics, o)
 	}
+	var inPlace *backups.InPlace
+	if c.Postgres != nil && c.Postgres.Capabilities().Replace != nil {
+		inPlace = &backups.InPlace{Replacer: c.Postgres.Capabilities().Replace}
+		config.Restorer = inPlace
+	}
 	a, err := agent.New(config)
 	if err != nil {
 		return nil, err
 	}
 	s = newServices(c, a, config.Peers.(*peerClient))
+	if inPlace != nil {
+		inPlace.Manager, s.rest.InPlace = s.backups, inPlace
+	}
 	exposeAgents()
 	return &Node{agent: a, services: s, subscribers: subscribers}, nil
 }

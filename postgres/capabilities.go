@@ -66,6 +66,8 @@ type Capabilities struct {
 	Upgrade Upgrader
 	// Access is not needed by any setting. Without it, a change of the protected pg_hba is checked only for its syntax.
 	Access AccessChecker
+	// Replace is not needed by any setting. Without it, the node does not take part in a restore in place.
+	Replace backup.Replacer
 	// Copies is not needed by any setting. Without it, the node can neither take backups nor restore them.
 	Copies backup.Copier
 }

@@ -12,6 +12,7 @@ package postgres
 import (
 	"time"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -115,6 +116,8 @@ type Status struct {
 	Incomplete string
 	// Upgrade is the state of a major upgrade. It is valid whatever Data is.
 	Upgrade UpgradeState
+	// Replacement is the state of a restore in place. It is valid whatever Data is.
+	Replacement backup.Replacement
 
 	// InstalledVersion is the server_version_num of the binaries that the next start would run, or 0 if it is unknown.
 	// It is higher than Version after a minor upgrade of the packages.

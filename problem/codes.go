@@ -46,6 +46,7 @@ const (
 	CloneFallback        Code = "clone_fallback"
 	RewindFailed         Code = "rewind_failed"
 	UpgradeStepFailed    Code = "upgrade_step_failed"
+	RestoreStepFailed    Code = "restore_step_failed"
 	ArchiveFailing       Code = "archive_failing"
 	ArchiveStalled       Code = "archive_stalled"
 	ArchiveGap           Code = "archive_gap"

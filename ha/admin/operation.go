@@ -26,6 +26,7 @@ type OperationKind string
 const (
 	KindRollingRestart OperationKind = "rolling_restart"
 	KindUpgrade        OperationKind = "upgrade"
+	KindRestore        OperationKind = "restore"
 	KindMemberRemoval  OperationKind = "member_removal"
 	KindDCSMove        OperationKind = "dcs_move"
 	KindDCSRecovery    OperationKind = "dcs_recovery"

@@ -139,6 +139,16 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.CancelUpgradeJob:
 		n.upgrade.CancelJob()
 		return false, nil
+	case policy.WriteRestore:
+		return true, n.writeRestoreRecord(ctx, a.Record)
+	case policy.CommitRestore:
+		return true, n.commitRestore(ctx, a.Record)
+	case policy.StartRestoreJob:
+		n.restore.StartJob(ctx, a, n.maxFinalCheckpointDuration())
+		return false, nil
+	case policy.CancelRestoreJob:
+		n.restore.CancelJob()
+		return false, nil
 	case policy.CancelTask:
 		if n.tasks.Current != nil {
 			n.log.Debug("canceling task", "task", string(n.tasks.Current.kind), "cause", a.Why)
@@ -204,6 +214,10 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		return n.beginSwitchVersion(ctx, a)
 	case policy.RollBackUpgrade:
 		n.beginRollBackUpgrade(ctx)
+	case policy.EndBranch:
+		return n.startRestoreTask(ctx, policy.TaskEndBranch, n.endBranch)
+	case policy.InstallCopy:
+		return n.startRestoreTask(ctx, policy.TaskInstallCopy, n.installCopy)
 	case policy.Disconnect:
 		n.beginStopStreaming(ctx)
 	case policy.Stop:

@@ -36,6 +36,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/restore"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -63,6 +64,8 @@ type Config struct {
 	// Store is the DCS. The caller closes it after Run has returned.
 	Store    dcs.Store
 	Postgres postgres.Controller
+	// Restorer is needed to take part in a restore in place. It may be nil.
+	Restorer restore.Restorer
 
 	// StateDir is the directory for state that must survive a restart and does not belong in the data directory, such
 	// as the guard's socket and the known promotions. The default comes from Postgres.

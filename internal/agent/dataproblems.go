@@ -24,6 +24,8 @@ var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 		Remedy: "correct the error; pgregent keeps retrying"},
 	policy.TaskRollBackUpgrade: {Code: problem.UpgradeStepFailed, Cause: "rolling back the upgrade",
 		Remedy: "correct the error; pgregent keeps retrying"},
+	policy.TaskInstallCopy: {Code: problem.RestoreStepFailed, Cause: "installing the restored copy",
+		Remedy: "correct the error; pgregent retries, and rewinds or clones the member once a restored primary runs"},
 	policy.TaskInitdb: {Code: problem.InitdbFailed, Cause: "bootstrap",
 		Remedy: "check the bootstrap section of the configuration file and the data directory; pgregent keeps retrying"},
 }

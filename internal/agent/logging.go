@@ -58,6 +58,7 @@ var decisionMessages = map[policy.Reason]string{
 	policy.ReasonSlots:             "restarting replica to copy logical slots",
 	policy.ReasonUpgrading:         "major upgrade in progress",
 	policy.ReasonOldVersion:        "keeping PostgreSQL of the old version stopped",
+	policy.ReasonRestoring:         "restore in place in progress",
 	policy.ReasonNoLeader:          "no leader: evaluating candidates",
 	policy.ReasonWaitMembers:       "no leader: waiting for members to confirm the lease record",
 	policy.ReasonWaitLease:         "no leader: waiting for lease to expire",

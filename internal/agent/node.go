@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
 	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/agent/restore"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
@@ -91,6 +92,7 @@ type Node struct {
 	tasks         *tasks
 	preparer      *preparer
 	upgrade       *upgrade.Member
+	restore       *restore.Member
 	requests      *requests
 	scripts       *scripts
 	monitor       *verdictMonitor
@@ -170,6 +172,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.tasks = newTasks(env, n.stateDir, n.config, n.server, n.guard, n.tracer)
 	n.preparer = newPreparer(env)
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
+	n.restore = restore.New(env, n.store, n.server, c.Restorer)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
@@ -369,8 +372,8 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		d = n.deps.Decide(v, rules)
 	}
 	// After a decision that changes nothing, the next cycle may use the watch cache, unless a write fails in between. A
-	// rolling restart needs real reads, because it waits for member keys, which are not watched.
-	n.store.AllowWatchCache(onlyRenewsOrWaits(d) && !n.store.RollingRestart.InProgress())
+	// rolling restart or a restore needs real reads, because it waits for member keys, which are not watched.
+	n.store.AllowWatchCache(onlyRenewsOrWaits(d) && !n.store.RollingRestart.InProgress() && !n.store.Restore.Active())
 	n.report.logDecision(v, d)
 	n.rollback.RecordDecision(v, d)
 	n.report.decisionProblems.update(n.problems, v, rules, d)

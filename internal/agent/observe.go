@@ -69,6 +69,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.lineage.Observe(isLeader, metadata)
 	n.rollback.Observe()
 	n.upgrade.Observe()
+	n.restore.Observe()
 	n.detectRestoredOrUpgradedData()
 	return n.buildPolicyView()
 }

@@ -52,6 +52,8 @@ func plannedOperationKind(r *api.Report) string {
 	switch reason := policy.Reason(r.Reason); {
 	case r.Cluster.InUpgradeCutover():
 		return "upgrade"
+	case r.Cluster.InRestoreCutover(), reason == policy.ReasonRestoring:
+		return "restore"
 	case r.Task == "":
 	case reason == policy.ReasonUpgrading:
 		return "upgrade"

@@ -310,6 +310,7 @@ func (n *Node) localMember() cluster.Member {
 	m.Preparing = n.preparer.progressText()
 	m.Recovering = n.tasks.Current != nil && n.tasks.Current.longRecovery && !s.Responding
 	m.Upgrade = n.upgrade.Progress()
+	m.Restore = n.restore.Progress()
 	m.ScheduledRestart = n.requests.scheduledRestartValue()
 	if !s.Responding {
 		return m
@@ -358,7 +359,7 @@ func (n *Node) stateAndRole() (state, role string) {
 			role = cluster.RolePrimary
 		}
 		return cluster.StateRestarting, role
-	case policy.TaskUpgradePrimary:
+	case policy.TaskUpgradePrimary, policy.TaskEndBranch:
 		if !s.Responding {
 			return cluster.StateRestarting, cluster.RolePrimary
 		}

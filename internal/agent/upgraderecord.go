@@ -16,7 +16,12 @@ import (
 
 // writeUpgradeRecord carries out policy.WriteUpgrade.
 func (n *Node) writeUpgradeRecord(ctx context.Context, u cluster.Upgrade) error {
-	txn, sent := ops.UpgradeTxn(u), n.host.Now()
+	return n.commitAndApply(ctx, ops.UpgradeTxn(u))
+}
+
+// commitAndApply commits txn, and applies it to what this node knows of the DCS.
+func (n *Node) commitAndApply(ctx context.Context, txn dcs.Txn) error {
+	sent := n.host.Now()
 	res, err := n.lease.CommitWithResult(ctx, txn)
 	if err == nil {
 		n.applySnapshot(n.store.Snapshot.Apply(txn, res), sent)

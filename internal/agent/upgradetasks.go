@@ -140,15 +140,11 @@ func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) e
 		}
 		// Even a call that fails may have replaced the data.
 		return errors.Join(err, n.inbox.RunInLoop(context.WithoutCancel(ctx), func() error {
-			n.resetWALEndAndDowntime()
-			n.rollback.ForgetFlushedPosition()
-			n.slots.MarkSyncDue()
-			n.walAvailability.ResetAfterClone()
-			n.peers.ResetTimelineProbe()
+			n.forgetReplacedData()
 			if err == nil {
 				n.tasks.LastOutcome.retries = nil // Earlier failures do not apply to the new data.
 			}
-			n.syncRep.SetJustUpgraded(err == nil && !a.ForClone && u.Leader == n.cfg.Name)
+			n.syncRep.SetStandbysHaveAllData(err == nil && !a.ForClone && u.Leader == n.cfg.Name)
 			return nil
 		}))
 	})
@@ -162,6 +158,15 @@ func (n *Node) beginRollBackUpgrade(ctx context.Context) {
 		}
 		return n.inbox.RunInLoop(ctx, func() error { n.resetWALEndAndDowntime(); return nil })
 	})
+}
+
+// forgetReplacedData discards what the components know about a data directory that was replaced within an epoch.
+func (n *Node) forgetReplacedData() {
+	n.resetWALEndAndDowntime()
+	n.rollback.ForgetFlushedPosition()
+	n.slots.MarkSyncDue()
+	n.walAvailability.ResetAfterClone()
+	n.peers.ResetTimelineProbe()
 }
 
 // resetWALEndAndDowntime discards the end of the WAL, which pg_upgrade has changed. It also keeps the time of pg_upgrade

@@ -46,6 +46,7 @@ func (n *Node) buildPolicyView() policy.View {
 		Stopping:    n.stopping,
 		Preparation: n.preparer.view(),
 		Upgrade:     n.upgrade.View(now),
+		Restore:     n.restore.View(now),
 	}
 	n.requests.addToView(&v)
 	v.RollingRestart = n.rollingRestartView()

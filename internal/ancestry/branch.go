@@ -51,6 +51,16 @@ func allPromotions(h wal.History) (all []cluster.Promotion) {
 	return all
 }
 
+// LatestRestore returns the last of promotions that a restore in place has made, or the zero value.
+func LatestRestore(promotions []cluster.Promotion) cluster.Promotion {
+	for _, p := range slices.Backward(promotions) {
+		if p.IsRestore() {
+			return p
+		}
+	}
+	return cluster.Promotion{}
+}
+
 // HasPromotion reports whether one of promotions has the given ID.
 func HasPromotion(promotions []cluster.Promotion, id string) bool {
 	return slices.ContainsFunc(promotions, func(p cluster.Promotion) bool { return p.ID == id })

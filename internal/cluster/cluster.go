@@ -58,6 +58,7 @@ type Cluster struct {
 	// The records of the multi-step operations.
 	RollingRestart RollingRestart
 	Upgrade        Upgrade
+	Restore        Restore       `json:",omitzero"`
 	MemberRemoval  MemberRemoval `json:",omitzero"`
 	DCSMove        DCSMove       `json:",omitzero"`
 	DCSRecovery    DCSRecovery   `json:",omitzero"`
@@ -183,6 +184,8 @@ type Member struct {
 	Recovering bool
 	// Upgrade is the member's part in a major upgrade. Patroni does not set it.
 	Upgrade MemberUpgrade
+	// Restore is the member's part in a restore in place. Patroni does not set it.
+	Restore MemberRestore `json:",omitzero"`
 	// Unreachable maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreachable           map[string]string
 	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only

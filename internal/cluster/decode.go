@@ -246,6 +246,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.Preparing = asString(o["preparing"])
 	m.Recovering = o["recovering"] == true
 	m.Upgrade = decodeMemberUpgrade(o["upgrade"])
+	m.Restore = decodeMemberRestore(o["restore"])
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(asLSN(o["ahead_of_epoch"]))
 	if all, ok := o["problems"].([]any); ok {

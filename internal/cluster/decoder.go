@@ -104,6 +104,9 @@ func decodeItem(it Item) func(*Cluster) {
 	case KeyHistory:
 		v := decodeHistory(k, it.Value)
 		return func(c *Cluster) { c.History = v }
+	case KeyRestore:
+		v := decodeOperation[Restore](KindRestore, k, it.Value)
+		return func(c *Cluster) { c.Restore = v }
 	case KeyUpgrade:
 		v := decodeOperation[Upgrade](KindUpgrade, k, it.Value)
 		return func(c *Cluster) { c.Upgrade = v }

@@ -122,6 +122,7 @@ type memberJSON struct {
 	Preparing            string                   `json:"preparing,omitempty"`
 	Recovering           bool                     `json:"recovering,omitempty"`
 	Upgrade              MemberUpgrade            `json:"upgrade,omitzero"`
+	Restore              MemberRestore            `json:"restore,omitzero"`
 	NewBinaries          VersionChange            `json:"new_binaries,omitzero"`
 	PostmasterStart      int64                    `json:"postmaster_start,omitempty"`
 	DataMajor            int                      `json:"data_major,omitempty"`
@@ -161,6 +162,7 @@ func EncodeMember(m Member) []byte {
 		Preparing:      m.Preparing,
 		Recovering:     m.Recovering,
 		Upgrade:        m.Upgrade,
+		Restore:        m.Restore,
 		Problems:       m.Problems, Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),

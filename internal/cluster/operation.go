@@ -17,6 +17,7 @@ type OperationKind string
 const (
 	KindRollingRestart OperationKind = "rolling_restart"
 	KindUpgrade        OperationKind = "upgrade"
+	KindRestore        OperationKind = "restore"
 	KindMemberRemoval  OperationKind = "member_removal"
 	KindDCSMove        OperationKind = "dcs_move"
 	KindDCSRecovery    OperationKind = "dcs_recovery"
@@ -85,7 +86,7 @@ func (c Cluster) CheckOperationFormats() error {
 
 func (c Cluster) operationRecords() []Operation {
 	return []Operation{c.RollingRestart.Operation, c.Upgrade.Operation, c.MemberRemoval.Operation, c.DCSMove.Operation,
-		c.DCSRecovery.Operation}
+		c.DCSRecovery.Operation, c.Restore.Operation}
 }
 
 // operationFormat is the format of all kinds of records.

@@ -43,7 +43,8 @@ func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingResta
 			return dcs.Txn{}, nil
 		}
 		txn := RollingRestartTxn(r)
-		txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyUpgrade, Version: dcs.Version(c.Upgrade.Version)})
+		txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyUpgrade, Version: dcs.Version(c.Upgrade.Version)},
+			dcs.Cond{Key: cluster.KeyRestore, Version: dcs.Version(c.Restore.Version)})
 		return txn, nil
 	})
 	return status, err

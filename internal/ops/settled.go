@@ -18,6 +18,8 @@ func WhyNotSettled(c cluster.Cluster, now time.Time) string {
 		return "a rolling restart is in progress"
 	case c.Upgrade.Active():
 		return "a major upgrade is in progress"
+	case c.Restore.Active():
+		return "a restore in place is in progress"
 	case c.MemberRemoval.Active():
 		return "a member removal is in progress"
 	case c.Leader.Name == "":

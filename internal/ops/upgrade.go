@@ -47,9 +47,10 @@ func tryUpgradeRequest(ctx context.Context, c Cluster, r api.UpgradeRequest, aut
 	if err != nil {
 		return cluster.Upgrade{}, err
 	}
-	// Without the second condition, an upgrade and a rolling restart that are requested at once could both begin.
+	// Without the further conditions, an upgrade and a rolling restart or a restore that are requested at once could both begin.
 	txn := UpgradeTxn(u)
-	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyRollingRestart, Version: dcs.Version(s.RollingRestart.Version)})
+	txn.If = append(txn.If, dcs.Cond{Key: cluster.KeyRollingRestart, Version: dcs.Version(s.RollingRestart.Version)},
+		dcs.Cond{Key: cluster.KeyRestore, Version: dcs.Version(s.Restore.Version)})
 	return u, c.Commit(ctx, txn)
 }
 

@@ -29,6 +29,7 @@ func Decide(v View, c Config) Decision {
 	d = addRollingRestartActions(v, c, d)
 	d = refuseFailover(v, c, d)
 	d = addOnlineUpgradeSteps(v, c, d)
+	d = addOnlineRestoreSteps(v, c, d)
 	d = refuseStalledSwitchover(v, d)
 	d = addLeaseRenewal(v, c, d)
 	if d.Wake <= 0 {
@@ -75,6 +76,9 @@ func decideByState(v View, c Config) Decision {
 		return decideWhileTaskRuns(v)
 	}
 	if d, ok := decideUpgrade(v, c); ok {
+		return d
+	}
+	if d, ok := decideRestoreInPlace(v, c); ok {
 		return d
 	}
 	if v.Stopping {
@@ -199,7 +203,7 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 // running task is going to terminate them.
 func hasOrphanBackendsToKill(v View) bool {
 	restartsReplica := v.Task.Kind == TaskRestart && v.Task.Member != ""
-	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || restartsReplica
+	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || v.Task.Kind == TaskInstallCopy || restartsReplica
 	return v.Server.Process == ProcessOrphans && !v.Lease.Open && !taskTerminatesThem
 }
 

@@ -44,6 +44,7 @@ type Decision struct {
 	awaitsTask    bool // the running task is left to finish
 	awaitsVotes   bool // the node requests failsafe votes, or has requested them in vain
 	isUpgradeStep bool // a major upgrade is in control of the data directory
+	isRestoreStep bool // a restore in place is
 }
 
 // ServiceRole is the role that a node fulfills, if no rule has to change that role first.

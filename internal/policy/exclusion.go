@@ -22,6 +22,7 @@ const (
 	OpMemberRemoval
 	OpDCSMove
 	OpReturnToSite // the switchover with which a leader returns to preferred_site by itself
+	OpRestore      // a restore in place
 )
 
 // operationPhase is a phase of an operation, and what it means for other operations.
@@ -35,6 +36,8 @@ type operationPhase struct {
 
 const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
 
+const restoreRefusal = "a restore in place is in progress; wait for it, or run `pgregent restore --in-place --cancel`"
+
 // exclusions says which operations may run during which. An operation that a row does not name may run during it, and
 // does not affect it.
 //
@@ -47,7 +50,7 @@ var exclusions = []operationPhase{
 	{
 		of:         OpDCSMove,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.HasLeftThisDCS() },
-		refuses:    []Operation{OpSwitchover, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpMemberRemoval},
+		refuses:    []Operation{OpSwitchover, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpMemberRemoval},
 		refusal:    "a move to another DCS has begun; use the configuration file of a member that has moved",
 	},
 
@@ -58,7 +61,7 @@ var exclusions = []operationPhase{
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
 			return c.Upgrade.State == cluster.UpgradePreflight && c.Upgrade.DryRun
 		},
-		refuses:  []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:  []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		yieldsTo: []Operation{OpSwitchover},
 		refusal:  upgradeRefusal,
 	},
@@ -68,7 +71,7 @@ var exclusions = []operationPhase{
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
 			return c.Upgrade.State == cluster.UpgradePreflight && !c.Upgrade.DryRun
 		},
-		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		yieldsTo: []Operation{OpSwitchover},
 		refusal:  upgradeRefusal,
 	},
@@ -76,7 +79,7 @@ var exclusions = []operationPhase{
 	{
 		of:         OpUpgrade,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCutover },
-		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		refusal:    upgradeRefusal,
 	},
 	// After the commit point, the standbys are still being relinked. Members may be restarted again. One that still
@@ -84,22 +87,47 @@ var exclusions = []operationPhase{
 	{
 		of:         OpUpgrade,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Upgrade.State == cluster.UpgradeCommitted },
-		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		refusal:    "a major upgrade is in progress; wait until it has ended",
 	},
 
+	// Only the leader that accepted a restore in place can commit it, so a switchover ends the restore. The copies may wait
+	// for the operator for hours, and outlast the restart of a member.
+	{
+		of:         OpRestore,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Restore.State == cluster.RestoreStaging },
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
+		yieldsTo:   []Operation{OpSwitchover},
+		refusal:    restoreRefusal,
+	},
+	// A restart or a clone would keep a member from installing its copy in time.
+	{
+		of: OpRestore,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool {
+			return c.Restore.Cancelable() && c.Restore.State != cluster.RestoreStaging
+		},
+		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
+		yieldsTo: []Operation{OpSwitchover},
+		refusal:  restoreRefusal,
+	},
+	{
+		of:         OpRestore,
+		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Restore.State == cluster.RestoreCommitted },
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
+		refusal:    "a restore in place is in progress; wait until it has ended",
+	},
 	// Each step of a rolling restart relies on all other members being up. The pause of a move would make it fail.
 	{
 		of:         OpRollingRestart,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.InProgress() },
-		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:    []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		refusal:    "a rolling restart is in progress; wait for it, or run `pgregent flush rolling-restart`",
 	},
 	// A scheduled rolling restart occupies the only record of its kind, and could fall due during an upgrade or a move.
 	{
 		of:         OpRollingRestart,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.RollingRestart.Active() },
-		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpDCSMove},
+		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove},
 		refusal:    "a rolling restart is scheduled; wait for it, or run `pgregent flush rolling-restart`",
 	},
 
@@ -116,7 +144,7 @@ var exclusions = []operationPhase{
 	{
 		of:         OpSwitchover,
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Failover.Requested() },
-		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpDCSMove, OpReturnToSite},
+		refuses:    []Operation{OpRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		refusal:    "a switchover or failover is pending; wait for it, or run `pgregent flush switchover`",
 	},
 
@@ -159,6 +187,20 @@ func WhyNotUpgradable(c cluster.Cluster, d dynconfig.Dynamic) string {
 		return "a standby cluster cannot be upgraded; upgrade the cluster that it follows, and create it again"
 	}
 	return whyOperationMustAbort(c, OpUpgrade)
+}
+
+// WhyNotRestorable is like WhyNotUpgradable for a restore in place.
+func WhyNotRestorable(c cluster.Cluster, d dynconfig.Dynamic) string {
+	patroni := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return m.Pgregent == "" })
+	switch {
+	case patroni >= 0:
+		return c.Members[patroni].Name + " runs Patroni, which cannot take part in a restore in place; migrate it to pgregent first"
+	case d.Pause:
+		return "the cluster is paused; run `pgregent resume` first"
+	case d.StandbyCluster:
+		return "a standby cluster cannot be restored in place; restore the cluster that it follows"
+	}
+	return whyOperationMustAbort(c, OpRestore)
 }
 
 // whyOperationMustAbort returns which operation has begun that makes the running operation op fail, or "" if none has.

@@ -15,34 +15,42 @@ func TestExclusions(t *testing.T) {
 	upgrade := func(state cluster.OperationState, dryRun bool) cluster.Cluster {
 		return cluster.Cluster{Upgrade: cluster.Upgrade{Operation: cluster.Operation{State: state}, DryRun: dryRun}}
 	}
+	restore := func(state cluster.OperationState) cluster.Cluster {
+		return cluster.Cluster{Restore: cluster.Restore{Operation: cluster.Operation{State: state}}}
+	}
 	switchover := func(at time.Time) cluster.Cluster {
 		return cluster.Cluster{Failover: cluster.Failover{Key: cluster.Key{Present: true}, Leader: "a", ScheduledAt: at}}
 	}
 	// The columns are switchover, member restart, rolling restart, scheduled rolling restart, upgrade, member removal,
-	// DCS move and the return to the preferred site. An x means that the request is refused.
+	// DCS move, the return to the preferred site and restore. An x means that the request is refused.
 	for name, c := range map[string]struct {
 		cluster cluster.Cluster
 		refused string
 	}{
-		"nothing":              {cluster.Cluster{}, "........"},
-		"failed upgrade":       {upgrade(cluster.OperationFailed, false), "........"},
-		"passed dry run":       {upgrade(cluster.UpgradeChecked, true), "........"},
-		"dry run":              {upgrade(cluster.UpgradePreflight, true), "..xxx.xx"},
-		"preflight":            {upgrade(cluster.UpgradePreflight, false), ".xxxx.xx"},
-		"cutover":              {upgrade(cluster.UpgradeCutover, false), ".xxxx.xx"},
-		"committed upgrade":    {upgrade(cluster.UpgradeCommitted, false), "..xxx.xx"},
-		"switchover":           {switchover(time.Time{}), "..x.xxxx"},
-		"due switchover":       {switchover(now.Add(-time.Second)), "..x.xxxx"},
-		"scheduled switchover": {switchover(now.Add(time.Hour)), "..x.x.xx"},
-		"member removal":       {cluster.Cluster{MemberRemoval: cluster.MemberRemoval{Operation: running}}, ".....x.."},
+		"nothing":              {cluster.Cluster{}, "........."},
+		"failed upgrade":       {upgrade(cluster.OperationFailed, false), "........."},
+		"passed dry run":       {upgrade(cluster.UpgradeChecked, true), "........."},
+		"dry run":              {upgrade(cluster.UpgradePreflight, true), "..xxx.xxx"},
+		"preflight":            {upgrade(cluster.UpgradePreflight, false), ".xxxx.xxx"},
+		"cutover":              {upgrade(cluster.UpgradeCutover, false), ".xxxx.xxx"},
+		"committed upgrade":    {upgrade(cluster.UpgradeCommitted, false), "..xxx.xxx"},
+		"staging restore":      {restore(cluster.RestoreStaging), "..xxx.xxx"},
+		"confirmed restore":    {restore(cluster.RestoreConfirmed), ".xxxx.xxx"},
+		"restore cutover":      {restore(cluster.RestoreCutover), ".xxxx.xxx"},
+		"committed restore":    {restore(cluster.RestoreCommitted), "..xxx.xxx"},
+		"canceled restore":     {restore(cluster.OperationCanceled), "........."},
+		"switchover":           {switchover(time.Time{}), "..x.xxxxx"},
+		"due switchover":       {switchover(now.Add(-time.Second)), "..x.xxxxx"},
+		"scheduled switchover": {switchover(now.Add(time.Hour)), "..x.x.xxx"},
+		"member removal":       {cluster.Cluster{MemberRemoval: cluster.MemberRemoval{Operation: running}}, ".....x..."},
 		"rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running, Members: []string{"a"}}},
-			".xxxx.xx"},
-		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x."},
-		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx."},
-		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx.."},
+			".xxxx.xxx"},
+		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x.x"},
+		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx.x"},
+		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx..x"},
 	} {
 		refused := ""
-		for op := OpSwitchover; op <= OpReturnToSite; op++ {
+		for op := OpSwitchover; op <= OpRestore; op++ {
 			refused += map[bool]string{false: ".", true: "x"}[WhyOperationBlocked(c.cluster, op, now) != ""]
 		}
 		require.Equal(t, c.refused, refused, name)

@@ -368,8 +368,10 @@ func leaderTimelineUsable(v View, name string) (ok bool, why string) {
 	// A response from before the current acquisition is outdated even if the same member was the leader then, because that
 	// member may have been rewound or promoted since.
 	predatesEpoch := v.Lease.isHeldBy(name) && l.Age > v.Lease.EpochAge
+	// A restore in place replaces the leader's WAL within an epoch.
+	isBeforeRestore := l.Known && v.Lease.isHeldBy(name) && predatesRestore(v, l.Branch.Promotions)
 	switch {
-	case l.Member != name || l.Age > maxProbeAge || predatesEpoch:
+	case l.Member != name || l.Age > maxProbeAge || predatesEpoch || isBeforeRestore:
 		return false, "requesting the timeline history of " + name
 	case !l.Known:
 		return false, "cannot query " + name + ": " + l.Problem

@@ -65,7 +65,7 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 	}
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
 		switch a.(type) {
-		case Release, Fence, Renew, CommitUpgrade:
+		case Release, Fence, Renew, CommitUpgrade, CommitRestore:
 			return true
 		}
 		return false

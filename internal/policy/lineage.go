@@ -190,6 +190,11 @@ func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Po
 			confirmed = p.Timeline
 			break // WAL that contains a promotion also contains all earlier ones.
 		}
+		if p.IsRestore() {
+			// WAL that ends before the restore point is no exception. Its server would replay the abandoned branch from the
+			// archive while it is promoted.
+			return causef("its data predates the restore in place that began timeline %d", p.Timeline)
+		}
 		if end.Timeline < p.Timeline {
 			if end.LSN > p.LSN {
 				return causef("its WAL has diverged: timeline %d ends at %v, past %v, where the cluster "+

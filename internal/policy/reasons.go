@@ -49,6 +49,7 @@ const (
 	ReasonSlots             Reason = "slots"
 	ReasonUpgrading         Reason = "upgrading"
 	ReasonOldVersion        Reason = "old-version"
+	ReasonRestoring         Reason = "restoring"
 	ReasonNoLeader          Reason = "no-leader"
 	ReasonWaitLease         Reason = "wait-lease"
 	ReasonWaitTarget        Reason = "wait-target"
@@ -166,6 +167,8 @@ func ReasonExplanations() []ReasonExplanation {
 			"one if the upgrade failed before its commit point. The detail gives the step."},
 		{ReasonOldVersion, "The cluster has committed a major upgrade, and this node still has the old version. It was " +
 			"kept on request, or waits for a member of the new version. PostgreSQL stays stopped and is never promoted automatically."},
+		{ReasonRestoring, "A restore in place is in its cutover, or this node is replacing its data directory with the restored " +
+			"copy. The detail gives the step."},
 		{ReasonNoLeader, "The cluster has no leader. The agent determines the local WAL position and polls the other members."},
 		{ReasonWaitLease, "The cluster has no leader, but this node cannot acquire the lease yet. Usually it has not " +
 			"expired, so the previous leader may still accept writes."},

@@ -132,6 +132,9 @@ func hasNoCommitMissingHere(v View, p Peer) bool {
 		return true
 	case p.End.LSN == 0:
 		return false
+	case p.History.Tip == p.End.Timeline && predatesRestore(v, p.Promotions):
+		// A member with the data from before a restore in place has acknowledged no commit since.
+		return peerWALEndIsFinal(v, p)
 	}
 	isNotAhead := p.End.LSN <= local.LSN && p.End.Timeline <= local.Timeline && peerWALEndIsFinal(v, p)
 	return isNotAhead || onAbandonedBranch(v, p)

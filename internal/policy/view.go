@@ -32,6 +32,8 @@ type View struct {
 	Preparation Preparation
 	// Upgrade is this node's part in a major upgrade.
 	Upgrade Upgrade
+	// Restore is this node's part in a restore in place.
+	Restore Restore
 	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
 	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
 	ScheduledIn time.Duration

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Settings is one version of the protected settings.
@@ -50,6 +51,8 @@ type Backups struct {
 type Restore struct {
 	ID       string          `json:"id"`
 	Recovery backup.Recovery `json:"recovery"`
+	// Timeline is the one that the restore abandons. The request is void on any other, so it cannot be replayed.
+	Timeline wal.Timeline `json:"timeline"`
 	// Confirmed reports that an operator has confirmed the cutover.
 	Confirmed bool `json:"confirmed,omitempty"`
 }

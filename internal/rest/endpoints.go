@@ -75,7 +75,8 @@ const (
 // Endpoints returns all endpoints in documentation order. Any other path is treated as a health check for GET, HEAD and
 // OPTIONS, and returns 501 for other methods.
 func Endpoints() []Endpoint {
-	return slices.Concat(healthEndpoints(), readEndpoints(), writeEndpoints(), copyEndpoints(), backupEndpoints(), memberToMemberEndpoints())
+	return slices.Concat(healthEndpoints(), readEndpoints(), writeEndpoints(), copyEndpoints(), restoreEndpoints(),
+		backupEndpoints(), memberToMemberEndpoints())
 }
 
 // healthEndpoints returns the health checks. Those without a serve function are evaluated by healthCheckStatus.

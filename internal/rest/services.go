@@ -10,6 +10,7 @@ type Services struct {
 	Protected *protected.Keeper
 	Copies    Copies
 	Backups   *backups.Manager
+	InPlace   *backups.InPlace
 }
 
 // WithServices gives the API access to the member's services, and returns it. Call it before the API serves requests.

@@ -38,6 +38,9 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
 		return err
 	}
+	if err := s.copier.AbandonInstallation(); err != nil {
+		return err
+	}
 	if err := s.cloner.Clone(ctx, from, progress); err != nil {
 		return err
 	}

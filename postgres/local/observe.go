@@ -109,6 +109,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	s.certificates.FillStatus(&st, time.Now())
 	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
 	st.Upgrade = s.upgrader.State()
+	st.Replacement = s.copier.Replacement()
 	return st
 }
 

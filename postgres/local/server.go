@@ -138,6 +138,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.Upgrade = s
 	caps.StandbySignal = s
 	caps.Copies = s.copier
+	caps.Replace = replacer{s.copier, s.archiver}
 	return caps
 }
 

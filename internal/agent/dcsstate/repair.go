@@ -127,6 +127,9 @@ func (t *KnownStateTracker) outdatedKeyOps(snap dcs.Snapshot, stored lease.Recor
 	if c.MemberRemoval.Present {
 		ops = append(ops, dcs.Delete(cluster.KeyMemberRemoval))
 	}
+	if c.Restore.Cancelable() { // If it was committed since, the lease record says so.
+		ops = append(ops, dcs.Delete(cluster.KeyRestore))
+	}
 	if c.RollingRestart.Active() {
 		ops = append(ops, dcs.Delete(cluster.KeyRollingRestart))
 	}

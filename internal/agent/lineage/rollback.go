@@ -120,7 +120,7 @@ func (r *RollbackDetector) Observe() {
 	r.lineage.clearRollbackMarks(s.Timeline)
 }
 
-// ForgetFlushedPosition is called when a major upgrade has replaced the WAL within an epoch.
+// ForgetFlushedPosition is called when a major upgrade or a restore in place has replaced the WAL within an epoch.
 func (r *RollbackDetector) ForgetFlushedPosition() { r.knownFlushedPosition = wal.Position{} }
 
 // overwrittenWALEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible

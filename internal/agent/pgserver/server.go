@@ -363,7 +363,8 @@ func (s *Server) UseLatestObservation(ctx context.Context, asked time.Duration, 
 	if stale := l.interval + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
 		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
 			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete, Upgrade: l.lastStatus.Upgrade,
-			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
+			Replacement: l.lastStatus.Replacement,
+			Err:         errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
 	return l.lastSeq
 }

@@ -74,6 +74,9 @@ func (c *Sync) isExpectedToStream(m cluster.Member) bool {
 		// After an upgrade, every standby except the one kept on the old version is being relinked and connects soon.
 		return m.Name != u.Keep
 	}
+	if r := c.store.Restore; r.State == cluster.RestoreCommitted {
+		return r.Includes(m.Name) // It is installing its copy. Any other member has to be rewound.
+	}
 	if c.acks.Count == 0 {
 		return false // Commits are not waiting for any standby, so the lack of one must be reported now.
 	}

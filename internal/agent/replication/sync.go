@@ -39,7 +39,7 @@ type Sync struct {
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
 
-	justUpgraded        bool // pg_upgrade has just created the primary; see SetJustUpgraded
+	standbysHaveAllData bool // see SetStandbysHaveAllData
 	replicaStandbyNames replicaStandbyNames
 	switchoverFrom      string // the leader before a switchover; empty once a standby has connected
 
@@ -103,14 +103,14 @@ type primaryRunState struct {
 func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
-	again, c.justUpgraded = again && !c.justUpgraded, false
+	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
 	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
 	return c.lineage.RejectClients
 }
 
-// SetJustUpgraded sets whether the next start is the first of a primary that pg_upgrade has just created. It need not
-// reject clients: every member that can replace it begins with the same data.
-func (c *Sync) SetJustUpgraded(yes bool) { c.justUpgraded = yes }
+// SetStandbysHaveAllData sets whether the next start is the first of a primary that an upgrade or a restore in place has just
+// created. It need not reject clients: every member that can replace it begins with the same data.
+func (c *Sync) SetStandbysHaveAllData(yes bool) { c.standbysHaveAllData = yes }
 
 // admitClientsIfCaughtUp stops rejecting clients once enough synchronous standbys have caught up. ready lists the
 // standbys that have all WAL from before they became synchronous.

@@ -73,6 +73,9 @@ type oracle struct {
 	supersededSystemID string // the system identifier from before a committed upgrade
 	revertAccepted     bool   // an operator has asked to return to it
 
+	committedForks []*walRecord // the first record on the timeline of each restore in place that was committed
+	abandonedTip   *walRecord   // the end of the branch that the latest of them has abandoned
+
 	hadFailsafeMode bool // whether failsafe_mode was on when the embedded DCS was last recovered
 
 	lastWritable acquisition // the latest acquisition under which a server accepted writes
@@ -318,6 +321,9 @@ func (w *World) checkDCSChange(s *store, by *Node, before []dcs.Item) {
 		if u := cluster.FromSnapshot(s.snapshot()).Upgrade; u.Committed() {
 			w.oracle.supersededSystemID = u.OldSystemID
 		}
+	}
+	if by != nil && s.item(cluster.KeyRestore).Version == s.revision {
+		w.checkRestoreRecord(by, cluster.FromSnapshot(s.snapshot()).Restore)
 	}
 	key, _ := old.Item(lease.KeyLeader)
 	if key.Version == dcs.Absent && by != nil && by.isPatroni && s.item(lease.KeyLeader).Version != dcs.Absent {

@@ -18,6 +18,7 @@ func (w *World) onPrimaryWritable(n *Node) {
 		w.reportViolation("I10", "%s accepts connections with WAL mixed from two promotions", n.host)
 	}
 	w.checkNoOldVersionWriter(n)
+	w.checkNoAbandonedBranchWriter(n)
 	if w.standbyClusterSince != 0 && !w.decoder.Decode(n.currentStore().snapshot()).Config.StandbyCluster {
 		w.standbyClusterSince = 0 // A restore of the DCS has removed the section, and no member has written it back.
 	}

@@ -95,6 +95,7 @@ func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 		"forge":             s.forgeFailsafeRequest,
 		"problems":          nodesCommand(s.showProblems),
 		"upgrade":           s.upgradeCommand,
+		"restore-in-place":  s.restoreInPlaceCommand,
 		"reinit":            reinitCommand,
 		"cancel-reinit": nodesCommand(func(n *Node) {
 			n.runInAgent(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })

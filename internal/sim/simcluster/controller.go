@@ -85,7 +85,8 @@ func (c *controller) Observe(ctx context.Context) postgres.Status {
 // observe returns the current status of the server and its data directory.
 func (n *Node) observe(connErr error) postgres.Status {
 	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning, Upgrade: n.upgrade.UpgradeState,
-		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
+		Replacement: n.replacement.Replacement,
+		Disks:       []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
 	if n.postgresFault == faultDegraded {
 		s.Problems = []problem.Problem{{Code: problem.WorseThanLeader, Cause: "a locale is missing"}}
 	}
@@ -358,6 +359,7 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 	}
 	w.checkDataReplacement(n, src)
 	c.a.checkDecidedOnTwoReads("replaces")
+	n.replacement.abandonInstallation()
 	n.disk = disk{dataState: postgres.DataInterrupted}
 	return c.simulateCopy(ctx, src, w.randomDuration(500*time.Millisecond, time.Second, 4*time.Second), func() {
 		n.disk = src.disk.baseBackup()

@@ -144,7 +144,8 @@
 //	tag a nofailover=true      sets tags
 //	fail a promote             the next operation of this kind fails: initdb, start, promote, stop (in a demotion), clone, rewind,
 //	                           wal-end, append-wal, upgrade-check, upgrade-prepare, drain-slots, pg_upgrade, relink,
-//	                           upgrade-commit, upgrade-rollback, upgrade-finish
+//	                           upgrade-commit, upgrade-rollback, upgrade-finish, restore-stage, restore-fork, restore-join,
+//	                           restore-flush, restore-archive, restore-install
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that
@@ -168,6 +169,9 @@
 //	cancel-reinit a            cancels that request
 //	upgrade a                  an operator asks a's agent for a major upgrade; further: dry-run, keep=c; or one of cancel,
 //	                           cleanup, revert-to=c
+//	restore-in-place a back=5  an operator asks a's agent for a restore to 5 records before the end of the WAL, or with undo
+//	                           instead of back, to the end of the abandoned branch; confirm waits for the copies and confirms;
+//	                           cancel; forge=5 writes a confirmed record that the protected settings do not authorize
 //	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and
 //	                           prints its response; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
 //	problems a                 prints the codes of the problems that a reports

@@ -22,6 +22,7 @@ const (
 	exemptSynchronousModeOff    Exemption = "synchronous-mode-off"
 	exemptStandbyCluster        Exemption = "standby-cluster"
 	exemptUpgradeReverted       Exemption = "upgrade-reverted"
+	exemptRestoredInPlace       Exemption = "restored-in-place"
 	exemptLastCopyDestroyed     Exemption = "last-copy-destroyed"
 	exemptPromotionErased       Exemption = "promotion-erased"
 	exemptRolledBack            Exemption = "rolled-back"
@@ -39,7 +40,7 @@ func Exemptions() []Exemption {
 	return []Exemption{
 		exemptUnfenceable, exemptPause, exemptRevoked, exemptLeaderKeyRemoved, exemptRecordOverwritten,
 		exemptForcedFailover, exemptSynchronousModeOff, exemptStandbyCluster,
-		exemptUpgradeReverted, exemptLastCopyDestroyed, exemptPromotionErased, exemptRolledBack,
+		exemptUpgradeReverted, exemptRestoredInPlace, exemptLastCopyDestroyed, exemptPromotionErased, exemptRolledBack,
 		exemptLastLeaderUnavailable, exemptReleaseOutdated, exemptPrimaryNotHealthy, exemptPatroniUnfenced,
 		exemptPatroniMixedWAL, exemptPatroniTarget, exemptPatroniStuck,
 	}

@@ -32,6 +32,7 @@ type Node struct {
 	agentCount       int
 	disk             disk
 	upgrade          localUpgrade
+	replacement      replacement
 	stateFiles       map[string][]byte // the agent's state directory
 	lastExitErr      error             // why the last server failed to start or exited unexpectedly
 	pg               postgresServer
@@ -252,7 +253,7 @@ func (n *Node) watchedKeyChanged(before []dcs.Item) bool {
 	old := dcs.Snapshot{Items: before}
 	for _, key := range [...]string{
 		lease.KeyLease, lease.KeyLeader, cluster.KeyFailover, cluster.KeyConfig, cluster.KeySync, cluster.KeyInitialize,
-		cluster.KeyRollingRestart, cluster.KeyUpgrade,
+		cluster.KeyRollingRestart, cluster.KeyUpgrade, cluster.KeyRestore,
 	} {
 		if n.isPatroni && key == lease.KeyLease {
 			continue

@@ -132,8 +132,8 @@ func (w *World) recordMustSurviveFailover(n *Node, r *walRecord) {
 }
 
 // checkDurability checks I5: a new primary has every commit that was acknowledged or visible to clients. Further
-// exemptions apply in recordMustSurviveFailover, onWALDestroyed, onPrimaryWritable, standbyClusterCommand and
-// recordUpgradeRevertLoss.
+// exemptions apply in recordMustSurviveFailover, onWALDestroyed, onPrimaryWritable, standbyClusterCommand,
+// recordUpgradeRevertLoss and checkRestoreRecord.
 func (w *World) checkDurability(n *Node) {
 	t := &w.oracle
 	r := t.lastDurableCommit

@@ -68,8 +68,8 @@ func (r *walRecord) firstRecordAfterUpgrade(sysid string) *walRecord {
 	return &walRecord{parent: r, branch: b, lsn: lsn, depth: r.depth + 1}
 }
 
-// upgradeStep simulates a step that takes about d, and fails if the scenario says so.
-func (c *controller) upgradeStep(ctx context.Context, name string, d time.Duration) error {
+// step simulates a step that takes about d, and fails if the scenario says so.
+func (c *controller) step(ctx context.Context, name string, d time.Duration) error {
 	if err := c.sleepRandom(ctx, d/2, d, 2*d); err != nil {
 		return err
 	}
@@ -83,12 +83,12 @@ var errUpgradePhase = errors.New("the data directory is not in the required phas
 
 func (c *controller) CheckUpgrade(ctx context.Context, _ postgres.UpgradeTarget) (postgres.UpgradeCheck, error) {
 	c.a.checkSchedulerYielded("Controller.CheckUpgrade")
-	return postgres.UpgradeCheck{Outage: 3 * time.Second}, c.upgradeStep(ctx, "upgrade-check", time.Second)
+	return postgres.UpgradeCheck{Outage: 3 * time.Second}, c.step(ctx, "upgrade-check", time.Second)
 }
 
 func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
 	c.a.checkSchedulerYielded("Controller.PrepareUpgrade")
-	if err := c.upgradeStep(ctx, "upgrade-prepare", 200*time.Millisecond); err != nil {
+	if err := c.step(ctx, "upgrade-prepare", 200*time.Millisecond); err != nil {
 		return err
 	}
 	if p := c.n.upgrade.Phase; p != postgres.UpgradeNone && p != postgres.UpgradePrepared {
@@ -100,7 +100,7 @@ func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.U
 
 func (c *controller) DrainSlots(ctx context.Context) error {
 	c.a.checkSchedulerYielded("Controller.DrainSlots")
-	return c.upgradeStep(ctx, "drain-slots", 10*time.Millisecond)
+	return c.step(ctx, "drain-slots", 10*time.Millisecond)
 }
 
 // isPreparedFor reports whether the node is stopped and prepared for the upgrade with the given ID.
@@ -118,7 +118,7 @@ func (c *controller) UpgradePrimary(ctx context.Context, id string) (postgres.Up
 	u, checkpoint := &n.upgrade, n.disk.walTip
 	u.Phase, u.oldDisk, n.disk = postgres.UpgradeLinking, n.disk, disk{syncStandbyNames: n.disk.syncStandbyNames}
 	u.oldDisk.walTip = checkpoint.append(shutdownCheckpointSize) // pg_upgrade starts the old server once more.
-	if err := c.upgradeStep(ctx, "pg_upgrade", 2*time.Second); err != nil {
+	if err := c.step(ctx, "pg_upgrade", 2*time.Second); err != nil {
 		return postgres.UpgradeResult{}, err
 	}
 	w.systemIDCount++
@@ -176,7 +176,7 @@ func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Rea
 	if !n.disk.cleanlyShutDown || n.disk.walTip != s.source.newDisk.walTip.parent {
 		return postgres.ErrNotAtCheckpoint
 	}
-	if err := c.upgradeStep(ctx, "relink", 300*time.Millisecond); err != nil {
+	if err := c.step(ctx, "relink", 300*time.Millisecond); err != nil {
 		return err
 	}
 	u := &n.upgrade
@@ -195,7 +195,7 @@ func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
 		return errUpgradePhase
 	}
 	u.Phase = postgres.UpgradeCommitting
-	if err := c.upgradeStep(ctx, "upgrade-commit", 50*time.Millisecond); err != nil {
+	if err := c.step(ctx, "upgrade-commit", 50*time.Millisecond); err != nil {
 		return err
 	}
 	u.Phase, c.n.disk = postgres.UpgradeCommitted, u.newDisk
@@ -222,7 +222,7 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 		return postgres.ErrUpgradeCommitted
 	case postgres.UpgradeLinking, postgres.UpgradeLinked:
 		n.upgrade.Phase = postgres.UpgradeLinking
-		if err := c.upgradeStep(ctx, "upgrade-rollback", 100*time.Millisecond); err != nil {
+		if err := c.step(ctx, "upgrade-rollback", 100*time.Millisecond); err != nil {
 			return err
 		}
 		n.disk = n.upgrade.oldDisk
@@ -233,7 +233,7 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 
 func (c *controller) RunPostUpgradeMaintenance(ctx context.Context) ([]string, error) {
 	c.a.checkSchedulerYielded("Controller.RunPostUpgradeMaintenance")
-	return nil, c.upgradeStep(ctx, "upgrade-finish", time.Second)
+	return nil, c.step(ctx, "upgrade-finish", time.Second)
 }
 
 func (c *controller) RemoveOldVersion(context.Context) error {

@@ -102,6 +102,7 @@ type World struct {
 	leaseBackup         []byte          // of the lease record
 	transferredWAL      []*walRecord    // the results of ReadWAL
 	dcsBackup           []dcs.Item      // of all permanent keys
+	restoreRequest      restoreRequest
 }
 
 type event struct {

@@ -343,3 +343,37 @@ func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control
 			"shutdown checkpoint", "file", file, "error", err)
 	}
 }
+
+// ArchiveLastWAL implements backup.Replacer, which documents it.
+//
+// With archiving on, a shutdown switches to a new segment before it writes its checkpoint. That segment is not archived. It
+// holds no data, and the primary would continue it if the restore is abandoned, and could then never archive it.
+func (a *Archiver) ArchiveLastWAL(ctx context.Context) (end wal.LSN, err error) {
+	defer op.WrapError(&err, "archive the last WAL")
+	c, err := datadir.ReadControl(a.dir.Path)
+	if err != nil {
+		return 0, err
+	}
+	command, _, _ := a.archiveSettings()
+	end = c.Checkpoint.LSN - datadir.SegmentHeaderSize
+	if hasSwitched := uint64(end)%c.SegmentSize == 0; command == "" || c.State != postgres.ControlShutDown || !hasSwitched {
+		return 0, errors.New("PostgreSQL was not shut down cleanly with archiving on")
+	}
+	waiting, err := os.ReadDir(a.dir.WALFile("archive_status"))
+	if err != nil {
+		return 0, err
+	}
+	for _, status := range waiting {
+		file, isReady := strings.CutSuffix(status.Name(), readySuffix)
+		if !isReady {
+			continue
+		}
+		if err := a.runArchiveCommand(ctx, command, file); err != nil {
+			return 0, fmt.Errorf("%s: %w", file, err)
+		}
+		if err := a.setArchiveStatus(file, readySuffix, doneSuffix); err != nil {
+			return 0, err
+		}
+	}
+	return end, nil
+}

@@ -62,6 +62,8 @@ type instance struct {
 	isComplete atomic.Bool
 	isDetached atomic.Bool
 	server     atomic.Pointer[server] // nil before the first start
+	// replacement is nil until the copy is moved to a new timeline.
+	replacement atomic.Pointer[backup.Replacement]
 
 	// busy is held to use or change the server, the files and the record. The part of the record that describe reads does not
 	// change once the copy is complete.
@@ -124,6 +126,9 @@ func (c *Copier) CleanUpAfterCrashOnce() {
 			}
 			in.isComplete.Store(err == nil)
 			in.isDetached.Store(in.record.Detached)
+			if state := new(backup.Replacement); err == nil && readJSON(in.replacementFile(), state) == nil {
+				in.replacement.Store(state)
+			}
 			if err != nil {
 				in.end(errors.New("an earlier process has left it behind"))
 			}

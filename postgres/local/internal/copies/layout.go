@@ -34,7 +34,7 @@ var (
 // copiesDirOf returns the directory for copies of the member's directory dir. It is on the same file system, and is not part
 // of a backup or a clone.
 func copiesDirOf(dir string) string {
-	if fsutil.IsUnmovable(dir) {
+	if fsutil.IsUnmovable(dir) || fsutil.IsSymlink(dir) { // The target of a link may be on another file system.
 		return filepath.Join(dir, clone.InnerCopiesDir)
 	}
 	return dir + siblingSuffix

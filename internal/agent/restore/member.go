@@ -1,0 +1,259 @@
+// Package restore holds a member's part in a restore in place: its background jobs and the progress that it publishes. The
+// decisions are in package policy.
+package restore
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/ancestry"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// Restorer does the work of a restore in place that needs the repository, the protected settings or the copy. The calls are
+// serialized, except for Request. policy.RestoreJobKind describes the methods that are named after a job.
+type Restorer interface {
+	// Request returns the restore that the protected settings authorize. It does not block.
+	Request() policy.RestoreRequest
+
+	Stage(ctx context.Context, id string, progress func(string)) (backup.Copy, error)
+	Fork(ctx context.Context, id string) error
+	Join(ctx context.Context, id string) error
+	Flush(ctx context.Context) error
+	Remove(ctx context.Context) error
+	Withdraw(ctx context.Context, id string) error
+
+	// KeepBranch archives the last WAL of the stopped primary, and records its branch in the repository.
+	KeepBranch(ctx context.Context) error
+	// Install puts the forked copy in place of the data directory.
+	Install(ctx context.Context, id string) error
+}
+
+// Member is this member's part in a restore in place. It does nothing while there is none.
+type Member struct {
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	store    *dcsstate.Store
+	server   *pgserver.Server
+	restorer Restorer // nil if the member has no backup tool
+
+	job     *job                  // the latest job; nil if there was none
+	outcome cluster.MemberRestore // MemberStaged or MemberFailed, for the latest restore that has come that far
+	inUse   bool                  // a job or task is calling the Restorer
+	tasks   int                   // tasks of the restore that have not returned
+
+	seenID      string // ID of the record as last observed
+	seenState   cluster.OperationState
+	stateSeenAt time.Duration
+}
+
+// job is one run of a policy.StartRestoreJob action.
+type job struct {
+	policy.RestoreJob
+	cancel  context.CancelFunc
+	endedAt time.Duration
+	step    atomic.Pointer[string]
+}
+
+// New returns a Member without any job. restorer may be nil.
+func New(env component.Env, store *dcsstate.Store, server *pgserver.Server, restorer Restorer) *Member {
+	return &Member{
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		store:    store,
+		server:   server,
+		restorer: restorer,
+	}
+}
+
+var errNoRestorer = errors.New("this member cannot restore in place, because it has no backup tool or its controller lacks " +
+	"the capability Replace")
+
+// Observe takes in the restore record.
+func (m *Member) Observe() {
+	r := m.store.Restore
+	if r.ID == m.seenID && r.State == m.seenState {
+		return
+	}
+	if r.Active() || r.ID == m.seenID {
+		m.log.Info("restore in place changed state", "state", string(r.State), "target", r.Target, "errors", r.Errors)
+	}
+	m.seenID, m.seenState, m.stateSeenAt = r.ID, r.State, m.host.Now()
+	if m.restorer == nil && r.Active() {
+		m.outcome = cluster.MemberRestore{ID: r.ID, State: cluster.MemberFailed, Detail: errNoRestorer.Error()}
+	}
+}
+
+// View returns the policy's view of m.
+func (m *Member) View(now time.Duration) policy.Restore {
+	v := policy.Restore{Busy: m.tasks > 0}
+	if m.restorer != nil {
+		local := m.server.Replacement
+		v.Request, v.Phase, v.ID = m.restorer.Request(), policy.RestorePhase(local.Phase), local.ID
+		v.Fork = ancestry.LatestRestore(ancestry.PromotionsIn(local.History))
+	}
+	if r := m.store.Restore; r.Active() {
+		v.StateFor = now - m.stateSeenAt
+		if m.outcome.ID == r.ID {
+			v.Staged, v.Failed = m.outcome.State == cluster.MemberStaged, m.outcome.Detail
+		}
+	}
+	if m.job != nil {
+		v.Job = m.job.RestoreJob
+		if !v.Job.Running {
+			v.Job.Ago = now - m.job.endedAt
+		}
+	}
+	return v
+}
+
+// Progress returns this member's part in the restore, for its member key.
+func (m *Member) Progress() cluster.MemberRestore {
+	r, local := m.store.Restore, m.server.Replacement
+	p := cluster.MemberRestore{ID: r.ID}
+	switch {
+	case !r.Active():
+		return cluster.MemberRestore{}
+	case local.ID == r.ID && local.Phase == backup.ReplacementInstalled:
+		p.State = cluster.MemberInstalled
+	case local.ID == r.ID && local.Phase != backup.ReplacementStaged:
+		p.State = cluster.MemberForked
+	case m.outcome.ID == r.ID:
+		return m.outcome
+	default:
+		p.State = cluster.MemberStaging
+		if m.job != nil && m.job.ID == r.ID && m.job.step.Load() != nil {
+			p.Detail = *m.job.step.Load()
+		}
+	}
+	return p
+}
+
+// stageTimeout limits the jobs whose duration depends on the amount of data.
+const stageTimeout = 48 * time.Hour
+
+// StartJob runs a job in the background. checkpointLimit is the longest final checkpoint that policy.JobFlush accepts.
+func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpointLimit time.Duration) {
+	timeout := policy.PreparationTimeout
+	switch a.Kind {
+	case policy.JobStage, policy.JobRemove:
+		timeout = stageTimeout
+	case policy.JobFork, policy.JobJoin:
+		timeout = policy.ForkTimeout
+	}
+	ctx, cancel := m.host.WithTimeout(ctx, timeout)
+	j := &job{RestoreJob: policy.RestoreJob{Kind: a.Kind, ID: a.ID, Running: true}, cancel: cancel}
+	if last := m.job; last != nil && last.Failed != "" {
+		j.Failures = last.Failures
+	}
+	m.job = j
+	m.host.Go(func() {
+		defer cancel()
+		defer m.lock()()
+		staged, err := m.run(ctx, j, checkpointLimit)
+		m.inbox.Post(func() { m.endJob(j, staged, err) })
+	})
+}
+
+func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration) (staged backup.Copy, err error) {
+	kind, id := j.Kind, j.ID
+	if kind == policy.JobFlush {
+		if err := m.server.CheckpointUntilShort(ctx, checkpointLimit, func(string) {}); err != nil {
+			return staged, err
+		}
+	}
+	err = m.call(func(r Restorer) (err error) {
+		switch kind {
+		case policy.JobStage:
+			staged, err = r.Stage(ctx, id, func(step string) { j.step.Store(&step) })
+		case policy.JobFork:
+			err = r.Fork(ctx, id)
+		case policy.JobJoin:
+			err = r.Join(ctx, id)
+		case policy.JobFlush:
+			err = r.Flush(ctx)
+		case policy.JobRemove:
+			err = r.Remove(ctx)
+		case policy.JobWithdraw:
+			err = r.Withdraw(ctx, id)
+		}
+		return err
+	})
+	return staged, err
+}
+
+// call calls the Restorer, and yields meanwhile.
+func (m *Member) call(f func(Restorer) error) error {
+	if m.restorer == nil {
+		return errNoRestorer
+	}
+	return sched.CallErr(m.host, func() error { return f(m.restorer) })
+}
+
+// maxDetailLength limits the size of an error in the member key, in bytes.
+const maxDetailLength = 1000
+
+func (m *Member) endJob(j *job, staged backup.Copy, err error) {
+	j.Running, j.endedAt = false, m.host.Now()
+	switch {
+	case err != nil:
+		text := component.OneLine(err.Error())
+		j.Failed = strings.ToValidUTF8(text[:min(len(text), maxDetailLength)], "")
+		j.Failures++
+		m.log.Warn("step of the restore in place failed", "job", string(j.Kind), "error", err)
+		if j.Kind != policy.JobRemove && j.Kind != policy.JobWithdraw {
+			m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberFailed, Detail: j.Failed}
+		}
+	case j.Kind == policy.JobStage:
+		m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberStaged, Position: staged.Position,
+			ConnString: staged.ConnString}
+	}
+	m.server.RequestObservation()
+}
+
+// CancelJob cancels the running job, if any.
+func (m *Member) CancelJob() {
+	if m.job != nil {
+		m.job.cancel()
+	}
+}
+
+// Reserve cancels the running job and waits for it. A task calls it before KeepBranch or Install, and release afterwards.
+func (m *Member) Reserve() (release func()) {
+	m.tasks++
+	m.CancelJob()
+	unlock := m.lock()
+	return func() {
+		unlock()
+		m.tasks--
+	}
+}
+
+func (m *Member) lock() (unlock func()) {
+	m.host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
+	m.inUse = true
+	return func() { m.inUse = false }
+}
+
+// KeepBranch is the method of Restorer.
+func (m *Member) KeepBranch(ctx context.Context) error {
+	return m.call(func(r Restorer) error { return r.KeepBranch(ctx) })
+}
+
+// Install is the method of Restorer, for the local copy.
+func (m *Member) Install(ctx context.Context) error {
+	id := m.server.Replacement.ID
+	return m.call(func(r Restorer) error { return r.Install(ctx, id) })
+}

@@ -1,0 +1,176 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// replacementFile holds the backup.Replacement of a copy, once it is being moved to a new timeline.
+func (l layout) replacementFile() string { return filepath.Join(l.dir, "replacement.json") }
+
+func (in *instance) saveReplacement(r backup.Replacement) error {
+	err := writeJSON(in.replacementFile(), r)
+	if err == nil {
+		in.replacement.Store(&r)
+	}
+	return err
+}
+
+// Replacement returns the state of the copy that is to replace the data directory. It does no I/O.
+func (c *Copier) Replacement() backup.Replacement {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(c.instances)) {
+		in := c.instances[id]
+		if state := in.replacement.Load(); state != nil && in.lifetime.Err() == nil {
+			return *state
+		}
+		if in.isComplete.Load() && in.record.Purpose == backup.PurposeReplace {
+			return backup.Replacement{ID: id, Phase: backup.ReplacementStaged}
+		}
+	}
+	return backup.Replacement{}
+}
+
+// StageReplacement implements backup.Replacer.
+func (c *Copier) StageReplacement(ctx context.Context, id string, repo backup.Repository, r backup.Recovery,
+	progress func(string)) (staged backup.Copy, err error) {
+	if err := checkSwappable(c.dir.Path); err != nil {
+		return staged, err
+	}
+	if in := c.find(id); in == nil || in.lifetime.Err() != nil {
+		return c.CreateCopy(ctx, id, backup.PurposeReplace, repo, r, progress)
+	}
+	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
+		err := c.ensureReady(ctx, in)
+		staged = c.describe(in)
+		return err
+	})
+	return staged, err
+}
+
+// holdsData reports whether an entry of a data directory is replaced by a restore. The others are the member's configuration,
+// certificates and logs.
+func holdsData(name string) bool {
+	if slices.Contains([]string{"base", "global", "standby.signal", "recovery.signal", "backup_label", "tablespace_map"}, name) {
+		return true
+	}
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	isOwned := hasPrefix("pg_") && name != "pg_log" || slices.ContainsFunc(storageLibraries, hasPrefix)
+	return isOwned && !strings.Contains(name, ".")
+}
+
+// checkSwappable returns an error if an installation would fail, or would move data to another file system.
+func checkSwappable(dataDir string) error {
+	entries, err := os.ReadDir(dataDir)
+	for _, e := range entries {
+		path := filepath.Join(dataDir, e.Name())
+		switch isLink := fsutil.IsSymlink(path); {
+		case !holdsData(e.Name()), isLink && e.Name() == "pg_wal":
+		case isLink, fsutil.IsMountPoint(path):
+			return fmt.Errorf("%s is a link or a mount point, which a restore in place cannot replace", path)
+		}
+	}
+	return err
+}
+
+// InstallReplacement implements backup.Replacer. It swaps the contents of the directories, which works for mount points too.
+// The old data moves into the directories of the copy, and is removed with them.
+func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) {
+	defer op.WrapError(&err, "install copy "+id)
+	return c.withComplete(ctx, id, func(_ context.Context, in *instance) error {
+		saved := in.replacement.Load()
+		if saved == nil || saved.Phase == backup.ReplacementStaged {
+			return errors.New("the copy is not on a new timeline")
+		}
+		if saved.Phase == backup.ReplacementInstalled {
+			return nil
+		}
+		// The file also lists the member's tablespaces that did not exist at the target. They are emptied.
+		external := map[string]string{}
+		if err := errors.Join(c.dir.CheckStopped(), readJSON(in.externalFile(), &external)); err != nil {
+			return err
+		}
+		maps.Copy(external, in.record.External)
+		state := *saved
+		state.Phase = backup.ReplacementInstalling
+		if err := in.saveReplacement(state); err != nil {
+			return err
+		}
+		if err := c.dir.WriteMarker(datadir.CloneMarker, "restore in place"); err != nil {
+			return err
+		}
+		for memberDir, copyDir := range external {
+			if err := swapEntries(memberDir, copyDir, func(string) bool { return true }); err != nil {
+				return err
+			}
+			if err := datadir.RetargetLinks(in.dataDir(), copyDir, memberDir); err != nil {
+				return err
+			}
+		}
+		if err := swapEntries(c.dir.Path, in.dataDir(), holdsData); err != nil {
+			return err
+		}
+		if err := c.dir.RemoveMarker(datadir.CloneMarker); err != nil {
+			return err
+		}
+		state.Phase = backup.ReplacementInstalled
+		return in.saveReplacement(state)
+	})
+}
+
+// swapEntries replaces the selected entries of memberDir with those of copyDir, and continues after a crash. The directory with
+// the old entries gets its final name when it has all of them, and before any new one moves.
+func swapEntries(memberDir, copyDir string, selects func(name string) bool) error {
+	old, moving := filepath.Join(copyDir, clone.InnerOldDir), filepath.Join(copyDir, clone.InnerOldDir+"-partial")
+	move := func(from, to string) error {
+		entries, err := os.ReadDir(from)
+		for _, e := range entries {
+			isOurs := strings.HasPrefix(e.Name(), "pgsql_tmp.pgregent-") || e.Name() == "lost+found"
+			if err == nil && !isOurs && selects(e.Name()) {
+				err = os.Rename(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
+			}
+		}
+		return errors.Join(err, atomicfile.Sync(to), atomicfile.Sync(from))
+	}
+	if !fsutil.Exists(old) {
+		err := errors.Join(os.MkdirAll(memberDir, 0o700), atomicfile.Sync(filepath.Dir(memberDir)), os.MkdirAll(moving, 0o700))
+		if err == nil {
+			err = move(memberDir, moving)
+		}
+		if err == nil {
+			err = errors.Join(os.Rename(moving, old), atomicfile.Sync(copyDir))
+		}
+		if err != nil {
+			return fmt.Errorf("move the old contents of %s aside: %w", memberDir, err)
+		}
+	}
+	return move(copyDir, memberDir)
+}
+
+// RemoveReplacement implements backup.Replacer.
+func (c *Copier) RemoveReplacement(ctx context.Context) error {
+	return c.RemoveCopy(ctx, c.Replacement().ID)
+}
+
+// AbandonInstallation is called before a clone, which overwrites whatever an installation has moved into place.
+func (c *Copier) AbandonInstallation() error {
+	state := c.Replacement()
+	if in := c.find(state.ID); in != nil && state.Phase == backup.ReplacementInstalling {
+		return in.saveReplacement(backup.Replacement{ID: state.ID, Phase: backup.ReplacementStaged})
+	}
+	return nil
+}
