@@ -275,7 +275,9 @@ pgregent restore --load orders.sql
 # Start a read-only copy with the data of ten minutes ago.
 pgregent restore --to "10 minutes ago"
 # Write two tables to a file, as they were before a mistaken UPDATE.
-pgregent restore --to "2026-12-24 08:07:16" --database shop --table orders --table items --output before.sql`,
+pgregent restore --to "2026-12-24 08:07:16" --database shop --table orders --table items --output before.sql
+# Take the cluster itself back, after a confirmation.
+pgregent restore --in-place --to "2026-12-24 08:07:16"`,
 
 	"pgregent upgrade": `
 # Check all members and predict the outage.

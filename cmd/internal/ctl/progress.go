@@ -35,6 +35,9 @@ func (s *session) printProgress(ctx context.Context) {
 	if text := s.status.DescribeUpgrade(); text != "" {
 		s.app.printTableFootnote(" Major upgrade: ", text)
 	}
+	if text := s.status.DescribeRestore(); text != "" {
+		s.app.printTableFootnote(" Restore in place: ", text)
+	}
 	for _, m := range s.status.Members {
 		if m.Preparing != "" {
 			s.app.printTableFootnote(" Progress on "+m.Name+": ", "preparing the "+m.Preparing)

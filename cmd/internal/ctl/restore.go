@@ -15,6 +15,7 @@ import (
 
 // restoreFlags holds the flags of the restore command.
 type restoreFlags struct {
+	inPlaceFlags
 	restoreTargetFlags
 	target admin.RestoreTarget // the result of parsing them
 
@@ -33,7 +34,10 @@ const restoreHelp = `Restore the cluster's data as of an earlier time.
 By default, a member restores a read-only copy next to its own server, and the cluster keeps running. With --table or
 --before-drop, the tables are then written to a file and the copy is removed. --load loads that file into the cluster.
 
-The member does the work. If this command is interrupted, repeat it to wait for the same copy.`
+The member does the work. If this command is interrupted, repeat it to wait for the same copy.
+
+With --in-place, every member restores a copy while the primary keeps serving. After you have inspected the result and
+confirmed, the copies replace the cluster's data in an outage of some seconds. --in-place --undo reverses that.`
 
 func (a *app) restoreCommand() *cobra.Command {
 	var o restoreFlags
@@ -57,12 +61,16 @@ func (a *app) restoreCommand() *cobra.Command {
 	f.StringVar(&o.load, "load", "", "load this `file` of tables into the primary, in one transaction")
 	f.BoolVar(&o.list, "list", false, "list the copies")
 	f.StringVar(&o.discard, "discard", "", "remove the copy with this `ID`, or cancel its restore")
+	o.addInPlaceFlags(f)
 	return c
 }
 
 // validate checks the combination of flags, and sets the target and the defaults that depend on it.
 func (o *restoreFlags) validate(c *cobra.Command) (err error) {
 	isSet := c.Flags().Changed
+	if o.inPlaceFlags != (inPlaceFlags{}) {
+		return o.validateInPlace(c)
+	}
 	if i := slices.IndexFunc(restoreActions, isSet); i >= 0 {
 		return checkSoleRestoreAction(restoreActions[i], c)
 	}
@@ -115,6 +123,8 @@ func withoutHTTPStatus(err error) error {
 
 func (s *session) restore(ctx context.Context, o restoreFlags) error {
 	switch {
+	case o.inPlace:
+		return s.restoreInPlace(ctx, o)
 	case o.list:
 		return s.listCopies(ctx)
 	case o.discard != "":
