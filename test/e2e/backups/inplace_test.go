@@ -1,0 +1,158 @@
+package backups
+
+import (
+	"fmt"
+	"io/fs"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// restoredCluster is a cluster under a load of commits, whose table marks shows which branch of its history it is on.
+type restoredCluster struct {
+	*cluster
+	writer *commitWriter
+}
+
+func newRestoredCluster(t *testing.T) restoredCluster {
+	c := newClusterWithBackups(t, 3)
+	c.Exec("CREATE TABLE commits (id bigint PRIMARY KEY); CREATE TABLE marks (name text)")
+	return restoredCluster{c, startCommitWriter(t, c.Cluster)}
+}
+
+// mark commits a mark, and returns a time just after it.
+func (c restoredCluster) mark(name string) string {
+	c.Exec(fmt.Sprintf("INSERT INTO marks VALUES ('%s')", name))
+	after := time.Now().Format(time.RFC3339Nano)
+	c.writer.awaitCommits(3)
+	return after
+}
+
+// requireMarks waits until the cluster is healthy and every running member has exactly the given marks. It returns the leader.
+func (c restoredCluster) requireMarks(names string) *initrig.Member {
+	c.T.Helper()
+	leader := c.AwaitHealthy()
+	last := c.writer.awaitCommits(3)
+	for _, m := range c.Members {
+		if m.Running() {
+			m.AwaitValue(fmt.Sprintf("SELECT count(*) FROM commits WHERE id = %d", last), "1")
+			m.AwaitValue("SELECT string_agg(name, ' ' ORDER BY name) FROM marks", names)
+		}
+	}
+	return leader
+}
+
+// requireInOrder waits until the replaced data is removed and pgregent check finds nothing.
+func (c restoredCluster) requireInOrder() {
+	c.T.Helper()
+	var left []string
+	require.True(c.T, initrig.Await(func() bool {
+		left = nil
+		_ = filepath.WalkDir(c.RootDir, func(path string, d fs.DirEntry, err error) error {
+			if err == nil && d.Name() == "pg_control" && !strings.HasPrefix(path, c.repository) {
+				left = append(left, path)
+			}
+			return nil
+		})
+		return len(left) == len(c.Members)
+	}), "data directories: %v", left)
+	var out string
+	var err error
+	require.True(c.T, initrig.Await(func() bool {
+		out, err = c.anyMember().Command("check")
+		return err == nil
+	}), "%v\n%s", err, out)
+}
+
+func (c restoredCluster) standbyOf(leader *initrig.Member) *initrig.Member {
+	return c.Members[slices.IndexFunc(c.Members, func(m *initrig.Member) bool { return m != leader })]
+}
+
+// baseBackupPattern matches what a member logs when it copies the data of another.
+var baseBackupPattern = regexp.MustCompile(`(?i)pg_basebackup|pg_rewind|\bclon(e|ing)\b`)
+
+// TestRestoreInPlace takes a cluster back under writes, and returns it to the discarded branch.
+func TestRestoreInPlace(t *testing.T) {
+	c := newRestoredCluster(t)
+	target := c.mark("a")
+	c.mark("b")
+	logged := map[*initrig.Member]int{}
+	for _, m := range c.Members {
+		logged[m] = len(m.Log())
+	}
+
+	t.Log("Nothing is discarded without a confirmation.")
+	require.Contains(t, c.run("restore", "--in-place", "--to", target, "--dry-run"), "Discarded: ")
+	_, err := c.anyMember().Command("restore", "--in-place", "--confirm", "--force")
+	require.Error(t, err)
+	out, err := c.anyMember().Command("restore", "--in-place", "--to", target)
+	require.ErrorContains(t, err, "The copies remain", out)
+	require.Contains(t, out, "psql ")
+	c.requireMarks("a b")
+
+	t.Log("The confirmation takes every member back.")
+	beforeCutover := c.writer.awaitCommits(1)
+	t.Log(c.run("restore", "--in-place", "--confirm", "--force"))
+	leader := c.requireMarks("a")
+	leader.AwaitValue(fmt.Sprintf("SELECT count(*) FROM commits WHERE id = %d", beforeCutover), "0")
+	c.mark("c")
+	c.requireInOrder()
+
+	t.Log("A canceled restore changes nothing.")
+	_, err = c.anyMember().Command("restore", "--in-place", "--undo")
+	require.ErrorContains(t, err, "The copies remain")
+	c.run("restore", "--in-place", "--cancel")
+	c.requireMarks("a c")
+	c.requireInOrder()
+
+	t.Log("Undo returns to the last commit of the discarded branch.")
+	t.Log(c.run("restore", "--in-place", "--undo", "--force"))
+	leader = c.requireMarks("a b")
+	leader.AwaitValue(fmt.Sprintf("SELECT count(*) FROM commits WHERE id = %d", beforeCutover), "1")
+	c.requireInOrder()
+	for _, m := range c.Members {
+		require.NotRegexp(t, baseBackupPattern, m.Log()[logged[m]:], m.Name)
+	}
+}
+
+// TestRestoreInPlaceWithFailures restores a cluster while a member is down, and then kills the leader at the commit point.
+func TestRestoreInPlaceWithFailures(t *testing.T) {
+	c := newRestoredCluster(t)
+	target := c.mark("a")
+	c.mark("b")
+
+	t.Log("A member that was down rejoins without the discarded commits.")
+	down := c.standbyOf(c.requireMarks("a b"))
+	down.Stop()
+	t.Log(c.run("restore", "--in-place", "--to", target, "--force"))
+	c.requireMarks("a")
+	down.Start()
+	leader := c.requireMarks("a")
+
+	t.Log("Another member completes the restore of a leader that has died.")
+	target = c.mark("c")
+	c.mark("d")
+	logged := len(leader.Log())
+	command := exec.CommandContext(t.Context(), rig.ProgramPath("pgregent"), "restore", "-c", c.standbyOf(leader).Config,
+		"--in-place", "--to", target, "--force")
+	require.NoError(t, command.Start())
+	rig.Eventually(t, initrig.Timeout, "the restore is committed", func() bool {
+		return strings.Contains(leader.Log()[logged:], "installing the restored copy")
+	})
+	leader.Kill()
+	require.NoError(t, command.Wait())
+	require.NotEqual(t, leader.Name, c.requireMarks("a c").Name)
+	c.mark("e")
+	leader.Start()
+	c.requireMarks("a c e")
+	c.requireInOrder()
+}
