@@ -13,6 +13,7 @@
 # Exits with 1 when that changes.
 # usage: findings/pgbackrest-expires-wal-after-reversed-upgrade.sh    (Debian 12)
 set -euo pipefail
+shopt -s inherit_errexit
 version=2.60.0
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -36,6 +37,7 @@ cat >conf <<END
 repo1-path=$d/repo
 repo1-retention-full=2
 lock-path=$d
+spool-path=$d
 log-level-file=off
 start-fast=y
 compress-type=zst
@@ -73,7 +75,7 @@ pgbackrest backup --type=full --repo1-bundle --no-expire-auto
 stop
 
 recover() {
-	pgbackrest restore --set="$older" --pg1-path="$d/$1" --archive-mode=off
+	pgbackrest restore --set="$older" --pg1-path="$d/$1" --archive-mode=off >&2
 	start "$1"
 	for _ in $(seq 300); do [ "$(sql "SELECT pg_is_in_recovery()")" != f ] || break; sleep 0.2; done
 	sql "SELECT count(*) FROM t WHERE NOT pg_is_in_recovery()"

@@ -35,6 +35,7 @@ cat >conf <<END
 repo1-path=$d/repo
 repo1-retention-full=2
 lock-path=$d
+spool-path=$d
 log-level-file=off
 start-fast=y
 compress-type=zst
@@ -55,6 +56,7 @@ pgbackrest stanza-create --no-online
 start data
 pgbackrest backup --type=full --repo1-bundle
 pgbackrest backup --type=diff --repo1-bundle
+pgbackrest restore --pg1-path="$d/intact"
 rm repo/backup/demo/*F/bundle/1
 pgbackrest verify --output=text --verbose --job-retry=0 | tee verified
 seen=$(sed -nE 's/^  backup: [^,]*, status: ([a-z]+).*/\1/p' verified | xargs)
