@@ -20,14 +20,16 @@ import (
 	"github.com/pgregent/pgregent/internal/testserver/process"
 )
 
-// The server has one bucket and one account.
+// The bucket and the account of the server.
 const (
 	Bucket    = "backups"
 	AccessKey = "test-access-key"
 	SecretKey = "test-secret-key"
 )
 
-const accounts = `{"identities": [{"name": "test", "actions": ["Admin", "Read", "List", "Tagging", "Write"],
+// accounts also admits requests without a signature, which this package sends.
+const accounts = `{"identities": [{"name": "anonymous", "actions": ["Admin"]},
+	{"name": "test", "actions": ["Admin", "Read", "List", "Tagging", "Write"],
 	"credentials": [{"accessKey": "` + AccessKey + `", "secretKey": "` + SecretKey + `"}]}]}`
 
 // Server is an S3 server owned by a test. It is killed when the test ends.
@@ -38,7 +40,6 @@ type Server struct {
 	ca      *certs.Authority
 	member  process.Member
 	s3      string // host:port
-	filer   string // host:port of the interface to the files, which needs no authentication
 }
 
 // Start starts a server and waits until it stores objects. If SeaweedFS is not installed, the test is skipped, or fails if the
@@ -75,7 +76,7 @@ func (s *Server) create(dir string) error {
 	for i, service := range services {
 		s.args = append(s.args, "-"+service+".port="+portOf(addrs[2*i]), "-"+service+".port.grpc="+portOf(addrs[2*i+1]))
 	}
-	s.s3, s.filer = addrs[0], addrs[2]
+	s.s3 = addrs[0]
 	return s.launch()
 }
 
@@ -89,21 +90,8 @@ func (s *Server) launch() error {
 		return err
 	}
 	return s.member.AwaitReady(100*time.Millisecond, 2*time.Minute, func(ctx context.Context) error {
-		// The first file creates the bucket and its volumes. A very small one would be kept with the metadata.
-		if err := s.put(ctx, ".ready", strings.Repeat("x", 4096)); err != nil {
-			return err
-		}
-		pem, err := os.ReadFile(s.ca.File("ca.crt"))
-		if err != nil {
-			return err
-		}
-		dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}}
-		dialer.Config.RootCAs.AppendCertsFromPEM(pem)
-		conn, err := dialer.DialContext(ctx, "tcp", s.s3)
-		if err != nil {
-			return err
-		}
-		return conn.Close()
+		// The first object creates the bucket, and waits for the volume server.
+		return s.put(ctx, ".ready", strings.Repeat("x", 1<<20))
 	})
 }
 
@@ -129,13 +117,19 @@ func (s *Server) Put(key, content string) {
 }
 
 func (s *Server) put(ctx context.Context, key, content string) error {
-	url := "http://" + s.filer + "/buckets/" + Bucket + "/" + key
+	url := "https://" + s.s3 + "/" + Bucket + "/" + key
 	req, err := http.NewRequestWithContext(ctx, http.MethodPut, url, strings.NewReader(content))
 	if err != nil {
 		return err
 	}
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
+	pem, err := os.ReadFile(s.ca.File("ca.crt"))
+	if err != nil {
+		return err
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
+	config.RootCAs.AppendCertsFromPEM(pem)
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	resp, err := client.Do(req)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -92,13 +94,17 @@ func (r *repository) RemoveFile(ctx context.Context, name string) error {
 	if _, err := r.request(ctx, "repo-rm", filesDir+name); err != nil {
 		return err
 	}
-	// The stanza goes with its last file, so that a repository that was only probed is left without files.
+	// Some object stores go on listing a directory whose objects are gone, and stanza-create would then refuse to run again.
+	if slices.Contains(strings.Fields(objectStorages), r.config.location.storage["type"]) {
+		return nil
+	}
+	// The stanza goes with its last file, so that a directory that was only probed is left without files.
 	if remaining, err := r.list(ctx, path.Clean(filesDir)); err != nil || len(remaining) > 0 {
 		return err
 	}
-	// WriteFile needs only the archive, so an interruption between the two steps does no harm.
-	for _, dir := range []string{"backup/", "archive/"} {
-		if _, err := r.request(ctx, "repo-rm", "--recurse", dir+filesStanza); err != nil {
+	// WriteFile needs only archive.info, which goes last, so an interruption does no harm.
+	for _, dir := range []string{path.Clean(filesDir), "backup/" + filesStanza, "archive/" + filesStanza} {
+		if _, err := r.request(ctx, "repo-rm", "--recurse", dir); err != nil {
 			return err
 		}
 	}
