@@ -3,6 +3,7 @@ package backups
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -27,9 +29,9 @@ const benchTimeout = 30 * time.Minute
 
 // BenchmarkBackupAndRestore compares a backup with pgBackRest alone, and a restore in place with the manual procedure of
 // docs/tasks/restore.md, on one cluster of three members. PGREGENT_BENCH_MB is the size of the data, by default 5120. The run
-// needs about seven times as much space in TMPDIR.
+// needs about seven times as much space in TMPDIR. Without that variable, the data is in memory.
 //
-//	go test ./test/e2e/backups -run '^$' -bench . -benchtime 1x -timeout 2h -v
+//	TMPDIR=/var/tmp go test ./test/e2e/backups -run '^$' -bench . -benchtime 1x -timeout 2h -v
 func BenchmarkBackupAndRestore(b *testing.B) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("PGREGENT_BENCH_MB"), "5120"))
 	require.NoError(b, err, "PGREGENT_BENCH_MB")
@@ -40,7 +42,7 @@ func BenchmarkBackupAndRestore(b *testing.B) {
 	began := time.Now()
 	c.pgregent("backup", "run", "--full")
 	c.report("backup-pgregent", time.Since(began))
-	c.awaitIdle()
+	c.awaitTested()
 	began = time.Now()
 	c.pgBackRest(leader, "backup", "--log-level-console=detail", "--type=full")
 	c.report("backup-pgbackrest", time.Since(began))
@@ -76,13 +78,29 @@ func newBenchCluster(b *testing.B, megabytes int) benchCluster {
 	}
 	c.AwaitHealthy()
 	c.pgregent("backup", "enable", c.repository, "--force", "--allow-degraded")
-	c.awaitIdle()
+	c.awaitTested()
 	return c
 }
 
 func (c benchCluster) report(name string, d time.Duration) {
+	c.b.Helper()
 	c.b.Logf("%s: %.2f s", name, d.Seconds())
 	c.b.ReportMetric(d.Seconds(), name+"-s")
+}
+
+// awaitTested waits for the restore test that follows a new backup, which would disturb a measurement.
+func (c benchCluster) awaitTested() {
+	rig.Eventually(c.b, benchTimeout, "the latest backup is tested", func() bool {
+		var s backup.Status
+		out, err := c.anyMember().Command("backup", "list", "--format", "json")
+		if err == nil && json.Unmarshal([]byte(out), &s) == nil && s.Running == nil {
+			if latest, ok := s.LatestUsable(); ok && !latest.TestedAt.IsZero() {
+				return true
+			}
+		}
+		rig.Sleep(c.b.Context(), 500*time.Millisecond)
+		return false
+	})
 }
 
 // execute is like Member.Run, without its timeout.
@@ -121,14 +139,10 @@ func (c benchCluster) restoreManually(target string) {
 	c.pgBackRest(leader, "restore", "--delta", "--type=time", "--target="+target, "--target-action=promote")
 	leader.Stop()
 	leader.Start()
-	rig.Eventually(c.b, benchTimeout, "the restored member is promoted", func() bool {
-		out, err := leader.Command("failover", "--candidate", leader.Name, "--force")
-		if err != nil {
-			c.b.Log(out, err)
-			rig.Sleep(c.b.Context(), 200*time.Millisecond)
-		}
-		return err == nil
+	rig.Eventually(c.b, benchTimeout, "the restored member has reached the target", func() bool {
+		return strings.Contains(leader.Log(), "restored backup is waiting for an operator")
 	})
+	leader.Run("failover", "--candidate", leader.Name, "--force")
 	for _, m := range standbys {
 		m.Stop()
 		m.Start()
@@ -138,7 +152,7 @@ func (c benchCluster) restoreManually(target string) {
 // measureRestore calls restore with a recent target under a load of commits, and reports when the cluster has recovered.
 func (c benchCluster) measureRestore(name string, restore func(target string)) {
 	c.AwaitHealthy()
-	c.awaitIdle()
+	c.awaitTested()
 	p := &recoveryProbe{}
 	ctx, cancel := context.WithCancel(c.b.Context())
 	var probes sync.WaitGroup

@@ -83,7 +83,9 @@ var baseBackupPattern = regexp.MustCompile(`(?i)pg_basebackup|pg_rewind|\bclon(e
 // TestRestoreInPlace takes a cluster back under writes, and returns it to the discarded branch.
 func TestRestoreInPlace(t *testing.T) {
 	c := newRestoredCluster(t)
+	c.Exec("ALTER ROLE replicator PASSWORD 'rotated since'")
 	target := c.mark("a")
+	c.Exec(fmt.Sprintf("ALTER ROLE replicator PASSWORD '%s'", c.anyMember().Password("replication")))
 	c.mark("b")
 	logged := map[*initrig.Member]int{}
 	for _, m := range c.Members {

@@ -140,8 +140,14 @@ const accountsSQL = `SELECT string_agg(format('DO %L; ALTER ROLE %I WITH LOGIN %
 	rolpassword, coalesce(rolvaliduntil, 'infinity')), ' ')
 FROM pg_authid WHERE rolname IN ($1, $2, $3)`
 
-// currentAccounts returns the statements that bring the cluster's own accounts in a copy up to date.
-func (c *Copier) currentAccounts(ctx context.Context) (string, error) {
+// memberSlotsSQL returns statements that create the slots of the streaming members. The agent would create them only after the
+// standbys have tried to connect. It still does so for a name that this query does not recognize.
+const memberSlotsSQL = `SELECT string_agg(format('SELECT pg_create_physical_replication_slot(%L, true);', slot_name), ' ')
+FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
+WHERE slot_type = 'physical' AND NOT temporary AND slot_name = translate(lower(application_name), '-.', '__')`
+
+// statementsForPrimary returns the statements that give a copy the current accounts and slots of the cluster's own members.
+func (c *Copier) statementsForPrimary(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
 	conn, err := c.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
@@ -151,17 +157,21 @@ func (c *Copier) currentAccounts(ctx context.Context) (string, error) {
 	defer pgsql.Close(conn)
 	name := func(a pgclient.Account) string { return c.client.WorkingCredentials(a).Username }
 	sql, err := pgsql.QueryText(ctx, conn, accountsSQL, name(pgclient.Superuser), name(pgclient.Replication), name(pgclient.Rewind))
+	if err != nil {
+		return "", err
+	}
 	if name(pgclient.Rewind) != name(pgclient.Superuser) {
 		sql += c.client.RewindGrantSQL()
 	}
-	return sql, err
+	slots, err := pgsql.QueryText(ctx, conn, memberSlotsSQL)
+	return slots + sql, err
 }
 
 // promote ends the recovery of a detached copy, whose WAL ends at its target.
 func (c *Copier) promote(ctx context.Context, in *instance, to wal.Timeline, promotionID string) error {
-	accounts, err := c.currentAccounts(ctx)
+	statements, err := c.statementsForPrimary(ctx)
 	if err != nil {
-		return fmt.Errorf("read the cluster's accounts: %w", err)
+		return fmt.Errorf("read the cluster's accounts and slots: %w", err)
 	}
 	data, from := &datadir.Dir{Path: in.dataDir()}, in.record.Position.Timeline
 	err = errors.Join(in.skipTimelinesBefore(to), timelines.LabelNextPromotion(data, from, promotionID),
@@ -182,7 +192,7 @@ func (c *Copier) promote(ctx context.Context, in *instance, to wal.Timeline, pro
 	}
 	err = pgsql.Exec(ctx, conn, "SET default_transaction_read_only = off")
 	if err == nil {
-		err = pgsql.Exec(ctx, conn, accounts)
+		err = pgsql.Exec(ctx, conn, statements)
 	}
 	if err == nil {
 		// The switch lets the new primary archive the segment with the switch point at once. Until then, a standby that
@@ -191,7 +201,7 @@ func (c *Copier) promote(ctx context.Context, in *instance, to wal.Timeline, pro
 	}
 	pgsql.Close(conn)
 	if err != nil {
-		return fmt.Errorf("update the cluster's accounts: %w", err)
+		return fmt.Errorf("update the cluster's accounts and slots: %w", err)
 	}
 	if err := errors.Join(s.shutDown(ctx), timelines.LabelNextPromotion(data, from, "")); err != nil {
 		return err
