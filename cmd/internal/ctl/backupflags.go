@@ -31,8 +31,8 @@ type RepositoryFlags struct {
 // Add adds the flags to f. prefix, such as "backup-", precedes their names.
 func (r *RepositoryFlags) Add(f *pflag.FlagSet, prefix string) {
 	r.prefix = prefix
-	f.StringArrayVar(&r.options, prefix+"option", nil, "option of the repository as `NAME=VALUE`, such as s3-region=eu-west-1; may be repeated")
-	f.StringVar(&r.optionsFile, prefix+"options-file", "", "`file` with one option of the repository per line, for secrets such as s3-key-secret")
+	f.StringArrayVar(&r.options, prefix+"option", nil, "repository option as `NAME=VALUE`, such as s3-region=eu-west-1; may be repeated")
+	f.StringVar(&r.optionsFile, prefix+"options-file", "", "`file` with one repository option per line, for secrets such as s3-key-secret")
 	f.StringVar(&r.keyFile, prefix+"key-file", "", "`file` with the key that encrypts the repository")
 	f.BoolVar(&r.NoEncryption, prefix+"no-encryption", false, "do not encrypt the repository")
 }

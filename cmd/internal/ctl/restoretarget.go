@@ -34,7 +34,7 @@ func (o *restoreTargetFlags) addFlags(f *pflag.FlagSet) {
 
 // addPointFlags adds the flags that need no running cluster.
 func (o *restoreTargetFlags) addPointFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.to, "to", "", "restore the commits up to this `time`, such as \"2026-12-24 08:07:16\", \"10 minutes ago\" or latest")
+	f.StringVar(&o.to, "to", "", "target `time`, such as \"2026-12-24 08:07:16\", \"10 minutes ago\" or latest")
 	f.StringVar(&o.lsn, "to-lsn", "", "restore the WAL that precedes this `LSN`")
 	f.StringVar(&o.xid, "to-xid", "", "restore the commits that precede the transaction with this `ID`")
 	f.StringVar(&o.name, "to-name", "", "restore up to the restore point with this `name`")
