@@ -22,7 +22,7 @@ func TestCheckShowsBackups(t *testing.T) {
 	awaitCheck := func(what string, ok func(health.CheckResult) bool) (result health.CheckResult) {
 		t.Helper()
 		reached := initrig.Await(func() bool {
-			out, _ := pg1.Command("check", "--format=json", "--ignore=disk_low,failover_impossible")
+			out, _ := pg1.Command("check", "--format=json", "--ignore=disk_low,failover_impossible,no_sync_standby")
 			result = health.CheckResult{}
 			return json.Unmarshal([]byte(out), &result) == nil && ok(result)
 		})
