@@ -5,6 +5,7 @@
 #   push DATADIR PATH         archive_command
 #   get DATADIR FILE PATH     restore_command of a member
 #   replay DATADIR FILE PATH  restore_command of a restored copy
+#   bare ARGUMENT...          the same program without the configuration, for the preflight checks of an upgrade
 #   COMMAND [OPTION...]       any command of pgBackRest, such as info
 
 program=@PROGRAM@
@@ -78,6 +79,10 @@ replay)
 		[ $status -gt 1 ] || exit $status
 	done
 	exit 255
+	;;
+bare)
+	shift
+	exec "$program" "$@"
 	;;
 *)
 	PGSERVICEFILE=$dir/pg_service.conf PGSERVICE=pgregent

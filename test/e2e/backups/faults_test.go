@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -92,9 +93,16 @@ type injectedFault struct {
 }
 
 func newFaultBed(t *testing.T) *faultBed {
+	if os.Getenv("PGREGENT_PGBACKREST") == "" {
+		t.Skip("PGREGENT_PGBACKREST is not set; .ci/deps installs the newest pgBackRest")
+	}
 	c := initrig.New(t)
 	f := &faultBed{t: t, c: c, repository: filepath.Join(c.RootDir, "repository"), seenBackups: map[string]bool{}, history: map[int64]time.Time{}}
 	require.NoError(t, os.Mkdir(f.repository, 0o700))
+	installed, err := exec.LookPath("pgbackrest")
+	require.NoError(t, err)
+	f.installBackRest(installed)
+	t.Setenv("PATH", c.RootDir+":"+os.Getenv("PATH"))
 	// A failover that loses WAL loses at least a segment.
 	c.Init("pg1", "--set", "postgresql.parameters.track_commit_timestamp=on",
 		"--set", "maximum_lag_on_failover=1073741824").Run("backup", "enable", f.repository, "--force")
@@ -107,6 +115,13 @@ func newFaultBed(t *testing.T) *faultBed {
 	f.jobs = startJobWatcher(t, c.RootDir)
 	f.began = time.Now()
 	return f
+}
+
+// installBackRest makes a program the pgBackRest of all members.
+func (f *faultBed) installBackRest(program string) {
+	link := filepath.Join(f.c.RootDir, "pgbackrest")
+	require.NoError(f.t, os.Symlink(program, link+".new"))
+	require.NoError(f.t, os.Rename(link+".new", link))
 }
 
 // inject runs a fault, and waits until the cluster has recovered from it.
@@ -191,6 +206,8 @@ func backupFaults() []backupFault {
 	killAgent := func(f *faultBed) {
 		f.leader.Signal(syscall.SIGKILL)
 		f.leader.Wait()
+		f.leader.Start()
+		f.run("restore", "--list") // It needs all agents, whereas the DCS and PostgreSQL do not show that one is down.
 	}
 	return []backupFault{
 		{"failover", (*faultBed).failOver},
@@ -283,11 +300,22 @@ func (f *faultBed) upgrade(binDir string) {
 	f.t.Helper()
 	f.setRetention(24 * time.Hour)
 	f.awaitStatus("a range precedes the upgrade", func(s backup.Status) bool { return len(s.Ranges) > 0 })
+	// Debian 12's pgBackRest could not archive the WAL of the new version.
+	if version, _ := exec.Command("pgbackrest", "version").Output(); strings.HasPrefix(string(version), "pgBackRest 2.45") {
+		_, err := f.leader.Command("upgrade", "--to", "17", "--bin-dir", binDir, "--force")
+		require.ErrorContains(f.t, err, "make sure that its release supports PostgreSQL 17")
+	}
+	f.installBackRest(os.Getenv("PGREGENT_PGBACKREST"))
+
 	f.writer.pause.Lock()
 	defer f.writer.pause.Unlock()
 	f.readHistory()
 	f.upgradedAt = time.Now()
 	f.leader.Run("upgrade", "--to", "17", "--bin-dir", binDir, "--force")
+	// The next faults could interrupt every backup for a while, and would then be outside the ranges.
+	f.awaitStatus("the new version has a range", func(s backup.Status) bool {
+		return slices.ContainsFunc(s.Ranges, func(r backup.Range) bool { return r.Major == 17 })
+	})
 }
 
 // readHistory adds the rows that the leader has gained since the last call to the history.

@@ -175,7 +175,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 	}
 	if inv.Archiving {
 		warnings = append(warnings, "existing backups cannot recover the upgraded cluster: take a full backup afterwards")
-		isManaged := strings.Contains(inv.ArchiveCommand, "pgregent-pgbackrest.sh") // The leader upgrades that stanza.
+		isManaged := strings.Contains(inv.ArchiveCommand, managedBackRestScript) // The leader upgrades that stanza.
 		if strings.Contains(inv.ArchiveCommand, "pgbackrest") && !isManaged && stanzaUpgradeArgs(inv.ArchiveCommand) == nil {
 			warnings = append(warnings, "archive_command is not a plain call of pgBackRest: run its stanza-upgrade afterwards")
 		}

@@ -113,15 +113,15 @@ func findMissingModules(ctx context.Context, connect connector, inv serverInvent
 // checkBackRest creates a scratch stanza for the new cluster of a dry run, if pgBackRest is the archiver. A release that
 // predates the new version could neither archive its WAL nor back it up.
 func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand string) (blockers []string) {
-	args := stanzaUpgradeArgs(archiveCommand)
-	if args == nil {
+	command := backRestCommand(archiveCommand)
+	if command == nil {
 		return nil
 	}
-	_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Dir: u.dir.Path, Args: []string{
+	_, err := u.programs.Run(ctx, programs.Invocation{Program: command[0], Dir: u.dir.Path, Args: append(command[1:],
 		"--no-config", "--no-online", "--log-level-file=off", "--log-level-stderr=error", "--stanza=check",
-		"--pg1-path=" + l.newDir(), "--repo1-path=" + filepath.Join(l.work, "repo"),
-		"--lock-path=" + filepath.Join(l.work, "lock"), "stanza-create",
-	}})
+		"--pg1-path="+l.newDir(), "--repo1-path="+filepath.Join(l.work, "repo"),
+		"--lock-path="+filepath.Join(l.work, "lock"), "stanza-create",
+	)})
 	if err != nil {
 		return []string{fmt.Sprintf("pgBackRest cannot create a scratch stanza (%v): make sure that its release supports "+
 			"PostgreSQL %d", err, l.to)}

@@ -98,6 +98,21 @@ func isStatementError(err error) bool {
 	return errors.As(err, &pgErr) && pgErr.SeverityUnlocalized == "ERROR"
 }
 
+// managedBackRestScript is the name of the script through which a cluster with backups archives; see package pgbackrest.
+const managedBackRestScript = "pgregent-pgbackrest.sh"
+
+// backRestCommand returns the command that runs the pgBackRest of an archive_command without options, or nil if there is none.
+func backRestCommand(archiveCommand string) []string {
+	words, _ := exec.Split(timelines.UnwrapCommand(archiveCommand))
+	if len(words) > 1 && filepath.Base(words[1]) == managedBackRestScript {
+		return []string{words[0], strings.ReplaceAll(words[1], "%%", "%"), "bare"}
+	}
+	if args := stanzaUpgradeArgs(archiveCommand); args != nil {
+		return []string{args[0]}
+	}
+	return nil
+}
+
 // stanzaOptionPattern matches the options of archive-push that select the stanza, its cluster and its repositories.
 var stanzaOptionPattern = regexp.MustCompile(`^--(stanza|config|config-path|config-include-path|lock-path|log-path|(repo|pg)\d*-[a-z0-9-]+)(=|$)`)
 

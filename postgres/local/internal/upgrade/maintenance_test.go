@@ -21,3 +21,13 @@ func TestStanzaUpgradeArgs(t *testing.T) {
 		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(timelines.WrapArchiveCommand(command)), " "))
 	}
 }
+
+func TestBackRestCommand(t *testing.T) {
+	for command, want := range map[string][]string{
+		"/bin/pgbackrest --stanza=a archive-push %p":            {"/bin/pgbackrest"},
+		"/bin/sh '/a b/pgregent-pgbackrest.sh' push '/data' %p": {"/bin/sh", "/a b/pgregent-pgbackrest.sh", "bare"},
+		"cp %p /archive/%f": nil,
+	} {
+		require.Equal(t, want, backRestCommand(timelines.WrapArchiveCommand(command)))
+	}
+}
