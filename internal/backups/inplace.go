@@ -30,9 +30,10 @@ type InPlace struct {
 func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author string) (plan api.RestorePlan, err error) {
 	m := p.Manager
 	settings, _ := m.Settings.Current()
-	switch err := q.Validate(); {
-	case err != nil:
+	if err := q.Validate(); err != nil {
 		return plan, err
+	}
+	switch {
 	case settings.Backups == nil:
 		return plan, ErrNotEnabled
 	case settings.Backups.ReadOnly:

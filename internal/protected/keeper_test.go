@@ -274,7 +274,7 @@ func TestUpdateReachesAllMembers(t *testing.T) {
 		require.Equal(t, "alice", s.Author)
 
 		requests := c.b.requests
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) //nolint:forbidigo // Simulated time, in which an idle member must send nothing.
 		c.settle()
 		require.Equal(t, requests, c.b.requests, "an idle member")
 	})
@@ -413,7 +413,7 @@ func TestSameGenerationConverges(t *testing.T) {
 		c.a.set("lost")
 		c.a.stop()
 		c.put(cluster.KeyProtected, backupOfDCS)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) //nolint:forbidigo // Simulated time, which orders the two changes.
 		c.b.start()
 		c.b.set("later")
 		c.a.start()
@@ -501,7 +501,7 @@ func TestFailedDeriveKeepsPreviousResult(t *testing.T) {
 		require.Equal(t, []problem.Code{problem.ProtectedSettingsNotApplied}, c.b.problemCodes())
 
 		c.b.locked(func() { c.b.deriveErr = nil })
-		time.Sleep(maxRetryBackoff)
+		time.Sleep(maxRetryBackoff) //nolint:forbidigo // Simulated time, in which the member retries.
 		require.Equal(t, "push /two", c.b.command())
 		require.Empty(t, c.b.problemCodes())
 	})
