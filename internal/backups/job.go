@@ -52,7 +52,7 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 	case <-ctx.Done():
 	}
 	if err := j.flush(ctx); err != nil && ctx.Err() == nil {
-		j.Log.Warn("failed to archive the WAL after a backup", "error", err)
+		j.Log.Warn("failed to archive the latest WAL", "error", err)
 	}
 	return &b, nil
 }

@@ -217,7 +217,7 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 	// Without a primary, the archive is all that there is to restore.
 	flushErr := m.flushOnLeader(ctx)
 	if flushErr != nil {
-		m.Log.Warn("failed to archive the latest WAL before a restore", "error", flushErr)
+		m.Log.Warn("failed to archive the latest WAL", "error", flushErr)
 	}
 	r, err := plan()
 	if err != nil && flushErr != nil {

@@ -207,7 +207,7 @@ func (m *Manager) removeTestCopy(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	if err := m.Copier.RemoveCopy(ctx, testCopyID); err != nil {
-		m.Log.Warn("failed to remove the copy of a restore test", "error", err)
+		m.Log.Warn("failed to remove a restored copy", "id", testCopyID, "error", err)
 	}
 }
 

@@ -55,7 +55,7 @@ func (s *Service) load() (records []record) {
 			err = recordFormat.Unmarshal(data, &r)
 		}
 		if err != nil {
-			s.Log.Warn("ignoring unreadable request for a restored copy", "file", filepath.Join(s.Dir, e.Name()), "error", err)
+			s.Log.Warn("failed to read the record of a restored copy", "path", filepath.Join(s.Dir, e.Name()), "error", err)
 			continue
 		}
 		records = append(records, r)
@@ -73,6 +73,6 @@ func (s *Service) update(j *job, change func(*record)) {
 		return
 	}
 	if err := s.save(j.record); err != nil {
-		s.Log.Warn("failed to save the state of a restored copy", "id", j.ID, "error", err)
+		s.Log.Warn("failed to save the record of a restored copy", "id", j.ID, "error", err)
 	}
 }

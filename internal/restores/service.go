@@ -145,12 +145,12 @@ func (s *Service) sweep(ctx context.Context) {
 
 	for _, id := range unwanted {
 		if err := s.Copier.RemoveCopy(ctx, id); err != nil {
-			s.Log.Warn("failed to remove restored copy", "id", id, "error", err)
+			s.Log.Warn("failed to remove a restored copy", "id", id, "error", err)
 		}
 	}
 	for _, id := range expired {
 		if err := s.Discard(ctx, id); err != nil {
-			s.Log.Warn("failed to remove restored copy", "id", id, "error", err)
+			s.Log.Warn("failed to remove a restored copy", "id", id, "error", err)
 		}
 	}
 }
