@@ -58,7 +58,8 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 		before, after = values(t, configfile.Setting{Path: secret, Type: s.Type})
 		after[secret] = nil
 		after[s.Path] = filepath.Join(t.TempDir(), "secret")
-		require.NoError(t, os.WriteFile(after[s.Path].(string), []byte("from-a-file\n"), 0o600))
+		const text = "from-a-file-and-long-enough-for-a-cluster-key\n"
+		require.NoError(t, os.WriteFile(after[s.Path].(string), []byte(text), 0o600))
 		return before, after
 	}
 	examples := map[string]any{

@@ -118,6 +118,25 @@ func (f *fixture) runContext(ctx context.Context, line string) (string, error) {
 	return stdout.String(), err
 }
 
+// withBackups makes the members respond as if backups were enabled and pg2 had a restored copy.
+func (f *fixture) withBackups() *fixture {
+	responses := map[string]string{
+		"GET /backups":      `{"repository":"/backups"}`,
+		"POST /backups":     `{"url":"/backups"}`,
+		"PATCH /backups":    `{}`,
+		"POST /backup-key":  `{"key":"secret"}`,
+		"POST /backup-jobs": `{"backup":{"label":"taken"},"test":{"label":"tested"}}`,
+		"GET /copies":       `{"copies":[{"id":"c1","member":"pg2","state":"ready","conn_string":"port=5433"}]}`,
+	}
+	f.respond = func(_, request string) (int, string) {
+		if body, ok := responses[request]; ok {
+			return http.StatusOK, body
+		}
+		return 0, ""
+	}
+	return f
+}
+
 // With --format json, every command prints exactly one JSON document, and it holds the result.
 func TestJSONOutput(t *testing.T) {
 	decisions := filepath.Join(t.TempDir(), "decisions.json")
@@ -125,6 +144,14 @@ func TestJSONOutput(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(decisions, records, 0o600))
 	cases := map[string]struct{ args, want string }{
+		"backup disable":     {"--dry-run", "leave /backups as it is"},
+		"backup enable":      {"/backups --dry-run", "have all members archive to /backups"},
+		"backup key":         {"", `"key": "secret"`},
+		"backup list":        {"", `"repository": "/backups"`},
+		"backup run":         {"", `"label": "taken"`},
+		"backup set":         {"--retention 30 --force", `"ok": true`},
+		"backup test":        {"", `"label": "tested"`},
+		"restore":            {"--list", `"conn_string": "port=5433"`},
 		"config diff":        {"-s ttl=9", `"new_value": "9"`},
 		"config dsn":         {"", `"dsn": "host=`},
 		"config haproxy":     {"", "server pg2"},
@@ -177,7 +204,7 @@ func TestJSONOutput(t *testing.T) {
 			return
 		}
 		require.Contains(t, cases, name)
-		out, err := newFixture(t).run(name + " --format json " + cases[name].args)
+		out, err := newFixture(t).withBackups().run(name + " --format json " + cases[name].args)
 		assert.True(t, json.Valid([]byte(out)), "%s: %v\n%s", name, err, out)
 		assert.Contains(t, out, cases[name].want, name)
 	}
