@@ -31,6 +31,8 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/check, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/forecast, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/backups, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/restores, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the command line reaches a cluster through ha/admin" }
         operations:
           files: ["**/internal/ops/*.go", "!$test"]
@@ -75,11 +77,24 @@ linters:
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
+        backuptool:
+          files: ["**/ha/**", "**/internal/**", "**/postgres/backup/*.go", "!**/cmd/**", "!**/test/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/postgres/backup/, desc: "the program chooses the backup tool" }
+        services:
+          files: ["**/internal/backups/*.go", "**/internal/restores/*.go", "**/internal/protected/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a service runs next to the agent; package ha connects them" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest$, desc: "the REST API calls the services, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
+            - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
         agent:
           files: ["**/internal/agent/**", "**/internal/api/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from internal/api" }
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop takes its types from internal/api" }
+            - { pkg: github.com/pgregent/pgregent/internal/backups, desc: "the HA loop never waits for a service" }
+            - { pkg: github.com/pgregent/pgregent/internal/restores, desc: "the HA loop never waits for a service" }
             - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }
         components:
           files: ["**/internal/agent/*/*.go", "!$test"]
