@@ -8,10 +8,24 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/backups"
 	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
+
+// Backups is the service that manages the cluster's backups. Package backups implements and documents it.
+type Backups interface {
+	Status() backup.Status
+	Refresh(ctx context.Context)
+	Enable(ctx context.Context, q api.EnableBackupsRequest, author string) (api.EnableBackupsResult, error)
+	SetPolicy(ctx context.Context, change backup.PolicyChange, author string) (backup.Policy, error)
+	Disable(ctx context.Context, author string) error
+	RunJob(ctx context.Context, q api.BackupJobRequest) (api.BackupJobResult, error)
+	Key() (string, error)
+	Probe(ctx context.Context, q api.RepositoryProbe) error
+	RunRestoreTest(ctx context.Context, q api.RestoreTestRequest) (api.RestoreTestResult, error)
+	ServeBackup(ctx context.Context) (api.BackupSource, error)
+	Flush(ctx context.Context) error
+}
 
 const (
 	// backupRefreshTimeout is how long GET /backups waits for the repository before it returns what was known before.
@@ -97,7 +111,7 @@ func backupEndpoints() []Endpoint {
 }
 
 // backupHandler handles a request, which may take long. It returns the value of a JSON response, a *textResponse or an error.
-type backupHandler func(context.Context, *backups.Manager, *exchange) (any, error)
+type backupHandler func(context.Context, Backups, *exchange) (any, error)
 
 func withBackups(handle backupHandler) func(*API, *exchange) *textResponse {
 	return func(a *API, x *exchange) *textResponse {
@@ -120,7 +134,7 @@ func withBackups(handle backupHandler) func(*API, *exchange) *textResponse {
 	}
 }
 
-func getBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func getBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if x.query().Has("fresh") {
 		ctx, cancel := context.WithTimeout(ctx, backupRefreshTimeout)
 		defer cancel()
@@ -137,7 +151,7 @@ func getBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, erro
 var errNoAuthentication = &textResponse{http.StatusForbidden, "this request needs a member that authenticates its clients; " +
 	"set restapi.authentication"}
 
-func enableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func enableBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -149,7 +163,7 @@ func enableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, e
 	return m.Enable(ctx, q, x.describeCaller())
 }
 
-func setBackupPolicy(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func setBackupPolicy(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -165,7 +179,7 @@ func setBackupPolicy(ctx context.Context, m *backups.Manager, x *exchange) (any,
 	return m.SetPolicy(ctx, change, x.describeCaller())
 }
 
-func disableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func disableBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -174,7 +188,7 @@ func disableBackups(ctx context.Context, m *backups.Manager, x *exchange) (any, 
 	return &textResponse{http.StatusOK, "backups are disabled"}, m.Disable(ctx, x.describeCaller())
 }
 
-func runBackupJob(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func runBackupJob(ctx context.Context, m Backups, x *exchange) (any, error) {
 	var q api.BackupJobRequest
 	if rejection := x.readStrictJSON(&q); rejection != nil {
 		return nil, rejection
@@ -183,7 +197,7 @@ func runBackupJob(ctx context.Context, m *backups.Manager, x *exchange) (any, er
 	return m.RunJob(ctx, q)
 }
 
-func getBackupKey(_ context.Context, m *backups.Manager, x *exchange) (any, error) {
+func getBackupKey(_ context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -192,7 +206,7 @@ func getBackupKey(_ context.Context, m *backups.Manager, x *exchange) (any, erro
 	return api.BackupKey{Key: key}, err
 }
 
-func probeRepository(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func probeRepository(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -203,7 +217,7 @@ func probeRepository(ctx context.Context, m *backups.Manager, x *exchange) (any,
 	return struct{}{}, m.Probe(ctx, q)
 }
 
-func runRestoreTest(ctx context.Context, m *backups.Manager, x *exchange) (any, error) {
+func runRestoreTest(ctx context.Context, m Backups, x *exchange) (any, error) {
 	if !x.maySeeSecrets() {
 		return nil, errNoAuthentication
 	}
@@ -218,10 +232,10 @@ func runRestoreTest(ctx context.Context, m *backups.Manager, x *exchange) (any, 
 	return m.RunRestoreTest(ctx, q)
 }
 
-func serveBackup(ctx context.Context, m *backups.Manager, _ *exchange) (any, error) {
+func serveBackup(ctx context.Context, m Backups, _ *exchange) (any, error) {
 	return m.ServeBackup(ctx)
 }
 
-func flushWAL(ctx context.Context, m *backups.Manager, _ *exchange) (any, error) {
+func flushWAL(ctx context.Context, m Backups, _ *exchange) (any, error) {
 	return struct{}{}, m.Flush(ctx)
 }

@@ -20,6 +20,8 @@ type Copies interface {
 
 const cannotRestore = "This member cannot restore backups."
 
+var noCopies = &textResponse{http.StatusNotImplemented, "this member cannot restore backups"}
+
 func copyEndpoints() []Endpoint {
 	const notReady = "There is no such copy, or it is not ready."
 	list := []Endpoint{{
@@ -27,7 +29,7 @@ func copyEndpoints() []Endpoint {
 		Description: "The copies that this member has restored or is restoring, and its free space.",
 		Query:       []Parameter{{"id", "", "Returns only the copy with this ID, and no free space."}},
 		Result:      api.Copies{},
-		Codes:       StatusCodeDescriptions{200: "The copies."},
+		Codes:       StatusCodeDescriptions{200: "The copies.", 503: "The member has not read its records yet."},
 	}, {
 		Method: "POST", Path: api.CopiesPath, ID: "createCopy", Role: RoleAdmin, serve: (*API).postCopies,
 		Description: "Begins to restore a read-only copy of an earlier time next to this member's server.",
@@ -45,7 +47,8 @@ func copyEndpoints() []Endpoint {
 		Method: "DELETE", Path: api.CopiesPath, ID: "discardCopy", Role: RoleAdmin, serve: (*API).deleteCopies,
 		Description: "Cancels the restore of a copy or stops the copy, and removes its files.",
 		Query:       []Parameter{{"id", "", "The ID of the copy. It is required."}},
-		Codes:       StatusCodeDescriptions{200: "The copy no longer exists.", 503: "The removal has failed. The member tries again."},
+		Codes: StatusCodeDescriptions{200: "The copy no longer exists.", 400: "The ID is missing.",
+			503: "The removal has failed. The member tries again."},
 	}, {
 		Method: "POST", Path: api.DumpPath, ID: "dumpTables", Role: RoleAdmin, serve: (*API).postDump,
 		Description: "Returns a psql script that creates and fills tables as they are in a copy. Anonymous callers are refused.",
@@ -55,20 +58,16 @@ func copyEndpoints() []Endpoint {
 			412: notReady, 503: "The tables could not be dumped."},
 	}}
 	for i := range list {
-		e, serve := &list[i], list[i].serve
-		e.Extension = true
-		e.Codes[http.StatusNotImplemented] = cannotRestore
-		e.serve = func(a *API, x *exchange) *textResponse {
-			if a.services.Copies == nil {
-				return &textResponse{http.StatusNotImplemented, "this member cannot restore backups"}
-			}
-			return serve(a, x)
-		}
+		list[i].Extension = true
+		list[i].Codes[http.StatusNotImplemented] = cannotRestore
 	}
 	return list
 }
 
 func (a *API) getCopies(x *exchange) *textResponse {
+	if a.services.Copies == nil {
+		return noCopies
+	}
 	list, err := a.services.Copies.List(x.req.Context(), x.query().Get("id"))
 	if err != nil {
 		return failoverErrorResponse(err)
@@ -82,6 +81,9 @@ func (a *API) postCopies(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = r
+	if a.services.Copies == nil {
+		return noCopies
+	}
 	accepted, err := a.services.Copies.Start(x.req.Context(), r)
 	if err != nil {
 		return failoverErrorResponse(err)
@@ -95,6 +97,9 @@ func (a *API) patchCopies(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = claim
+	if a.services.Copies == nil {
+		return noCopies
+	}
 	claimed, err := a.services.Copies.Claim(x.req.Context(), claim)
 	if err != nil {
 		return failoverErrorResponse(err)
@@ -108,6 +113,9 @@ func (a *API) deleteCopies(x *exchange) *textResponse {
 		return badRequest("id: the parameter is required")
 	}
 	x.auditDetails = map[string]string{"id": truncate(id)}
+	if a.services.Copies == nil {
+		return noCopies
+	}
 	x.suspendWriteDeadline()
 	err := a.services.Copies.Discard(x.req.Context(), id)
 	x.extendWriteDeadline()
@@ -128,6 +136,9 @@ func (a *API) postDump(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = r
+	if a.services.Copies == nil {
+		return noCopies
+	}
 	x.suspendWriteDeadline()
 	err := a.services.Copies.Dump(x.req.Context(), r, dumpWriter{x})
 	x.extendWriteDeadline()

@@ -393,8 +393,8 @@ func memberToMemberEndpoints() []Endpoint {
 		isPeerTraffic: true,
 		serve:         (*API).postProtectedExchange,
 		Description:   "Used by members to agree on the newest protected settings.",
-		Body:          protected.Envelope{},
-		Result:        protected.Envelope{},
+		Body:          sealedSettings{},
+		Result:        sealedSettings{},
 		Codes: StatusCodeDescriptions{200: "The newest settings that the member knows.",
 			409: "The member's keys do not open the request.", 501: protectedUnsupported},
 	}, {

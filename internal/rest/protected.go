@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 
@@ -12,14 +13,24 @@ const protectedUnsupported = "The handler was created without the protected sett
 
 var noProtectedSettings = &textResponse{http.StatusNotImplemented, "this member does not keep protected settings"}
 
+// sealedSettings is the protected settings in the form that members exchange.
+type sealedSettings struct {
+	// Format is the version of this form.
+	Format int `json:"format"`
+	protected.Envelope
+}
+
 // postProtectedExchange handles protected.ExchangePath.
 func (a *API) postProtectedExchange(x *exchange) *textResponse {
-	if a.services.Protected == nil {
-		return noProtectedSettings
-	}
 	body, rejection := x.readBodyUpTo(protected.MaxSealedSize, false)
 	if rejection != nil {
 		return rejection
+	}
+	if err := json.Unmarshal(body, new(sealedSettings)); err != nil {
+		return badRequest("invalid request body: %s", truncate(err.Error()))
+	}
+	if a.services.Protected == nil {
+		return noProtectedSettings
 	}
 	sealed, err := a.services.Protected.Exchange(body)
 	if err != nil {

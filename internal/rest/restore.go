@@ -1,12 +1,19 @@
 package rest
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 )
+
+// InPlace is the service that begins and cancels restores in place. Package backups implements and documents it.
+type InPlace interface {
+	Handle(ctx context.Context, q api.RestoreRequest, author string) (api.RestorePlan, error)
+	Cancel(ctx context.Context, author string) (cluster.Restore, error)
+}
 
 // restoreView is the body of GET /restore-in-place.
 type restoreView struct {
@@ -62,9 +69,6 @@ func (a *API) getRestore(x *exchange) *textResponse {
 }
 
 func (a *API) postRestore(x *exchange) *textResponse {
-	if a.services.InPlace == nil {
-		return cannotRestoreInPlace()
-	}
 	if rejection := a.authorizeProtected(x); rejection != nil {
 		return rejection
 	}
@@ -73,6 +77,9 @@ func (a *API) postRestore(x *exchange) *textResponse {
 		return rejection
 	}
 	x.auditDetails = r
+	if a.services.InPlace == nil {
+		return cannotRestoreInPlace()
+	}
 	x.suspendWriteDeadline()
 	plan, err := a.services.InPlace.Handle(x.req.Context(), r, x.describeCaller())
 	x.extendWriteDeadline()

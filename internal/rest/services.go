@@ -1,16 +1,13 @@
 package rest
 
-import (
-	"github.com/pgregent/pgregent/internal/backups"
-	"github.com/pgregent/pgregent/internal/protected"
-)
+import "github.com/pgregent/pgregent/internal/protected"
 
 // Services are the parts of a member that run next to its agent. The endpoints of a nil service respond with 501.
 type Services struct {
 	Protected *protected.Keeper
 	Copies    Copies
-	Backups   *backups.Manager
-	InPlace   *backups.InPlace
+	Backups   Backups
+	InPlace   InPlace
 }
 
 // WithServices gives the API access to the member's services, and returns it. Call it before the API serves requests.

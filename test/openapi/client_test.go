@@ -19,11 +19,13 @@ import (
 
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/ha/rest"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestMain(m *testing.M) {
 	openapi3filter.RegisterBodyDecoder("text/html", openapi3filter.PlainBodyDecoder)
+	openapi3filter.RegisterBodyDecoder("application/sql", openapi3filter.PlainBodyDecoder)
 	m.Run()
 }
 
@@ -35,6 +37,8 @@ type client struct {
 	cluster     *hatest.Cluster
 	description *openapi3.T
 	user        string // the name of a role, or empty for no credentials
+	// services, if not nil, replaces the services of the members.
+	services *internalrest.Services
 
 	// accepted holds the parameters and fields of the requests that were found valid, by method and path.
 	accepted map[string]map[string]any
@@ -96,7 +100,11 @@ func (c *client) exchange(member string, req *http.Request) (code int, text stri
 	ctx, cancel := context.WithTimeout(req.Context(), time.Minute) // ends a stream
 	defer cancel()
 	recorder := httptest.NewRecorder()
-	c.cluster.Node(member).Handler(handlerOptions()).ServeHTTP(recorder, req.WithContext(ctx))
+	handler := c.cluster.Node(member).Handler(handlerOptions())
+	if c.services != nil {
+		handler.(*internalrest.API).WithServices(*c.services)
+	}
+	handler.ServeHTTP(recorder, req.WithContext(ctx))
 	code, text = recorder.Code, recorder.Body.String()
 
 	name := req.Method + " " + req.URL.Path

@@ -49,6 +49,8 @@ func TestHandlersMatchDescription(t *testing.T) {
 		restartMembers(c)
 		moveLeader(c)
 		upgrade(c)
+		changeProtectedSettings(c)
+		backUpAndRestore(c)
 		loseDCS(c)
 
 		for name, operation := range operations(c.description) {
@@ -96,6 +98,7 @@ func readEverything(c *client, members ...string) {
 	values := map[string]string{
 		"lag": "1MB", "tag_": "7", "replication_state": "streaming", "mode": "write", "since": "2000-01-01T00:00:00Z",
 		"newest": "5", "timeout": "2s", "fresh": "true", "replication": "true", "observed": "true",
+		"id": "c1",
 	}
 	all := operations(c.description)
 	for _, name := range slices.Sorted(maps.Keys(all)) {

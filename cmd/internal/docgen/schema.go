@@ -35,7 +35,6 @@ var schemaNames = map[string]string{
 	"rest.reinitializeBody":   "ReinitializeRequest",
 	"protected.View":          "ProtectedSettings",
 	"protected.Edit":          "ProtectedSettingsEdit",
-	"protected.Envelope":      "SealedSettings",
 	"protected.PostgreSQL":    "ProtectedPostgreSQL",
 	"backup.Status":           "BackupStatus",
 	"postgres.Warmth":         "PrewarmResult",
