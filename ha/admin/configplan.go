@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
@@ -84,10 +85,28 @@ func (c *Client) PlanConfigChange(ctx context.Context, change ConfigChange, o Co
 		plan.Steps = []string{"write this configuration to the DCS"}
 	}
 	plan.Warnings = slices.Concat(introducedConfigWarnings(before, after), localOverrideWarnings(o.LocalSettings, before, after))
+	overridden, warnings := c.overriddenByProtected(ctx, s, before, after)
+	plan.Warnings = append(plan.Warnings, warnings...)
 	for _, m := range s.Members {
-		plan.Members = append(plan.Members, o.planMemberChange(ctx, newMember(&s.Cluster, m), before, after))
+		member := o.planMemberChange(ctx, newMember(&s.Cluster, m), before, after)
+		member.Warnings = append(member.Warnings, warnings...)
+		member.markOverridden(overridden)
+		plan.Members = append(plan.Members, member)
 	}
 	return plan, nil
+}
+
+// markOverridden corrects the effects of the settings that the protected settings override.
+func (p *MemberConfigPlan) markOverridden(names []string) {
+	p.NeedsReload, p.NeedsRestart = false, false
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		if slices.Contains(names, strings.ToLower(strings.TrimPrefix(c.Name, "postgresql."))) {
+			c.Effect, c.Explanation = EffectNone, "overridden by the protected settings"
+		}
+		p.NeedsRestart = p.NeedsRestart || c.Effect == EffectRestart
+		p.NeedsReload = p.NeedsReload || p.NeedsRestart || c.Effect == EffectReload
+	}
 }
 
 func introducedConfigWarnings(before, after map[string]any) []string {

@@ -197,6 +197,35 @@ func (c *Client) protectedOverrideWarnings(ctx context.Context, s ops.State, p p
 	return slices.Concat(warnings...)
 }
 
+// overriddenByProtected returns the names of the settings on which a change of the dynamic configuration has no effect because
+// of the protected settings, and warnings that say so.
+func (c *Client) overriddenByProtected(ctx context.Context, s ops.State, before, after map[string]any) (names, warnings []string) {
+	changed := pgsettings.ChangedNames(dynconfig.Parse(before).PostgreSQL, dynconfig.Parse(after).PostgreSQL)
+	if _, exists := s.Snapshot.Item(cluster.KeyProtected); !exists || len(changed) == 0 {
+		return nil, nil
+	}
+	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
+	if err != nil {
+		return nil, []string{"cannot tell whether the protected settings override this change: " + err.Error()}
+	}
+	p := view.PostgreSQL
+	own := pgsettings.Names(postgres.Settings{HBA: p.HBA, Ident: p.Ident, Parameters: p.Parameters})
+	for _, name := range changed {
+		var why string
+		switch {
+		case slices.Contains(view.Derived, name):
+			why = "the settings of the backups override it"
+		case slices.Contains(own, name):
+			why = "the protected settings override it; change it with pgregent edit-config --protected"
+		default:
+			continue
+		}
+		names = append(names, name)
+		warnings = append(warnings, fmt.Sprintf("the change of %s has no effect: %s", name, why))
+	}
+	return names, warnings
+}
+
 // awaitProtectedOnAllMembers waits until every member in the DCS has applied a generation of the protected settings.
 func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint64, progress ProgressFunc) error {
 	deadline := time.Now().Add(protectedApplyTimeout)

@@ -129,3 +129,24 @@ func Names(s postgres.Settings) (names []string) {
 	slices.Sort(names)
 	return slices.Compact(names)
 }
+
+// ChangedNames returns the sorted names, as in Names, of what differs for any role between two sections postgresql of the
+// dynamic configuration.
+func ChangedNames(before, after map[string]any) (names []string) {
+	for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
+		was, next := Merge(postgres.Settings{}, before).ForRole(role), Merge(postgres.Settings{}, after).ForRole(role)
+		for _, name := range slices.Concat(sortedKeyUnion(was.Parameters, next.Parameters), sortedKeyUnion(was.RecoveryConf, next.RecoveryConf)) {
+			if was.Parameters[name] != next.Parameters[name] || was.RecoveryConf[name] != next.RecoveryConf[name] {
+				names = append(names, strings.ToLower(name))
+			}
+		}
+		if !slices.Equal(was.HBA, next.HBA) {
+			names = append(names, "pg_hba")
+		}
+		if !slices.Equal(was.Ident, next.Ident) {
+			names = append(names, "pg_ident")
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

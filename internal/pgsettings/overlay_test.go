@@ -39,3 +39,20 @@ func TestOverlayPrecedence(t *testing.T) {
 
 	require.Equal(t, Merge(postgres.Settings{}, dynamic.PostgreSQL), Overlay{Generation: 2}.Merge(postgres.Settings{}, dynamic))
 }
+
+func TestRoleVariantsDoNotOverrideOverlay(t *testing.T) {
+	derived := postgres.Settings{Parameters: map[string]string{"archive_mode": "on"}, HBA: []string{"protected"},
+		RecoveryConf: map[string]string{"restore_command": "derived"}}
+	overlay := Overlay{Generation: 1, Settings: derived}
+	for _, role := range []string{"primary", "replica", "standby_leader"} {
+		values := map[string]any{"Archive_Mode": "off", "restore_command": "dynamic"}
+		dynamic := map[string]any{"parameters_" + role: values, "pg_hba_" + role: []any{"dynamic"}, "recovery_conf": values,
+			"recovery_conf_" + role: values}
+		s := overlay.Merge(postgres.Settings{}, dynconfig.Dynamic{PostgreSQL: dynamic}).ForRole(role)
+		require.Equal(t, derived.Parameters, s.Parameters, role)
+		require.Equal(t, derived.RecoveryConf, s.RecoveryConf, role)
+		require.Equal(t, derived.HBA, s.HBA, role)
+		require.Subset(t, ChangedNames(nil, dynamic), []string{"archive_mode", "pg_hba", "restore_command"}, role)
+		require.Empty(t, ChangedNames(dynamic, dynamic), role)
+	}
+}
