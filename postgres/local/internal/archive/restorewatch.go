@@ -28,6 +28,8 @@ const (
 	restorePollInterval = 250 * time.Millisecond
 	// restoreIdleTimeout is how long restore_command must transfer almost nothing before it counts as hung.
 	restoreIdleTimeout = 5 * time.Second
+	// unresponsiveIdleTimeout takes its place once another request has timed out.
+	unresponsiveIdleTimeout = 2 * time.Second
 )
 
 // restoreWatch is the state of the search for a restore_command that hangs.
@@ -73,6 +75,15 @@ func (a *Archiver) BypassHungRestoreDuringPromotion(ctx context.Context) (stop f
 			a.interruptIdleRestoreLocked(restoreIdleTimeout)
 		}
 	})
+}
+
+// bypassUnresponsiveArchive shortens the wait for a restore_command after the archive has not responded to another request
+// either. A command that transfers data continues.
+func (a *Archiver) bypassUnresponsiveArchive() {
+	if w := &a.restoreWatch; w.mu.TryLock() {
+		defer w.mu.Unlock()
+		a.interruptIdleRestoreLocked(unresponsiveIdleTimeout)
+	}
 }
 
 // StartInterruptingRestores keeps restore_command from occupying the startup process for more than a moment, until stop

@@ -46,6 +46,7 @@ func (a *Archiver) SkipArchivedTimelineNumbers(ctx context.Context, current wal.
 			if errors.Is(call.Err(), context.DeadlineExceeded) {
 				a.log.WarnContext(ctx, "the WAL archive did not respond; using a timeline number that it may already have",
 					"timeline", uint32(tl), "timeout", reserveTimeout)
+				a.bypassUnresponsiveArchive()
 			} else { // The archive responds, so the promotion should replay its WAL despite an earlier failure.
 				_ = os.Remove(a.dir.WALFile(timelines.BypassMarker))
 			}
