@@ -102,8 +102,12 @@ func (c *Client) PlanCreateCopy(ctx context.Context, o CopyOptions) (Plan, error
 	if err != nil {
 		return Plan{}, err
 	}
-	return Plan{Steps: []string{fmt.Sprintf("restore backup %s to a read-only copy on %s, and replay the WAL up to %s",
-		resolved.Recovery.Backup.Label, resolved.Member, describeRecoveryEnd(resolved.Recovery))}}, nil
+	plan := Plan{Steps: []string{fmt.Sprintf("restore backup %s to a read-only copy on %s, and replay the WAL up to %s",
+		resolved.Recovery.Backup.Label, resolved.Member, describeRecoveryEnd(resolved.Recovery))}}
+	if warning := resolved.Recovery.Warning; warning != "" {
+		plan.Warnings = []string{warning}
+	}
+	return plan, nil
 }
 
 func describeRecoveryEnd(r backup.Recovery) string {

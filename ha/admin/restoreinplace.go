@@ -39,6 +39,7 @@ type InPlacePlan struct {
 	FirstDiscardedAt time.Time `json:"first_discarded_at,omitzero"`
 	LastDiscardedAt  time.Time `json:"last_discarded_at,omitzero"`
 	// Warnings name the slots and replication clients that the restore breaks, and the members that do not take part.
+	// They include [backup.Recovery.Warning].
 	Warnings []string `json:"warnings,omitempty"`
 	// ConnString is a libpq connection string of the leader's read-only copy, without a user or a password. The roles and
 	// passwords are those of the target. It is empty until the copy is staged.

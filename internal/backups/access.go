@@ -60,7 +60,7 @@ func (a access) flush(ctx context.Context) error {
 	case s.Backups == nil:
 		return ErrNotEnabled
 	case s.Backups.ReadOnly:
-		return errReadOnly
+		return whyReadOnly(*s.Backups)
 	case !isPrimary(r) || a.Copier == nil:
 		return errNotPrimary
 	case r.Server.Archived == 0:
@@ -111,9 +111,6 @@ func (a access) lockManifest(ctx context.Context) (unlock func(), err error) {
 		return nil, ctx.Err()
 	}
 }
-
-var errTakenOver = errors.New("another cluster, which was restored from the repository, has taken it over; " +
-	"stop one of the two clusters, or run `pgregent backup enable` with another repository")
 
 // updateManifest applies change to the manifest, and writes it if it differs. If the stored one is lost, a fallback that is
 // not nil takes its place.

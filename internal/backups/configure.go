@@ -143,6 +143,8 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 		err = invalid("%v", policyErr)
 	case isSame && next.Location.Key != current.Location.Key:
 		err = refuse("the encryption of a repository cannot be changed; move to another repository instead")
+	case isSame && current.TakenOver:
+		err = errTakenOver
 	case isSame && current.ReadOnly && !q.OriginalIsGone:
 		err = errReadOnly
 	case s.Restore != nil && !isSame:

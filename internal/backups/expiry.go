@@ -36,11 +36,11 @@ func (inv *inventory) expired(p backup.Policy) (labels []string) {
 		}
 	}
 	keep(lastTested.Backup)
-	for _, l := range inv.lineages() {
+	for _, l := range slices.Concat(inv.lineages(), inv.lenient.lineages()) {
 		if l.endedBefore(horizon) {
 			continue
 		}
-		// Restoring to the horizon needs the last backup before it.
+		// Restoring to the horizon needs the last sound backup before it, or else the last suspect one.
 		older := slices.DeleteFunc(l.backups(), func(b backup.Backup) bool { return b.StoppedAt.After(horizon) })
 		if b, ok := last(older); ok {
 			keep(b)

@@ -37,7 +37,7 @@ func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author strin
 	case settings.Backups == nil:
 		return plan, ErrNotEnabled
 	case settings.Backups.ReadOnly:
-		return plan, errReadOnly
+		return plan, whyReadOnly(*settings.Backups)
 	case !isPrimary(m.Member.Report()):
 		return plan, errNotPrimary
 	case q.Confirm == "":

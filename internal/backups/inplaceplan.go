@@ -41,6 +41,9 @@ func describeRecovery(r backup.Recovery) (text string) {
 // addImpact adds to a plan what the restore discards and breaks. This member is the primary.
 func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
 	plan.Warnings = describeBrokenConsumers(p.Manager.Member.Report())
+	if warning := plan.Recovery.Warning; warning != "" {
+		plan.Warnings = append(plan.Warnings, warning)
+	}
 	counting, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	if err := p.countDiscarded(counting, plan); err != nil {

@@ -20,14 +20,26 @@ type inventory struct {
 	kept    []*lineage     // oldest first
 	entries []backup.Entry // oldest first
 
+	// lenient is the same inventory, except that it accepts the backups that have failed a restore test or have bad pages.
+	// If the database itself is corrupt, or the test query is wrong, there are no others. Its own field lenient is nil.
+	lenient *inventory
+
 	// historyFiles holds the history files in the current archive that a survey has fetched.
 	historyFiles map[wal.Timeline]string
 }
 
 const abandonedReason = "it was taken on a branch that the cluster has abandoned"
 
-func newInventory(m Manifest, c backup.Catalog, archivedUntil wal.LSN) (_ *inventory, err error) {
-	inv := &inventory{manifest: m, catalog: c, archivedUntil: archivedUntil}
+func newInventory(m Manifest, c backup.Catalog, archivedUntil wal.LSN) (*inventory, error) {
+	lenient, err := judgeCatalog(m, c, archivedUntil, nil)
+	if err != nil {
+		return nil, err
+	}
+	return judgeCatalog(m, c, archivedUntil, lenient)
+}
+
+func judgeCatalog(m Manifest, c backup.Catalog, archivedUntil wal.LSN, lenient *inventory) (_ *inventory, err error) {
+	inv := &inventory{manifest: m, catalog: c, archivedUntil: archivedUntil, lenient: lenient}
 	if inv.current, err = newLineage(KeptBranch{Branch: m.Current}, c, m.Damage); err != nil {
 		return nil, err
 	}
@@ -43,8 +55,10 @@ func newInventory(m Manifest, c backup.Catalog, archivedUntil wal.LSN) (_ *inven
 		}
 		inv.kept = append(inv.kept, l)
 	}
-	for _, b := range c.Backups {
-		inv.entries = append(inv.entries, backup.Entry{Backup: b, Unusable: inv.add(b), TestedAt: m.Verdicts[b.Label].PassedAt})
+	for i, b := range c.Backups {
+		e := backup.Entry{Backup: b, Unusable: inv.add(b), TestedAt: m.Verdicts[b.Label].PassedAt}
+		e.LastResort = e.Unusable != "" && lenient != nil && lenient.entries[i].Unusable == ""
+		inv.entries = append(inv.entries, e)
 	}
 	return inv, nil
 }
@@ -84,6 +98,9 @@ func (inv *inventory) add(b backup.Backup) (unusable string) {
 func (inv *inventory) flawOf(b backup.Backup) string {
 	if i := slices.IndexFunc(inv.manifest.Damage, func(d backup.Damage) bool { return d.Label == b.Label }); i >= 0 {
 		return "is damaged: " + inv.manifest.Damage[i].Detail
+	}
+	if isLenient := inv.lenient == nil; isLenient {
+		return ""
 	}
 	if failure := inv.manifest.Verdicts[b.Label].Failure; failure != "" {
 		return "failed its restore test: " + failure

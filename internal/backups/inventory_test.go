@@ -335,3 +335,40 @@ func TestFailingQueryKeepsEarlierTimesRestorable(t *testing.T) {
 	assert.NoError(t, err)
 	assert.Len(t, w.backups, 6, "two attempts at once, and then one a day")
 }
+
+func TestRestoreResortsToSuspectBackups(t *testing.T) {
+	w := newWorld(t)
+	w.manifest.setVerdict(w.backUp(true).Label, Verdict{Failure: "corrupt index"})
+	afterB1 := w.flush()
+	w.backUp(true)
+	w.backups[1].HasBadPages = true
+	w.backUp(false)
+	afterB3 := w.flush()
+	w.flush()
+	restores := func(target backup.Target, label, warning string) {
+		t.Helper()
+		r, err := w.surveyor.planRestore(t.Context(), w.survey(), target)
+		require.NoError(t, err)
+		assert.Equal(t, label, r.Backup.Label)
+		assert.Contains(t, r.Warning, warning)
+		assert.Equal(t, warning == "", r.Warning == "", r.Warning)
+	}
+	restores(backup.Target{Time: afterB1.Time}, "b1", "corrupt index")
+	restores(backup.Target{XID: uint64(afterB1.XID)}, "b1", "corrupt index")
+	restores(backup.Target{}, "b3", "depends on backup b2, which contains pages")
+	_, err := w.plan(backup.Target{})
+	assert.ErrorIs(t, err, api.ErrRejected, "a restore test takes only sound backups")
+
+	w.now = w.now.Add(day)
+	w.pass(w.backUp(true))
+	assert.Equal(t, []string{"b1"}, w.survey().expired(backup.Policy{Retention: time.Hour}), "the retention period needs b3")
+
+	w.manifest.setVerdict("b1", Verdict{})
+	restores(backup.Target{Time: afterB3.Time}, "b1", "")
+	w.lose(afterB1.LSN)
+	restores(backup.Target{Time: afterB3.Time}, "b3", "wrong checksum")
+
+	w.damage(w.backups[1])
+	_, err = w.surveyor.planRestore(t.Context(), w.survey(), backup.Target{Time: afterB3.Time})
+	assert.ErrorIs(t, err, api.ErrRejected, "a damaged backup cannot be restored")
+}

@@ -39,7 +39,7 @@ func PlanLostCluster(ctx context.Context, repo backup.Repository, scanner WALSca
 	if err != nil {
 		return LostCluster{}, err
 	}
-	r, err := s.planRecovery(ctx, inv, t)
+	r, err := s.planRestore(ctx, inv, t)
 	if err != nil {
 		return LostCluster{}, err
 	}

@@ -91,8 +91,8 @@ func (m *Manager) Run(ctx context.Context) {
 		case s.Backups != nil:
 			removeLeftovers.Do(func() { go m.removeLeftoverCopy(ctx) })
 			if isPrimary(r) && !isInCutover(r, s) {
-				m.lead(ctx, term{location: s.Backups.Location, readOnly: s.Backups.ReadOnly, systemID: r.Server.SystemID,
-					timeline: r.Server.Timeline, epoch: r.Epoch})
+				m.lead(ctx, term{location: s.Backups.Location, readOnly: s.Backups.ReadOnly, takenOver: s.Backups.TakenOver,
+					systemID: r.Server.SystemID, timeline: r.Server.Timeline, epoch: r.Epoch})
 			}
 			poll = time.After(reportInterval)
 		case s.DiscardWAL:
@@ -183,6 +183,9 @@ func (m *Manager) open(ctx context.Context) (backup.Repository, protected.Settin
 	if s.Backups == nil {
 		return nil, s, ErrNotEnabled
 	}
+	if s.Backups.TakenOver { // The manifest describes the other cluster's history, so a restore would return its data.
+		return nil, s, errTakenOver
+	}
 	repo, err := m.openAt(ctx, s.Backups.Location)
 	return repo, s, err
 }
@@ -202,7 +205,7 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 		if err != nil {
 			return backup.Recovery{}, err
 		}
-		return s.planRecovery(ctx, inv, t)
+		return s.planRestore(ctx, inv, t)
 	}
 
 	if t.Timeline != 0 || settings.Backups.ReadOnly {
@@ -272,7 +275,7 @@ func (m *Manager) KeepBranch(ctx context.Context, b backup.Branch) error {
 	}
 	defer func() { _ = repo.Close() }()
 	if s.Backups.ReadOnly {
-		return errReadOnly
+		return whyReadOnly(*s.Backups)
 	}
 	if b.EndedAt.IsZero() {
 		b.EndedAt = time.Now()
@@ -305,7 +308,8 @@ func withSettings(status backup.Status, s protected.Backups) backup.Status {
 	status.Repository = redact.URLs(s.Location.URL)
 	status.Encrypted = s.Location.Key != ""
 	status.Policy = s.Policy.WithDefaults()
-	status.ReadOnly = s.ReadOnly
+	status.ReadOnly = s.ReadOnly && !s.TakenOver
+	status.TakenOver = s.TakenOver
 	return status
 }
 
@@ -329,7 +333,7 @@ func (m *Manager) RunJob(ctx context.Context, q api.BackupJobRequest) (api.Backu
 	case s.Backups == nil:
 		err = ErrNotEnabled
 	case s.Backups.ReadOnly:
-		err = errReadOnly
+		err = whyReadOnly(*s.Backups)
 	case leader == nil:
 		err = errNotPrimary
 	default:

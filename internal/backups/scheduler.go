@@ -40,11 +40,12 @@ const (
 
 // term is what stays the same while a scheduler runs.
 type term struct {
-	location backup.Location
-	readOnly bool
-	systemID string
-	timeline wal.Timeline
-	epoch    uint64
+	location  backup.Location
+	readOnly  bool
+	takenOver bool
+	systemID  string
+	timeline  wal.Timeline
+	epoch     uint64
 }
 
 // continues reports whether the term still lasts. A backup that outlived its primary could overwrite the files of the next
@@ -301,6 +302,9 @@ func (s *scheduler) observe(ctx context.Context) {
 }
 
 func (s *scheduler) readRepository(ctx context.Context, settings protected.Settings) (*inventory, error) {
+	if s.term.takenOver {
+		return nil, errTakenOver
+	}
 	if s.surveyor == nil {
 		repo, err := s.openAt(ctx, s.term.location)
 		if err != nil {
@@ -335,6 +339,9 @@ func (s *scheduler) readRepository(ctx context.Context, settings protected.Setti
 		}
 		return s.advance(ctx, m)
 	})
+	if errors.Is(err, errTakenOver) {
+		err = errors.Join(err, s.stopArchiving(ctx, *settings.Backups))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -348,6 +355,8 @@ func (s *scheduler) readRepository(ctx context.Context, settings protected.Setti
 // whyWaiting returns why no job can start, or nil.
 func (s *scheduler) whyWaiting() error {
 	switch r := s.Member.Report(); {
+	case s.term.takenOver:
+		return errTakenOver
 	case s.term.readOnly:
 		return errReadOnly
 	case r.Cluster.RollingRestart.Active() && !r.Cluster.RollingRestart.ScheduledAt.After(time.Now()):

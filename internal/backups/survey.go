@@ -27,7 +27,7 @@ func PlanRecovery(ctx context.Context, repo backup.Repository, scanner WALScanne
 	if err != nil {
 		return backup.Recovery{}, err
 	}
-	return s.planRecovery(ctx, inv, t)
+	return s.planRestore(ctx, inv, t)
 }
 
 // Inspect returns the backups, ranges and defects of a repository, for a machine that has only the repository.
@@ -173,6 +173,25 @@ func (s *surveyor) forgetHistoryFiles() {
 	s.historyFiles = nil
 }
 
+// planRestore is like planRecovery, but resorts to a suspect backup, with a warning, if no sound one reaches the target.
+func (s *surveyor) planRestore(ctx context.Context, inv *inventory, t backup.Target) (backup.Recovery, error) {
+	// The suspect backups take part in finding the target. Otherwise a name could resolve to an older restore point.
+	r, err := s.planRecovery(ctx, inv.lenient, t)
+	i := slices.IndexFunc(inv.entries, func(e backup.Entry) bool { return e.Label == r.Backup.Label && e.LastResort })
+	if err != nil || i < 0 {
+		return r, err
+	}
+	sound, err := s.planRecovery(ctx, inv, t)
+	isSameStretch := sound.Branch.SystemID == r.Branch.SystemID && sound.ArchiveEnd == r.ArchiveEnd
+	if isSameStretch || err != nil && !errors.Is(err, api.ErrRejected) {
+		return sound, err
+	}
+	r.Warning = fmt.Sprintf("no sound backup reaches the target, so backup %s is used although %s; the restored data may be "+
+		"corrupt, so check it before you rely on it", r.Backup.Label, inv.entries[i].Unusable)
+	return r, nil
+}
+
+// planRecovery returns the recovery to a target from a backup that inv considers usable.
 func (s *surveyor) planRecovery(ctx context.Context, inv *inventory, t backup.Target) (backup.Recovery, error) {
 	given := slices.DeleteFunc([]bool{!t.Time.IsZero(), t.LSN != 0, t.XID != 0, t.Name != ""}, func(isSet bool) bool { return !isSet })
 	if len(given) > 1 {

@@ -24,12 +24,20 @@ func (e *evaluation) backupStatus() backup.Status {
 	return e.clusterState.Backups.Status
 }
 
-// checkBackups reports whatever stands in the way of a restore. It returns what can be restored, or nil if backups are not
-// known to be enabled.
+// checkBackups reports whatever stands in the way of a restore. It returns what can be restored, or nil if the cluster is
+// not known to have a repository.
 func (e *evaluation) checkBackups() *health.Backups {
 	s := e.backupStatus()
 	if s.Repository == "" {
 		e.reportBackupsDisabled()
+		return nil
+	}
+	if s.TakenOver {
+		e.addFinding(Critical, codeRepositoryTakenOver, "",
+			"another cluster, which was restored from the repository, has taken it over, so this one has stopped archiving; "+
+				"nothing is backed up, and WAL accumulates in pg_wal",
+			"if the other cluster has replaced this one, stop this one; otherwise run `pgregent backup enable` with another "+
+				"repository, or `pgregent backup disable` to discard the WAL")
 		return nil
 	}
 	s.Policy = s.Policy.WithDefaults()
@@ -117,9 +125,12 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 			"the cluster cannot be restored until the backup that began "+describeAge(s.Running.StartedAt, e.At)+" is complete",
 			"wait; `pgregent backup list` shows the running backup")
 	case !exists:
-		cause := "the repository has no backup from which the cluster can be restored"
+		cause := "the repository has no backup on which the cluster can rely"
 		if n := len(s.Backups); n > 0 {
 			cause += "; the latest one is unusable: " + printable(s.Backups[n-1].Unusable)
+		}
+		if slices.ContainsFunc(s.Backups, func(b backup.Entry) bool { return b.LastResort }) {
+			cause += "; a restore would use a backup whose data may be corrupt"
 		}
 		e.addFinding(Warning, codeNoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
 	case !hasFailed && e.isOverdue(s, latest.StoppedAt, s.Policy.Interval):

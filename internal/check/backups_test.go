@@ -73,6 +73,7 @@ var backupTests = []evaluateTest{
 		f.backedUp().ReadOnly = true
 		f.pg1.Status.Pgregent.Archived = 0
 	}, Warning, "repository_read_only"},
+	{"the repository was taken over", func(f *fixture) { f.backedUp().TakenOver = true }, Critical, "repository_taken_over"},
 	{"archive_mode is still off", func(f *fixture) {
 		f.backedUp()
 		f.pg1.Status.Pgregent.Archived = 0

@@ -68,6 +68,7 @@ const (
 	codeBackupsUnmanaged      problem.Code = "backups_unmanaged"
 	codeBackupsUnknown        problem.Code = "backups_unknown"
 	codeRepositoryUnreachable problem.Code = "repository_unreachable"
+	codeRepositoryTakenOver   problem.Code = "repository_taken_over"
 	codeRepositoryReadOnly    problem.Code = "repository_read_only"
 	codeArchivingOff          problem.Code = "archiving_off"
 	codeNoUsableBackup        problem.Code = "no_usable_backup"

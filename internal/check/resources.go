@@ -94,6 +94,10 @@ func (e *evaluation) checkArchiver(m Member) {
 		return
 	}
 	archiver := inspection.Archiver
+	maxDelay := e.options.MaxArchiveDelay
+	if s := e.backupStatus(); s.TakenOver || s.RepositoryError != "" || e.hasProblem(m, problem.RestoreCommandHangs) {
+		maxDelay = min(maxDelay, minWALRateInterval) // The archive is known to be unavailable, and not merely slow.
+	}
 	// pg_stat_archiver does not count every failure: the archiver exits if the shell cannot find the command.
 	switch waited := e.At.Sub(archiver.PendingSince); {
 	case archiver.FailedFile != "":
@@ -101,7 +105,7 @@ func (e *evaluation) checkArchiver(m Member) {
 			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
 				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			"correct archive_command or its destination; the member's PostgreSQL log has the command's error")
-	case waited > e.options.MaxArchiveDelay:
+	case waited > maxDelay:
 		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
 				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),

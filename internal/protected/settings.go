@@ -39,6 +39,8 @@ type Backups struct {
 	// ReadOnly keeps a cluster that was restored from the repository from writing to it, until an operator confirms that the
 	// original cluster is gone.
 	ReadOnly bool `json:"read_only,omitempty"`
+	// TakenOver is set with ReadOnly once this cluster has found another Owner in the manifest. It is final for the repository.
+	TakenOver bool `json:"taken_over,omitempty"`
 	// LastWrite is when the original cluster had last written to the repository at the time of the restore; see
 	// backups.LastWrite. It is set with ReadOnly.
 	LastWrite time.Time `json:"last_write,omitzero"`

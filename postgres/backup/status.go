@@ -15,6 +15,9 @@ type Status struct {
 	Policy     Policy `json:"policy,omitzero"`
 	// ReadOnly reports that the cluster was restored from the repository, and does not write to it yet.
 	ReadOnly bool `json:"read_only,omitempty"`
+	// TakenOver reports that the repository now belongs to another cluster, which was restored from it. This cluster has
+	// stopped archiving, and keeps its WAL.
+	TakenOver bool `json:"taken_over,omitempty"`
 
 	// ObservedAt is when the repository was last read. RepositoryError says why a later attempt has failed.
 	ObservedAt      time.Time `json:"observed_at,omitzero"`
@@ -50,8 +53,11 @@ func (s Status) LatestUsable() (Entry, bool) {
 // Entry is a backup, and what is known about its value.
 type Entry struct {
 	Backup
-	// Unusable says why the cluster cannot be restored from the backup. It is empty if it can.
+	// Unusable says why the cluster cannot rely on the backup. It is empty if it can.
 	Unusable string `json:"unusable,omitempty"`
+	// LastResort reports that only the data in an unusable backup is suspect, so that a restore uses it if no other reaches
+	// the target. See [Recovery.Warning].
+	LastResort bool `json:"last_resort,omitempty"`
 	// TestedAt is when a restore test last succeeded with the backup.
 	TestedAt time.Time `json:"tested_at,omitzero"`
 }

@@ -32,9 +32,12 @@ func (s *session) listBackups(ctx context.Context) error {
 		if e.Base != "" {
 			kind = "differential"
 		}
-		if e.Unusable != "" {
+		switch {
+		case e.LastResort:
+			state = "last resort"
+		case e.Unusable != "":
 			state = "unusable"
-		} else if !e.TestedAt.IsZero() {
+		case !e.TestedAt.IsZero():
 			state = "tested"
 		}
 		t.rows = append(t.rows, []any{e.Label, kind, formatTime(e.StoppedAt), e.Stop.Timeline, humanize.Bytes(uint64(e.Size)),
@@ -45,7 +48,9 @@ func (s *session) listBackups(ctx context.Context) error {
 		return err
 	}
 	for _, e := range status.Backups {
-		if e.Unusable != "" {
+		if e.LastResort {
+			a.printTableFootnote(" "+e.Label+" is restored only if no other backup reaches the target: ", e.Unusable)
+		} else if e.Unusable != "" {
 			a.printTableFootnote(" "+e.Label+" is unusable: ", e.Unusable)
 		}
 	}

@@ -163,6 +163,9 @@ func (a *app) printRestoreProgress(p admin.Progress) {
 
 func (s *session) planCopy(ctx context.Context, o restoreFlags) error {
 	plan, err := s.admin.PlanCreateCopy(ctx, s.app.copyOptions(o))
+	for _, warning := range plan.Warnings {
+		s.app.printPlanWarning(warning)
+	}
 	for _, step := range plan.Steps {
 		s.app.printDryRun("%s", step)
 	}
@@ -181,6 +184,9 @@ func (s *session) createCopy(ctx context.Context, o restoreFlags) (admin.Copy, e
 		return restored, err
 	}
 	a.outcome.Copies = []admin.Copy{restored}
+	if warning := restored.Recovery.Warning; warning != "" {
+		a.printPlanWarning(warning)
+	}
 	if !restored.DroppedAt.IsZero() {
 		a.printLine("%s was dropped at %s.", o.beforeDrop, formatPreciseTime(restored.DroppedAt))
 	}

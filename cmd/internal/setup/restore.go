@@ -134,6 +134,9 @@ func (m *machine) describeRestore(file configFile, data *restoreData, changes []
 		notes = append(notes, fmt.Sprintf("These subscriptions are now disabled: %s. Their publishers may be further ahead than the "+
 			"restored data. Once the original cluster is gone, copy their tables again or enable them.", strings.Join(names, ", ")))
 	}
+	if warning := data.Plan.Recovery.Warning; warning != "" {
+		notes = append(notes, "Warning: "+warning+".")
+	}
 	if data.OriginalIsAlive {
 		notes = append(notes, "Warning: --original-is-gone is ignored, because the original cluster has written to the repository "+
 			"during the restore. Stop that cluster and restore again, or give this one another repository.")

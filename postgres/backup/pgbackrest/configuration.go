@@ -105,11 +105,16 @@ func (c configuration) configFile(params map[string]string) string {
 	for name, value := range c.location.storage {
 		general["repo1-"+name] = value
 	}
-	sections := []section{{"global", general}, {stanza, own}}
+	restore := map[string]string{}
+	if c.program.minor >= 60 {
+		// One bad page, which the backup has already reported, must not make all other data unavailable.
+		restore["checksum-page-error"] = "n"
+	}
+	sections := []section{{"global", general}, {stanza, own}, {"global:restore", restore}}
 	if c.location.general["process-max"] == "" {
 		cpus := runtime.GOMAXPROCS(0)
 		general["process-max"] = strconv.Itoa(min(max(cpus/4, 1), 8))
-		sections = append(sections, section{"global:restore", map[string]string{"process-max": strconv.Itoa(min(cpus, 16))}})
+		restore["process-max"] = strconv.Itoa(min(cpus, 16))
 	}
 	if c.location.general["compress-level"] == "" && general["compress-type"] == "zst" {
 		sections = append(sections, section{"global:archive-push", map[string]string{"compress-level": "1"}})

@@ -24,10 +24,6 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 		// A restore deletes the spool directory, and takes a lock that would exclude other restores.
 		args := []string{"restore", stanzaOption, "--set=" + o.Label, "--pg1-path=" + o.DataDir, "--type=none",
 			"--spool-path=" + dir, "--lock-path=" + dir, "--log-level-console=detail"}
-		if r.config.program.minor >= 60 {
-			// One bad page, which the backup has already reported, must not make all other data unavailable.
-			args = append(args, "--no-checksum-page-error")
-		}
 		_, err := r.execute(ctx, invocation{args: append(args, tablespaces...), lowPriority: o.LowPriority,
 			onLine: newProgressParser(o.Progress)})
 		return err

@@ -152,8 +152,8 @@ func (b Method) SelectBackup(ctx context.Context, runner *programs.Runner, stall
 	}
 	wanted := programs.OptionValue(b.Options, "set")
 	for _, one := range slices.Backward(stanza.Backups) {
-		isSuitable := one.Label == wanted || wanted == "" && !isAbandoned(stanza, one, source)
-		if one.HasBadPages || !isSuitable {
+		isSuitable := one.Label == wanted || wanted == "" && !one.HasBadPages && !isAbandoned(stanza, one, source)
+		if !isSuitable {
 			continue
 		}
 		found := Backup{Backup: stanza.Describe(one), Repo: one.Database.Repo}
