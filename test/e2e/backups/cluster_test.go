@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -86,4 +88,15 @@ func (c *cluster) awaitBackups(what string, ok func(backup.Status) bool) (status
 func (c *cluster) awaitIdle() backup.Status {
 	c.T.Helper()
 	return c.awaitBackups("no job is due", func(s backup.Status) bool { return s.Running == nil && !s.NextBackupAt.IsZero() })
+}
+
+// awaitCheck waits until the output of pgregent check contains all of the texts.
+func (c *cluster) awaitCheck(texts ...string) {
+	c.T.Helper()
+	var out string
+	reached := initrig.Await(func() bool {
+		out, _ = c.anyMember().Command("check", "--format=json")
+		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) })
+	})
+	require.True(c.T, reached, "timed out until check reports %q:\n%s", texts, out)
 }

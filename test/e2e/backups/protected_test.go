@@ -58,11 +58,7 @@ func TestProtectedSettings(t *testing.T) {
 	require.Contains(t, mustEdit(pg2, "-p", "shared_preload_libraries=auto_explain"), "pg2 needs a restart")
 
 	t.Log("a member returns without its settings, and the DCS has older ones")
-	store, err := embedded.OpenStore(t.Context(), embedded.Config{Prefix: "/service/main", DataDir: filepath.Join(pg1.Dir, "etcd"),
-		ConnectAddress: fmt.Sprintf("%s:%d", pg1.Host, pg1.EtcdClientPort), CACert: pg1.PKIFile("ca.crt"),
-		Cert: pg1.PKIFile("member.crt"), Key: pg1.PKIFile("member.key")}, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer func() { _ = store.Close() }()
+	store := openDCS(t, pg1)
 	stored := func() []byte {
 		snap, _ := store.Read(t.Context())
 		item, _ := snap.Item("protected")
@@ -101,4 +97,15 @@ func TestProtectedSettings(t *testing.T) {
 	pg2.AwaitValue("SHOW archive_command", "")
 	require.NotContains(t, pg1.Run("list"), "protected_settings")
 	require.NotContains(t, pg1.Log()+pg2.Log(), "true third")
+}
+
+// openDCS connects to the embedded DCS of a member.
+func openDCS(t *testing.T, m *initrig.Member) dcs.Store {
+	t.Helper()
+	store, err := embedded.OpenStore(t.Context(), embedded.Config{Prefix: "/service/main", DataDir: filepath.Join(m.Dir, "etcd"),
+		ConnectAddress: fmt.Sprintf("%s:%d", m.Host, m.EtcdClientPort), CACert: m.PKIFile("ca.crt"),
+		Cert: m.PKIFile("member.crt"), Key: m.PKIFile("member.key")}, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = store.Close() })
+	return store
 }

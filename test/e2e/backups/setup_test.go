@@ -193,4 +193,47 @@ func TestRestoreLostClusterToTime(t *testing.T) {
 	require.Empty(t, status.Defects)
 	require.True(t, slices.ContainsFunc(status.Ranges, func(r backup.Range) bool { return r.Timeline == 1 && r.To.After(before) }),
 		"the discarded commits stay restorable: %+v", status.Ranges)
+
+	t.Log("The original cluster returns, and stops archiving without losing WAL.")
+	restored.Stop()
+	pg1.Start()
+	pg1.AwaitValue("SHOW archive_command", "")
+	stored := hashFiles(t, c.repository)
+	c.Exec("CREATE TABLE a (); SELECT pg_switch_wal(); CREATE TABLE b (); SELECT pg_switch_wal()")
+	c.awaitCheck("repository_taken_over", "another repository", "pg_wal is full in")
+	for _, args := range [][]string{{"backup", "enable", "--original-is-gone", "--force"}, {"backup", "run"}, {"restore", "--to", "1 second ago"}} {
+		_, err := pg1.Command(args...)
+		require.ErrorContains(t, err, "has taken it over")
+	}
+	require.Equal(t, stored, hashFiles(t, c.repository))
+	c.repository += "2"
+	require.NoError(t, os.Mkdir(c.repository, 0o700))
+	c.enableBackups()
+	pg1.AwaitValue("SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", "0")
+}
+
+// TestRestoreFromRejectedBackups uses all forms of a restore while every backup fails its restore test.
+func TestRestoreFromRejectedBackups(t *testing.T) {
+	const warning = "no sound backup reaches the target"
+	c, keyFile := initWithBackups(t, "--backup-test-query", "SELECT false")
+	pg1 := c.Members[0]
+	c.awaitBackups("two backups are rejected", func(s backup.Status) bool {
+		return len(s.Backups) == 2 && s.Backups[0].LastResort && s.Backups[1].LastResort
+	})
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
+	before := time.Now().Format(time.RFC3339Nano)
+	c.Exec("DROP TABLE orders")
+
+	for _, args := range [][]string{
+		{"--before-drop", "orders", "--output", filepath.Join(c.RootDir, "orders.sql")},
+		{"--in-place", "--to", before, "--dry-run"},
+	} {
+		out, err := exec.Command(rig.ProgramPath("pgregent"), append([]string{"restore", "-c", pg1.Config}, args...)...).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.Contains(t, string(out), warning)
+	}
+	pg1.Kill()
+	restored := c.Init("new1", "--restore", c.repository, "--key-file", keyFile, "--to", before)
+	require.Contains(t, restored.Output(), warning)
+	restored.AwaitValue("SELECT sum(id) FROM orders", "1")
 }
