@@ -293,7 +293,7 @@ func (k *Keeper) findNewest(ctx context.Context, ring keyring, o observation) bo
 func (k *Keeper) acceptNewest() {
 	if d := k.learn(document{}); d.compare(k.accepted) > 0 {
 		k.config.Log.Info("protected settings changed", "author", d.Author, "generation", d.Generation,
-			"diff", strings.Join(Diff(k.accepted.Settings, d.Settings), "; "))
+			"changed", strings.Join(changedNames(k.accepted.Settings, d.Settings), ", "))
 		k.accepted, k.isDerived = d, false
 	}
 	k.save()
