@@ -275,12 +275,14 @@ func testVerifyCopy(t *testing.T, major string) {
 	_, err := r.create("good", backup.PurposeTest, recovery, backup.Target{})
 	r.must(err)
 	for sql, want := range map[string]string{
-		"SELECT count(*) = 1 FROM t": "", "SELECT false": "not returned true", "DELETE FROM t RETURNING true": "read-only",
+		"SELECT count(*) = 1 FROM t": "", "SELECT false": "not returned true", "DELETE FROM t RETURNING true": "SQLSTATE 25006",
+		"SELECT ('canary' || n)::int = 1 FROM t": "SQLSTATE 22P02 (data exception)",
 	} {
 		findings, err := r.copier.VerifyCopy(ctx, "good", backup.Query{SQL: sql})
 		r.must(err)
 		require.Equal(t, want == "", len(findings) == 0, findings)
 		require.Contains(t, strings.Join(findings, ""), want)
+		require.NotContains(t, strings.Join(findings, ""), "canary")
 	}
 	catalog, err := r.repo.Catalog(ctx)
 	r.must(err)

@@ -163,6 +163,13 @@ func filterEnv(environ []string) []string {
 var noisePattern = regexp.MustCompile(`(?s)\*\*\* (Request|Response) Headers \*\*\*:[^*]*(\*[^*][^*]*)*|` +
 	`(?m:^\s*(HINT: |\[\w+Error\] on ).*?$)`)
 
+// The body of an HTTP error can echo the request, and a query string can hold a token. Either may have temporary credentials
+// that pgBackRest has obtained itself, so only the storage's error code is kept.
+var (
+	responseBodyPattern = regexp.MustCompile(`(?s)\*\*\* Response Content \*\*\*:(?:.*?<Code>([\w.]+)</Code>)?.*`)
+	queryStringPattern  = regexp.MustCompile(`(\*\*\* Path/Query \*\*\*:[^?*]*)\?\S*`)
+)
+
 // summarize turns a message of pgBackRest into one line without secrets.
 func summarize(message string, secrets []string) string {
 	const maxLength = 600
@@ -176,7 +183,8 @@ func summarize(message string, secrets []string) string {
 		}
 		return r
 	}, message)
-	message = strings.Join(strings.Fields(noisePattern.ReplaceAllString(message, " ")), " ")
+	message = queryStringPattern.ReplaceAllString(noisePattern.ReplaceAllString(message, " "), "$1")
+	message = strings.Join(strings.Fields(responseBodyPattern.ReplaceAllString(message, "$1")), " ")
 	message = strings.TrimPrefix(message, "ERROR: ")
 	if len(message) > maxLength {
 		return message[:maxLength] + "..."

@@ -131,8 +131,8 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 
 		"shared_buffers": "128MB", "huge_pages": "off", "restart_after_crash": "off",
 		"dynamic_shared_memory_type": "mmap", // A killed server then leaves nothing in /dev/shm.
-		// The output is kept in memory, only to explain a failure.
-		"log_min_messages": "fatal", "lc_messages": "C",
+		// The output is kept in memory, only to explain a failure. Statements and details can quote table data.
+		"log_min_messages": "fatal", "log_min_error_statement": "panic", "log_error_verbosity": "terse", "lc_messages": "C",
 	}
 	// A subscriber's WAL cannot be replayed without room for its replication origins.
 	p["max_replication_slots"] = maxOrigins

@@ -154,7 +154,7 @@ func (r amcheckReport) findings() (findings []string) {
 	return findings
 }
 
-// runUserQuery returns how the query has failed, or "" if it has passed. The failure never includes the query's result.
+// runUserQuery returns how the query has failed, or "" if it has passed. The failure never includes table data.
 func runUserQuery(ctx context.Context, s *server, database, sql string) (failure string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, userQueryTimeout+time.Minute)
 	defer cancel()
@@ -174,9 +174,9 @@ func runUserQuery(ctx context.Context, s *server, database, sql string) (failure
 	isTrue := rows.NextRow() && len(rows.Values()) > 0 && string(rows.Values()[0]) == "t"
 	switch _, err := rows.Close(); {
 	case err != nil && conn.IsClosed():
-		return "", err
+		return "", fmt.Errorf("run the test query: %w", withoutServerMessage(err))
 	case err != nil:
-		return "has failed: " + err.Error(), nil
+		return "has failed: " + withoutServerMessage(err).Error(), nil
 	case !isTrue:
 		return "has not returned true", nil
 	}
