@@ -90,23 +90,21 @@ func (c *Client) AwaitStagedRestore(ctx context.Context, progress ProgressFunc) 
 func (c *Client) awaitStagedRestore(ctx context.Context, id string, progress ProgressFunc) (InPlacePlan, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
-	// The leader counts the commits while the members stage. If the restore has failed meanwhile, its record says why.
-	plan, planErr := c.requestRestore(ctx, api.RestoreRequest{Confirm: id, DryRun: true})
 	s, err := ops.AwaitRestore(ctx, opsCluster{c}, id, progress.reportStep, ops.IsRestoreStaged)
-	if err == nil {
-		err = planErr
+	if err != nil {
+		return InPlacePlan{}, err
 	}
+	// Safety: the DCS can be forged, so what the operator confirms or connects to must come from the leader. It refuses an ID
+	// that is not in the protected settings.
+	plan, err := c.requestRestore(ctx, api.RestoreRequest{Confirm: id, DryRun: true})
 	if err != nil {
 		return InPlacePlan{}, err
 	}
 	included := ops.MembersWithCopies(s.Cluster)
 	for _, m := range s.Members {
-		if m.Name == s.Restore.Leader {
-			plan.ConnString = m.Restore.ConnString
-		}
 		if !slices.Contains(included, m.Name) {
-			plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s has no copy, and is rewound or cloned after the cutover: %s",
-				m.Name, m.Restore.Detail))
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("member %q has no copy, and is rewound or cloned after the cutover; "+
+				"its log says why", m.Name))
 		}
 	}
 	return plan, nil

@@ -53,7 +53,9 @@ func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author strin
 	plan.Target = describeRecovery(plan.Recovery)
 	switch {
 	case q.DryRun:
-		err = p.addImpact(ctx, &plan)
+		if err = p.addImpact(ctx, &plan); err == nil {
+			err = p.addConnString(ctx, &plan)
+		}
 	case q.Confirm != "":
 		err = p.confirm(ctx, plan.ID, author)
 	default:

@@ -52,6 +52,15 @@ func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
 	return ctx.Err()
 }
 
+// addConnString adds to a plan the address of this member's copy, if that is staged.
+func (p *InPlace) addConnString(ctx context.Context, plan *api.RestorePlan) error {
+	copies, err := p.Manager.Copier.Copies(ctx)
+	if i := slices.IndexFunc(copies, func(c backup.Copy) bool { return c.ID == plan.ID }); i >= 0 {
+		plan.ConnString = copies[i].ConnString
+	}
+	return err
+}
+
 func (p *InPlace) countDiscarded(ctx context.Context, plan *api.RestorePlan) error {
 	m, r := p.Manager, plan.Recovery
 	if err := m.Flush(ctx); err != nil {

@@ -81,9 +81,8 @@ type MemberRestore struct {
 	State MemberRestoreState `json:"state"`
 	// Detail is the current step of MemberStaging, or the cause of MemberFailed.
 	Detail string `json:"detail,omitempty"`
-	// Position and ConnString describe the copy in the state MemberStaged.
-	Position   wal.Position `json:"position,omitzero"`
-	ConnString string       `json:"conn_string,omitempty"`
+	// Position is that of the copy in the state MemberStaged.
+	Position wal.Position `json:"position,omitzero"`
 }
 
 // RestoreStateOf returns a member's progress in the latest restore in place, or "" if it has published none.

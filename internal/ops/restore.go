@@ -143,8 +143,15 @@ func IsRestoreStaged(c cluster.Cluster) bool {
 
 // DescribeRestore says what the restore in place is doing or waiting for, in one line. It returns "" if none is in progress.
 func DescribeRestore(c cluster.Cluster) string {
+	if !c.Restore.Active() {
+		return ""
+	}
+	return "to " + c.Restore.Target + ": " + describeRestoreStep(c)
+}
+
+// describeRestoreStep omits the record's target, which can be forged, because it is shown to an operator who is about to confirm.
+func describeRestoreStep(c cluster.Cluster) (step string) {
 	r := c.Restore
-	var step string
 	switch {
 	case !r.Active():
 		return ""
@@ -165,7 +172,7 @@ func DescribeRestore(c cluster.Cluster) string {
 	default:
 		step = fmt.Sprintf("committed; waiting for the members to run on timeline %d", r.Fork.Timeline)
 	}
-	return "to " + r.Target + ": " + step
+	return step
 }
 
 // restorePollInterval is the time between two checks of a restore's progress.
@@ -181,7 +188,7 @@ func AwaitRestore(ctx context.Context, c Cluster, id string, progress func(step 
 	var reportedAt time.Time
 	for {
 		s, err := Read(ctx, c)
-		step := DescribeRestore(s.Cluster)
+		step := describeRestoreStep(s.Cluster)
 		switch r := s.Restore; {
 		case err != nil:
 			step = "the DCS is unreachable; waiting for it"

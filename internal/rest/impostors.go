@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -47,7 +48,8 @@ func (c *Client) checkTransport(req *http.Request) error {
 	isSensitive := slices.ContainsFunc(Endpoints(), func(e Endpoint) bool {
 		return e.Role == RoleAdmin && e.Path == req.URL.Path && strings.Contains(e.Method, req.Method)
 	})
-	if isSensitive {
+	// The list of copies has connection strings, to which an administrator sends a password.
+	if isSensitive || req.URL.Path == api.CopiesPath {
 		return fmt.Errorf("rest: %s %s was not sent to %s: %w", req.Method, req.URL.Path, req.URL.Host, errNoTLS)
 	}
 	return nil

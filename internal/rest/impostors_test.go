@@ -31,7 +31,7 @@ func TestClientSendsNoSecretsToForgedHTTPAddress(t *testing.T) {
 	base, err := api.EndpointURL(server.URL+"/patroni?", "")
 	require.NoError(t, err)
 	for path, method := range map[string]string{api.BackupsPath: "POST", api.RepositoryProbePath: "POST",
-		api.RestoreTestPath: "POST", api.DumpPath: "POST", protected.Path: "PUT"} {
+		api.RestoreTestPath: "POST", api.DumpPath: "POST", protected.Path: "PUT", api.CopiesPath: "GET"} {
 		_, _, err := client.Do(t.Context(), method, base+path, []byte("secret"))
 		require.ErrorIs(t, err, errNoTLS, path)
 	}

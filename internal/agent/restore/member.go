@@ -217,8 +217,7 @@ func (m *Member) endJob(j *job, staged backup.Copy, err error) {
 			m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberFailed, Detail: j.Failed}
 		}
 	case j.Kind == policy.JobStage:
-		m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberStaged, Position: staged.Position,
-			ConnString: staged.ConnString}
+		m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberStaged, Position: staged.Position}
 	}
 	m.server.RequestObservation()
 }
