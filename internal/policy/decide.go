@@ -181,8 +181,11 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 		if v.Lease.SinceRenewal > v.Lease.EpochAge { // The agent has restarted and has not renewed the lease since.
 			since = "in time"
 		}
-		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%v left)", since,
-			roundForDisplay(v.Lease.Remaining)), true
+		left := fmt.Sprint(roundForDisplay(v.Lease.Remaining))
+		if v.Lease.Remaining <= -v.Lease.SinceRenewal { // The deadline was reset to zero, so the difference is meaningless.
+			left = "no time"
+		}
+		return fence(ReasonDeadline, "the lease is about to expire: it was not renewed %s (%s left)", since, left), true
 	case isManaged && whyPrimaryLostWAL(v).Applies():
 		// The primary would write new WAL at positions where its standbys already have different WAL.
 		d := fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))

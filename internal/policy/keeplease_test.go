@@ -92,3 +92,9 @@ func TestNoRenewalAtTheEnd(t *testing.T) {
 		require.NotContains(t, policy.Decide(v, c).Actions, policy.Action(policy.Renew{}), name)
 	}
 }
+
+func TestFenceWithDeadlineOfZero(t *testing.T) {
+	v, c := leaderView()
+	v.Now, v.Lease.EpochAge, v.Lease.Remaining = 8*time.Hour, time.Hour, -8*time.Hour
+	require.Equal(t, "the lease is about to expire: it was not renewed for 2s (no time left)", policy.Decide(v, c).Detail)
+}
