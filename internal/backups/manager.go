@@ -223,8 +223,16 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 		m.Log.Warn("failed to archive the latest WAL", "error", flushErr)
 	}
 	r, err := plan()
-	if err != nil && flushErr != nil {
+	switch isExact := !t.Time.IsZero() || t.LSN != 0 || t.XID != 0; {
+	case flushErr == nil:
+	case err != nil:
 		err = fmt.Errorf("%w; the latest WAL could not be archived: %v", err, flushErr)
+	case !isExact:
+		if r.Warning != "" {
+			r.Warning += "; "
+		}
+		r.Warning += fmt.Sprintf("the latest WAL could not be archived (%v), so the restore lacks anything after the end of "+
+			"the archive at %v", flushErr, r.ArchiveEnd)
 	}
 	return r, err
 }
