@@ -65,6 +65,9 @@ type Client struct {
 	store   dcs.Store // nil until the DCS has been opened
 	name    string    // Config.Cluster, or the name that a member has reported
 	learned []string  // the members' URLs according to the last read, the leader's first
+
+	// copyMakers maps the ID of each copy that CreateCopy has returned to its cluster.Member.
+	copyMakers sync.Map
 }
 
 // New returns a client. It contacts neither the DCS nor a member. The error wraps [ErrInvalid].

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -93,6 +94,7 @@ func (c *Client) CreateCopy(ctx context.Context, o CopyOptions) (Copy, error) {
 	if err != nil {
 		return Copy{}, err
 	}
+	c.copyMakers.Store(ready.ID, m)
 	return newCopy(ready), nil
 }
 
@@ -111,6 +113,13 @@ func (c *Client) PlanCreateCopy(ctx context.Context, o CopyOptions) (Plan, error
 }
 
 func describeRecoveryEnd(r backup.Recovery) string {
+	if r.Target.Timeline != 0 && !r.Branch.EndedAt.IsZero() {
+		return fmt.Sprintf("%s on the abandoned timeline %d", describeRecoveryPoint(r), r.Target.Timeline)
+	}
+	return describeRecoveryPoint(r)
+}
+
+func describeRecoveryPoint(r backup.Recovery) string {
 	switch t := r.Target; {
 	case !t.Time.IsZero():
 		return t.Time.Local().Format("2006-01-02 15:04:05.999999 MST")
@@ -147,7 +156,10 @@ func (c *Client) DiscardCopy(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	return c.discardCopyOn(ctx, m, id)
+	if err = c.discardCopyOn(ctx, m, id); err == nil {
+		c.copyMakers.Delete(id)
+	}
+	return err
 }
 
 func (c *Client) discardCopyOn(ctx context.Context, m cluster.Member, id string) error {
@@ -160,17 +172,32 @@ func (c *Client) discardCopyOn(ctx context.Context, m cluster.Member, id string)
 
 // findCopy returns the member that has a copy.
 func (c *Client) findCopy(ctx context.Context, id string) (cluster.Member, error) {
+	if known, ok := c.copyMakers.Load(id); ok {
+		// The member can serve its copy while the DCS is unreachable or does not list it. If it is listed, it may have moved.
+		maker := known.(cluster.Member)
+		if s, err := c.readStateUnlessMoved(ctx); err == nil {
+			if current, ok := s.Member(maker.Name); ok {
+				return current, nil
+			}
+		}
+		return maker, nil
+	}
 	_, hosts, err := c.surveyCopyHosts(ctx)
+	var asked []string
 	for _, h := range hosts {
 		if slices.ContainsFunc(h.Copies.Copies, func(one api.Copy) bool { return one.ID == id }) {
 			return h.member, nil
 		}
-		err = errors.Join(err, h.err)
+		if h.err != nil {
+			err = errors.Join(err, fmt.Errorf("%s could not be asked: %w", h.member.Name, h.err))
+		}
+		asked = append(asked, h.member.Name)
 	}
 	if err != nil {
 		return cluster.Member{}, fmt.Errorf("cannot find copy %s: %w", id, err)
 	}
-	return cluster.Member{}, newError(ErrRejected, "no member has a copy with the ID %q; it may have expired", id)
+	return cluster.Member{}, newError(ErrRejected, "copy %q is on none of the members that the DCS lists (%s); it has expired, "+
+		"or its member is down and could not be asked", id, cmp.Or(strings.Join(asked, ", "), "none"))
 }
 
 // copyHost is a member's response to GET /copies.

@@ -39,7 +39,7 @@ func (c *Client) DumpTables(ctx context.Context, o DumpOptions) (io.ReadCloser, 
 		return nil, response{member: m.Name, code: refusal.Code, text: refusal.Text}.err()
 	}
 	if err != nil {
-		return nil, newError(ErrUnavailable, "%w", err)
+		return nil, newError(ErrUnavailable, "%s, which has copy %s, could not be asked: %w", m.Name, o.Copy, err)
 	}
 	return dump, nil
 }
