@@ -77,11 +77,19 @@ func (s *session) writeDump(ctx context.Context, o admin.DumpOptions, file strin
 		return err
 	}
 	defer func() { _ = dump.Close() }()
-	if file == "-" {
-		_, err = io.Copy(stdout, dump)
+	var header dumpHeader
+	if script := io.TeeReader(dump, &header); file == "-" {
+		_, err = io.Copy(stdout, script)
+	} else {
+		err = atomicfile.WriteFrom(file, script, 0o600)
+	}
+	if err != nil {
 		return err
 	}
-	return atomicfile.WriteFrom(file, dump, 0o600)
+	for _, warning := range header.warnings() {
+		s.app.printPlanWarning(warning)
+	}
+	return nil
 }
 
 func (s *session) printLoadCommands(file, database string) {

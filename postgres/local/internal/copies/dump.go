@@ -106,7 +106,7 @@ func planDump(ctx context.Context, s *server, database string, tables []string) 
 	return plan, err
 }
 
-// header returns what precedes the output of pg_dump.
+// header returns what precedes the output of pg_dump. `pgregent restore` prints its comments as warnings.
 func (p dumpPlan) header() string {
 	var b strings.Builder
 	oneLine := strings.NewReplacer("\n", " ", "\r", " ") // A name must not end its comment.
