@@ -101,6 +101,9 @@ func (h *history) describePreviousLeaderRejoin(last, next term) string {
 				e.Member, e.Other, formatTimeOfDay(e.At))
 		}
 		return fmt.Sprintf("%s is not known to have rejoined", last.member)
+	case e.Divergence.Restored:
+		return fmt.Sprintf("%s rejoined as a replica of %s at %s; a restore in place had replaced its data", e.Member,
+			e.Other, formatTimeOfDay(e.At))
 	case e.Divergence.Recloned:
 		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
 			"was preserved", e.Member,
@@ -153,6 +156,7 @@ func (h *history) assessLoss(last, next term) Loss {
 		// its WAL to diverge.
 		from = rejoin.Divergence.Fork
 	}
+	keptItsData := rejoin != nil && !rejoin.Divergence.Recloned && !rejoin.Divergence.Restored
 	switch {
 	case l.Complete && l.Crashed:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; PostgreSQL crashed on %s, and %s had all of its WAL",
@@ -165,7 +169,7 @@ func (h *history) assessLoss(last, next term) Loss {
 			"(synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
-	case rejoin != nil && !rejoin.Divergence.Recloned && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
+	case keptItsData && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
 	case rejoin != nil && rejoin.Divergence.bytesBeyond(from) > 0:

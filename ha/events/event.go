@@ -24,6 +24,8 @@ const (
 	DCSUnreachable   = "dcs-unreachable"   // the member could not reach the DCS from Since to At
 	Paused           = "paused"            // the cluster is paused as of At, or was paused from Since to At
 	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
+	Restored         = "restored"          // a restore in place to the target in Detail was committed, and began Timeline
+	RestoreAbandoned = "restore-abandoned" // a restore in place was abandoned in its cutover; Detail says why
 	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
@@ -32,6 +34,9 @@ const (
 	ReasonCrashed = "crashed" // PostgreSQL exited unexpectedly
 	ReasonLost    = "lost"    // the agent was down too: the host or all of its processes failed
 )
+
+// ReasonRestoring is the reason for the outage of a restore in place, whether it was committed or abandoned.
+const ReasonRestoring = "restoring"
 
 // Event is an entry in a member's event log: something that the member did or observed.
 type Event struct {
@@ -46,7 +51,7 @@ type Event struct {
 	Began time.Time `json:"began,omitzero"`
 
 	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
-	Timeline wal.Timeline `json:"timeline,omitempty"` // set for BecamePrimary, Follows and Promoted
+	Timeline wal.Timeline `json:"timeline,omitempty"` // set for BecamePrimary, Follows, Promoted and Restored
 	// Other is the other member involved: the one followed, the previous leader, or the successor.
 	Other string `json:"other,omitempty"`
 	// Reason is the reason code of a decision (docs/reference/reasons.md) or the kind of an operation. Detail is the
@@ -114,6 +119,7 @@ type Divergence struct {
 	Bytes    int64        `json:"bytes,omitempty"`
 	SavedTo  string       `json:"saved_to,omitempty"`
 	Recloned bool         `json:"recloned,omitempty"` // the member was re-cloned; its old data directory is preserved
+	Restored bool         `json:"restored,omitempty"` // a restore in place replaced the member's data, whose WAL was not compared
 }
 
 // Seconds is a duration that is encoded in JSON as a number of seconds. Convert it with time.Duration(s).

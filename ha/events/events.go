@@ -35,7 +35,7 @@ const (
 	KindSwitchover = "switchover" // the leader handed over, on request or because it shut down gracefully
 	KindFailover   = "failover"   // the leader failed and another member took over
 	KindRestart    = "restart"    // the leader's PostgreSQL exited or was restarted, and the same member continued
-	KindRestore    = "restore"    // the next leader's data was restored from a backup, as in a point-in-time recovery
+	KindRestore    = "restore"    // the next leader's data was restored from a backup, by hand or by a restore in place
 	KindVacancy    = "vacancy"    // the outage is ongoing
 )
 

@@ -9,11 +9,12 @@ import (
 // outageBetween describes the interval between two terms. The argument next is nil if no member has taken over yet.
 func (h *history) outageBetween(last term, next *term) Outage {
 	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.isPrecise(), From: last.member,
-		Cause: h.describeTermEnd(last)}
+		Cause: h.describeTermEnd(last), Reason: last.endReason()}
 	if next == nil {
 		o.Patroni = last.mayIncludePatroni
 		o.AtMost, o.Caveat = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
 		o.Loss = Loss{Text: "unknown until writes resume"}
+		h.explainRestoreInPlace(&o, last, nil)
 		o.Decisions = h.decisionsAround(o.Began, h.now)
 		o.Cause += h.describePausesAndDCSOutages(o, h.now)
 		return o
@@ -34,6 +35,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "unknown; " + why}
 	}
+	h.explainRestoreInPlace(&o, last, next)
 	if e := next.startEvent; e != nil && e.Last != nil && e.Last.RestoredTo != "" {
 		// However the last leader stopped, its successor did not continue with its data.
 		o.Kind = KindRestore

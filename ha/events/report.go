@@ -24,9 +24,6 @@ func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages 
 			outages = append(outages, h.outageBetween(t, nil))
 		}
 	}
-	for i := range outages {
-		outages[i].Reason = terms[i].endReason()
-	}
 	slices.Reverse(leaderships)
 	slices.Reverse(outages)
 	return leaderships, outages

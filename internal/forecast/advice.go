@@ -41,6 +41,8 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 	switch {
 	case o.By != "":
 		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
+	case o.Kind == events.KindRestore && o.Reason == events.ReasonRestoring:
+		return "`pgregent restore --in-place --undo` reverses the latest restore in place, and brings its discarded commits back."
 	case o.Kind == events.KindRestore:
 		return "Take a new base backup, and initialize standby clusters and logical consumers again."
 	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
@@ -61,6 +63,8 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
 		return adviceNoAction + "An operator requested this."
+	case policy.ReasonRestoring:
+		return "The restore in place did not take effect. If you still need it, fix the cause and run it again."
 	case policy.ReasonStopping:
 		return "The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."
 	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:
@@ -182,6 +186,13 @@ func describePhase(phase string, o events.Outage) string {
 		return "finding the end of the WAL"
 	case policy.Reason(policy.TaskSendWAL):
 		return "sending the last WAL to a standby"
+	case policy.Reason(policy.TaskEndBranch):
+		return "archiving the last WAL"
+	case policy.ReasonRestoring, policy.Reason(policy.TaskInstallCopy):
+		if o.Kind != events.KindRestore {
+			return "abandoning the restore"
+		}
+		return "installing the restored data"
 	case policy.ReasonNotEligible:
 		return fmt.Sprintf("until %s became eligible for promotion", o.To)
 	case api.StepObserve:

@@ -70,6 +70,8 @@ func outageTitle(o events.Outage) string {
 	switch {
 	case o.Kind == events.KindRestart:
 		return "restart of PostgreSQL on " + o.From
+	case o.Kind == events.KindRestore && o.Reason == events.ReasonRestoring:
+		return "restore in place"
 	case o.Kind == events.KindRestore:
 		return "restore of a backup on " + o.To
 	case o.By != "":

@@ -9,8 +9,9 @@ import (
 
 // takeover describes why this node acquired the lease from another member.
 type takeover struct {
-	isSwitchover bool
-	cause        string
+	isSwitchover  bool
+	cause         string
+	restoreTarget string // of a restore in place that was committed and had not ended
 }
 
 // classifyTakeover classifies an acquisition from what the DCS shows of the previous leader. Only that member's own log
@@ -53,9 +54,13 @@ func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 	if !e.Last.LastSeen.IsZero() {
 		outage = max(e.At.Sub(e.Last.LastSeen), 0)
 	}
+	loss := describeDataLoss(*e.Last)
+	if t.restoreTarget != "" {
+		loss = fmt.Sprintf("the commits after the target of the restore in place (%s); since the restore: %s", t.restoreTarget, loss)
+	}
 	args := []any{
 		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_outage", outage,
-		"data_loss", describeDataLoss(*e.Last), "timeline", uint32(e.Timeline), "epoch", e.Epoch,
+		"data_loss", loss, "timeline", uint32(e.Timeline), "epoch", e.Epoch,
 	}
 	if t.isSwitchover {
 		log.Info("switchover completed", args...)

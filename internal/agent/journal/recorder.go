@@ -32,6 +32,7 @@ type recorder struct {
 	lastReason         policy.Reason     // reason of the last decision
 	startupEpoch       uint64            // the epoch found in the DCS at startup
 	historyKeyVersion  uint64            // the version of the history key last processed
+	lastRestore        cluster.Restore   // the record of a restore in place as last seen
 	decisionCount      int               // decisions recorded since the last steady state
 }
 
@@ -112,6 +113,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	}
 	r.recordCommitsResumed(m)
 	r.recordPromotions(m)
+	r.recordRestoreOutcome(m)
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
 		r.WritableWALEnd = m.Server.Branch.End
 	}
@@ -258,6 +260,9 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.LeaseRecord.Epoch
 		r.acquisitionEvent = order
 		r.takeover = classifyTakeover(m, last)
+		if restore := m.Cluster.Restore; restore.State == cluster.RestoreCommitted {
+			r.takeover.restoreTarget = restore.Target
+		}
 	case policy.Promote:
 		if r.acquisitionEvent != nil {
 			last := r.acquisitionEvent.Last
@@ -272,6 +277,9 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		r.stopCause = order
 	case policy.Fence, policy.Restart:
 		r.stopCause = order
+	case policy.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
+		r.stopCause = &events.Event{Reason: events.ReasonRestoring,
+			Detail: "PostgreSQL was stopped for a restore in place to " + m.Cluster.Restore.Target}
 	case policy.Clone:
 		divergence := events.Divergence{End: m.Server.Branch.End}
 		if r.Divergence != nil {
@@ -332,11 +340,14 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 	}
 }
 
-// detectExternalDataReplacement detects that another tool, such as Patroni, has replaced the data since this node was
-// the leader. It returns nil if there is no sign of that.
+// detectExternalDataReplacement detects that a restore in place or another tool, such as Patroni, has replaced the
+// data since this node was the leader. It returns nil if there is no sign of that.
 func (r *recorder) detectExternalDataReplacement(m CycleSnapshot) *events.Divergence {
 	if r.WritableWALEnd.LSN == 0 || m.Server.Branch.History.Contains(r.WritableWALEnd) || r.WritableWALEnd.Timeline == m.Server.Branch.End.Timeline {
 		return nil
+	}
+	if ancestry.LatestRestore(m.Server.Branch.Promotions).Timeline > r.WritableWALEnd.Timeline {
+		return &events.Divergence{Restored: true}
 	}
 	return &events.Divergence{End: r.WritableWALEnd, Recloned: true}
 }

@@ -30,6 +30,9 @@ func (s *Server) HistoryKeyUpdate() []byte {
 	lines := make([]cluster.HistoryEntry, 0, len(s.History.Switches))
 	for _, sw := range s.History.Switches {
 		l := cluster.HistoryEntry{Timeline: sw.Timeline, LSN: sw.LSN, Reason: sw.Reason}
+		if (cluster.Promotion{ID: sw.PromotionID}).IsRestore() {
+			l.Reason = "restore in place" // The copy is promoted without a target, so PostgreSQL records a plain promotion.
+		}
 		if o, ok := old[sw.Timeline]; ok && o.LSN == sw.LSN {
 			l.At, l.NewLeader = o.At, o.NewLeader
 		}

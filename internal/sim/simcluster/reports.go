@@ -263,7 +263,8 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 	if !o.AtMost && !withinTolerance(after.from, until) {
 		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
-	if o.Kind == events.KindRestore && after.n.wasRestored {
+	wasRestoredInPlace := slices.ContainsFunc(after.n.w.oracle.committedForks, after.firstWALTip.contains)
+	if o.Kind == events.KindRestore && (after.n.wasRestored || wasRestoredInPlace) {
 		return // It does not depend on how the last primary stopped, and its loss is not reported as certain.
 	}
 	graceful := before.endedByHandover || before.lastWALTip != nil && before.endedCleanly

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/cluster"
 )
 
@@ -115,6 +116,46 @@ func TestRestoreInPlaceKilledAtEveryStep(t *testing.T) {
 			}
 			t.Log(ended)
 			require.NotZero(t, ended[true], "no fault came after the commit point")
+		})
+	}
+}
+
+func TestOverviewReportsRestoreInPlace(t *testing.T) {
+	const discarded, undo = "were discarded", "restore --in-place --undo"
+	for name, c := range map[string]struct {
+		before, fault                    string
+		faultIn                          cluster.OperationState
+		kind, cause, loss, after, advice string
+	}{
+		"committed": {kind: events.KindRestore, cause: "restored the cluster in place to ", loss: discarded, advice: undo},
+		"leader lost after the commit": {faultIn: cluster.RestoreCommitted, fault: "kill a; run 30s; restart a",
+			kind: events.KindRestore, cause: "took over from a during the cutover", loss: discarded, advice: undo,
+			after: "a restore in place had replaced its data"},
+		"abandoned": {before: "fail a restore-archive; ", kind: events.KindRestart,
+			cause: "stopped for a restore in place to .*; the restore in place was abandoned: ", loss: "^none", advice: "did not take effect"},
+		"leader lost before the commit": {faultIn: cluster.RestoreCutover, fault: "kill a; run 30s; restart a",
+			kind: events.KindFailover, cause: "the restore in place was abandoned: a lost"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &restoreRun{t: t, scenario: NewScenario(Options{}, true)}
+			r.do("cluster a b c; write a; write a; write a; run 60s; " + c.before + "restore-in-place a back=2 confirm")
+			w := r.scenario.World()
+			defer w.Close()
+			if c.fault != "" {
+				require.True(t, w.RunUntil(time.Minute, func() bool { return cluster.FromSnapshot(w.store.snapshot()).Restore.State == c.faultIn }))
+				r.do(c.fault)
+			}
+			r.do("run 60s")
+			outages := overview(t, w).Outages
+			require.Len(t, outages, 1)
+			o := outages[0]
+			require.Equal(t, c.kind, o.Kind)
+			require.Regexp(t, c.cause, o.Cause)
+			require.Regexp(t, c.loss, o.Loss.Text)
+			require.Contains(t, o.After, c.after)
+			require.Contains(t, o.Advice, c.advice)
+			require.NotContains(t, o.PhaseSummary, "in phase")
+			require.Empty(t, w.Violations())
 		})
 	}
 }

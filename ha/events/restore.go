@@ -1,0 +1,37 @@
+package events
+
+import "fmt"
+
+// explainRestoreInPlace corrects the account of an outage in which a restore in place was committed or abandoned. The
+// argument next is nil if no member has taken over yet.
+func (h *history) explainRestoreInPlace(o *Outage, last term, next *term) {
+	until := h.now
+	if next != nil {
+		until = next.from.at
+	}
+	var abandoned *Event
+	for e := range h.eventsSince(o.Began.Add(-outageMargin), Restored, RestoreAbandoned) {
+		if e.At.After(until.Add(outageMargin)) {
+			break
+		}
+		// A restore stays committed until the standbys follow, so its event can also fall into a later outage.
+		isOnNewTimeline := next == nil || next.timeline >= e.Timeline
+		switch {
+		case e.Kind == RestoreAbandoned:
+			abandoned = e
+		case last.timeline < e.Timeline && isOnNewTimeline:
+			o.Reason, o.Cause = ReasonRestoring, "an operator restored the cluster in place to "+e.Detail
+			o.Loss = Loss{Text: fmt.Sprintf("the commits after the target (%s) were discarded", e.Detail)}
+			if next == nil {
+				return
+			}
+			if o.Kind = KindRestore; next.member != last.member {
+				o.Cause += fmt.Sprintf("; %s took over from %s during the cutover", next.member, last.member)
+			}
+			return
+		}
+	}
+	if abandoned != nil && o.Cause != "" {
+		o.Cause += "; the restore in place was abandoned: " + abandoned.Detail
+	}
+}

@@ -1,0 +1,22 @@
+package pgserver
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+func TestHistoryKeyNamesRestoreInPlace(t *testing.T) {
+	s := &Server{store: &dcsstate.Store{}, config: &settings.Config{}}
+	s.Timeline = 3
+	s.History = wal.History{Tip: 3, Switches: []wal.Switch{
+		{Timeline: 1, LSN: 10, Reason: "no recovery target specified", PromotionID: "2-b/s"},
+		{Timeline: 2, LSN: 20, Reason: "no recovery target specified", PromotionID: cluster.RestorePromotionID("x")},
+	}}
+	require.JSONEq(t, `[[1,10,"no recovery target specified"],[2,20,"restore in place"]]`, string(s.HistoryKeyUpdate()))
+}
