@@ -303,6 +303,27 @@ func testVerifyCopy(t *testing.T, major string) {
 	r.eventually("test copies are removed", func() bool { return !fsutil.Exists(r.cfg.DataDir + ".copies") })
 }
 
+func TestCopyRemovesReplayedWAL(t *testing.T) {
+	r := newBackedUpRig(t, "15", nil)
+	r.run("CREATE TABLE t (n int)")
+	r.takeBackup()
+	for range 12 {
+		r.run("INSERT INTO t VALUES (1)", "SELECT pg_switch_wal()", "CHECKPOINT")
+	}
+	c, err := r.create("c", backup.PurposeInspect, r.flush(), backup.Target{})
+	r.must(err)
+	require.Equal(t, "t", r.queryCopy(c, "SELECT count(*) <= 2 FROM pg_ls_waldir()"))
+
+	r.reopen()
+	r.eventually("the copy runs again", func() bool {
+		copies, err := r.copier.Copies(t.Context())
+		r.must(err)
+		c = copies[0]
+		return c.ConnString != ""
+	})
+	require.Equal(t, "12", r.queryCopy(c, "SELECT count(*) FROM t"))
+}
+
 func TestDetachCopy(t *testing.T) {
 	walDir, location := filepath.Join(t.TempDir(), "wal"), filepath.Join(t.TempDir(), "space")
 	r := newBackedUpRig(t, "15", func(cfg *Config) { cfg.InitdbOptions = append(cfg.InitdbOptions, "waldir="+walDir) })

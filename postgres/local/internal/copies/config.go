@@ -112,6 +112,11 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	control, err := datadir.ReadControl(in.dataDir())
+	if err != nil {
+		return nil, err
+	}
+	twoSegments := fmt.Sprintf("%dMB", 2*control.SegmentSize>>20)
 	p := map[string]string{
 		"config_file": filepath.Join(in.dir, "postgresql.conf"),
 		"hba_file":    filepath.Join(in.dir, "pg_hba.conf"),
@@ -128,6 +133,8 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 		"recovery_target_timeline": fmt.Sprint(cmp.Or(r.Position.Timeline, history.Tip)),
 		// A restartpoint must not put a file where the agent is about to put the next segment.
 		"wal_recycle": "off",
+		// Only a restartpoint removes replayed WAL, so each checkpoint in the WAL should become one, without delay.
+		"min_wal_size": twoSegments, "max_wal_size": twoSegments, "checkpoint_completion_target": "0",
 
 		"shared_buffers": "128MB", "huge_pages": "off", "restart_after_crash": "off",
 		"dynamic_shared_memory_type": "mmap", // A killed server then leaves nothing in /dev/shm.

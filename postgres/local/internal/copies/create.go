@@ -187,7 +187,9 @@ func (c *Copier) complete(ctx context.Context, in *instance) error {
 		if err := in.keepUsedExternalDirs(); err != nil {
 			return err
 		}
-		// The restartpoint would otherwise be created during the outage.
+	}
+	if in.record.Purpose != backup.PurposeTest {
+		// The restartpoint removes replayed WAL. For a restore in place, it would otherwise be created during the outage.
 		conn, err := s.connectToAnyDatabase(ctx)
 		if err != nil {
 			return err
@@ -196,8 +198,6 @@ func (c *Copier) complete(ctx context.Context, in *instance) error {
 		if err := pgsql.Exec(ctx, conn, "CHECKPOINT"); err != nil {
 			return fmt.Errorf("create a restartpoint: %w", err)
 		}
-	}
-	if in.record.Purpose != backup.PurposeTest {
 		if err := in.saveRecord(in.record); err != nil {
 			return err
 		}
