@@ -35,6 +35,7 @@ type InPlacePlan struct {
 	Recovery backup.Recovery `json:"recovery"`
 	// DiscardedCommits counts the commits that the restore discards, from FirstDiscardedAt to LastDiscardedAt. Any later commit
 	// is discarded too.
+	// The count includes pgregent's own commits, such as those that set passwords or mark the WAL.
 	DiscardedCommits int64     `json:"discarded_commits"`
 	FirstDiscardedAt time.Time `json:"first_discarded_at,omitzero"`
 	LastDiscardedAt  time.Time `json:"last_discarded_at,omitzero"`

@@ -102,6 +102,7 @@ func (a *app) printInPlacePlan(p admin.InPlacePlan) {
 	} else {
 		a.printLine("Discarded: %d commits from %s to %s, and all later ones until the cutover.", p.DiscardedCommits,
 			formatPreciseTime(p.FirstDiscardedAt), formatPreciseTime(p.LastDiscardedAt))
+		a.printLine("The count and the times include pgregent's own commits, which change no table of yours.")
 	}
 	for _, warning := range p.Warnings {
 		a.printPlanWarning(warning)
