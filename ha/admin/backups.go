@@ -170,7 +170,7 @@ func (r *jobReporter) report(job *backup.Job) {
 		r.progress.report(Progress{Member: job.Member, Message: string(job.Kind) + " started: " + job.Reason})
 		r.last, r.reportedAt = backup.Job{StartedAt: job.StartedAt}, time.Time{}
 	}
-	if job.Progress != r.last.Progress && time.Since(r.reportedAt) > 3*time.Second {
+	if isNew := job.Progress != "" && job.Progress != r.last.Progress; isNew && time.Since(r.reportedAt) > 3*time.Second {
 		r.progress.report(Progress{Member: job.Member, Message: job.Progress})
 		r.last, r.reportedAt = *job, time.Now()
 	}

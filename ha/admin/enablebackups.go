@@ -233,7 +233,7 @@ func judgeFirstBackup(s backup.Status) (isDone bool, err error) {
 	if f := s.LastFailure; f != nil && f.Kind != backup.JobExpiry && s.Running == nil {
 		return true, fmt.Errorf("the %s failed: %s", f.Kind, f.Error)
 	}
-	// A leader that has yet to read the repository, or that must back up at once, has no time for the next backup.
+	// A leader that has yet to judge the archive, or that must back up at once, has no time for the next backup.
 	if s.NextBackupAt.IsZero() || len(s.Backups) == 0 || s.RepositoryError != "" {
 		return false, nil
 	}
@@ -241,7 +241,7 @@ func judgeFirstBackup(s backup.Status) (isDone bool, err error) {
 	if newest.Unusable != "" {
 		return s.Running == nil, fmt.Errorf("backup %s is not usable because %s", newest.Label, newest.Unusable)
 	}
-	return slices.ContainsFunc(s.Backups, func(e backup.Entry) bool {
+	return !s.Untested && slices.ContainsFunc(s.Backups, func(e backup.Entry) bool {
 		return cmp.Or(e.Base, e.Label) == cmp.Or(newest.Base, newest.Label) && !e.TestedAt.IsZero()
 	}), nil
 }

@@ -111,13 +111,20 @@ func (inv *inventory) flawOf(b backup.Backup) string {
 	return ""
 }
 
-// latest returns the newest backup from which the end of a lineage's archive can be reached, and false if there is none.
-func (inv *inventory) latest(l *lineage) (backup.Backup, bool) {
+// reachingEnd returns the backups from which the end of a lineage's archive can be reached, oldest first.
+func (inv *inventory) reachingEnd(l *lineage) []backup.Backup {
 	lacksLastSegments := l == inv.current && l.end() < inv.archivedUntil
 	if len(l.stretches) == 0 || lacksLastSegments {
-		return backup.Backup{}, false
+		return nil
 	}
-	return last(l.stretches[len(l.stretches)-1].backups)
+	return l.stretches[len(l.stretches)-1].backups
+}
+
+// latest returns the newest backup from which the end of a lineage's archive can be reached, and false if there is none.
+func (inv *inventory) latest(l *lineage) (backup.Backup, bool) { return last(inv.reachingEnd(l)) }
+
+func (inv *inventory) hasPassedTest(b backup.Backup) bool {
+	return !inv.manifest.Verdicts[b.Label].PassedAt.IsZero()
 }
 
 // ranges returns the restorable ranges, oldest first.
@@ -141,6 +148,7 @@ func (inv *inventory) status() backup.Status {
 		ArchivedAt: inv.current.archivedAt,
 		Defects:    inv.defects(),
 		LastTest:   inv.manifest.LastTest,
+		Untested:   !slices.ContainsFunc(inv.reachingEnd(inv.current), inv.hasPassedTest),
 	}
 }
 

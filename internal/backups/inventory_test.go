@@ -228,6 +228,28 @@ func TestSchedule(t *testing.T) {
 	assert.Equal(t, "b8", w.backups[0].Label, "the first week has expired")
 }
 
+func TestGapInvalidatesEarlierTests(t *testing.T) {
+	w := newWorld(t)
+	isTestDue := func() bool {
+		next, ok := w.survey().nextTest(backup.Policy{}.WithDefaults())
+		return ok && next.at.IsZero()
+	}
+	w.pass(w.backUp(true))
+	w.backUp(false)
+	assert.False(t, isTestDue())
+	assert.False(t, w.survey().status().Untested)
+
+	w.lose(w.flush().LSN)
+	assert.True(t, w.survey().status().Untested)
+	afterGap := w.backUp(false)
+	assert.True(t, isTestDue())
+	assert.True(t, w.survey().status().Untested)
+
+	w.pass(afterGap)
+	assert.False(t, isTestDue())
+	assert.False(t, w.survey().status().Untested)
+}
+
 func TestExpiry(t *testing.T) {
 	policy := backup.Policy{Retention: 2 * day}.WithDefaults()
 	// Each case begins with the full backups b1 to b5, one day apart. b3 is the last one before the retention period.

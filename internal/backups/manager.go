@@ -126,19 +126,23 @@ func isInCutover(r *api.Report, s protected.Settings) bool {
 
 // lead runs a scheduler until its term is over or ctx is done.
 func (m *Manager) lead(ctx context.Context, t term) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	termCtx, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	s := newScheduler(m.access, t, m.runLocalTest)
 	m.leader.Store(s)
 	defer m.leader.Store(nil)
-	go s.run(ctx)
+	go s.run(termCtx)
+	end(m.awaitEnd(ctx, t))
+	<-s.stopped
+}
 
+// awaitEnd waits until a term is over or ctx is done, and returns the reason.
+func (m *Manager) awaitEnd(ctx context.Context, t term) error {
 	tick := time.NewTicker(reportInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		settings, changed := m.Settings.Current()
-		if !t.continues(m.Member.Report(), settings) {
-			break
+		if why := t.whyOver(m.Member.Report(), settings); why != nil {
+			return why
 		}
 		select {
 		case <-ctx.Done():
@@ -146,8 +150,7 @@ func (m *Manager) lead(ctx context.Context, t term) {
 		case <-tick.C:
 		}
 	}
-	cancel()
-	<-s.stopped
+	return errMemberStopping
 }
 
 // cleanUpAfterDisable removes the status from the DCS, and ends the discarding of WAL once no server archives.

@@ -107,16 +107,16 @@ func (inv *inventory) nextTest(p backup.Policy) (due, bool) {
 		// An older backup would be replayed to the same end, and be blamed for the same failure.
 		return due{}, false
 	}
-	// The test of a differential backup also restores its base.
+	// The test of a differential backup also restores its base. A test of a backup before a gap says nothing about the present.
 	base := cmp.Or(latest.Base, latest.Label)
 	var passedAt time.Time
-	for _, e := range inv.entries {
-		if cmp.Or(e.Base, e.Label) == base && e.TestedAt.After(passedAt) {
-			passedAt = e.TestedAt
+	for _, b := range inv.reachingEnd(inv.current) {
+		if at := inv.manifest.Verdicts[b.Label].PassedAt; cmp.Or(b.Base, b.Label) == base && at.After(passedAt) {
+			passedAt = at
 		}
 	}
 	if passedAt.IsZero() {
-		return due{kind: backup.JobTest, reason: "backup " + base + " has not been tested"}, true
+		return due{kind: backup.JobTest, reason: "backup " + latest.Label + " has not been tested"}, true
 	}
 	return due{kind: backup.JobTest, reason: "scheduled", at: passedAt.Add(p.TestInterval)}, true
 }

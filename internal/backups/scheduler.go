@@ -48,18 +48,38 @@ type term struct {
 	epoch     uint64
 }
 
-// continues reports whether the term still lasts. A backup that outlived its primary could overwrite the files of the next
-// leader's backup. A status query that merely times out, as it may under the load of a backup, does not end the term.
-func (t term) continues(r *api.Report, s protected.Settings) bool {
-	hasSameSettings := s.Backups != nil && reflect.DeepEqual(s.Backups.Location, t.location) && s.Backups.ReadOnly == t.readOnly
-	if !hasSameSettings || !holdsLease(r) || r.Epoch != t.epoch || isInCutover(r, s) {
-		return false
-	}
-	if r.Server.Responding {
-		return isPrimary(r) && r.Server.SystemID == t.systemID && r.Server.Timeline == t.timeline
-	}
+// Reasons for the end of a term.
+var (
+	errRestoreCutover  = errors.New("the cutover of a restore in place has begun")
+	errUpgradeCutover  = errors.New("the cutover of a major upgrade has begun")
+	errDisabled        = errors.New("backups were disabled")
+	errOtherRepository = errors.New("the settings of the repository have changed")
+	errNoLongerPrimary = errors.New("the member is no longer the primary")
+	errServerDown      = errors.New("PostgreSQL has stopped on the primary")
+	errMemberStopping  = errors.New("the member is shutting down")
+)
+
+// whyOver returns why the term has ended, or nil if it still lasts. A backup that outlived its primary could overwrite the files
+// of the next leader's backup. A status query that merely times out, as it may under the load of a backup, does not end the term.
+func (t term) whyOver(r *api.Report, s protected.Settings) error {
+	isSamePrimary := isPrimary(r) && r.Server.SystemID == t.systemID && r.Server.Timeline == t.timeline
 	isDown := errors.Is(r.Server.Err, postgres.ErrNotRunning) || errors.Is(r.Server.Err, postgres.ErrStarting)
-	return !isDown && (r.State == cluster.StateRunning || r.State == cluster.StateUnknown)
+	mayBeRunning := !isDown && (r.State == cluster.StateRunning || r.State == cluster.StateUnknown)
+	switch {
+	case r.Cluster.InUpgradeCutover():
+		return errUpgradeCutover
+	case isInCutover(r, s):
+		return errRestoreCutover
+	case s.Backups == nil:
+		return errDisabled
+	case !reflect.DeepEqual(s.Backups.Location, t.location), s.Backups.ReadOnly != t.readOnly:
+		return errOtherRepository
+	case !holdsLease(r), r.Epoch != t.epoch, r.Server.Responding && !isSamePrimary:
+		return errNoLongerPrimary
+	case !r.Server.Responding && !mayBeRunning:
+		return errServerDown
+	}
+	return nil
 }
 
 // scheduler observes the repository and runs the jobs for one term.
@@ -178,8 +198,6 @@ func (s *scheduler) refresh(ctx context.Context, retry bool) {
 	}
 }
 
-var errInterrupted = errors.New("the job was canceled, because the member is no longer the primary or the repository has changed")
-
 func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, error) {
 	r := request{due: job, outcome: make(chan outcome, 1)}
 	select {
@@ -190,10 +208,8 @@ func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, 
 		return api.BackupJobResult{}, ctx.Err()
 	}
 	select {
-	case o := <-r.outcome:
+	case o := <-r.outcome: // The scheduler answers every request that it has taken, even when it stops.
 		return o.BackupJobResult, o.err
-	case <-s.stopped:
-		return api.BackupJobResult{}, errInterrupted
 	case <-ctx.Done():
 		return api.BackupJobResult{}, ctx.Err()
 	}
@@ -202,7 +218,7 @@ func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, 
 // run returns when ctx is done and the running job has ended.
 func (s *scheduler) run(ctx context.Context) {
 	defer close(s.stopped)
-	defer s.close()
+	defer s.close(ctx)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -239,10 +255,9 @@ func (s *scheduler) run(ctx context.Context) {
 	}
 }
 
-func (s *scheduler) close() {
+func (s *scheduler) close(ctx context.Context) {
 	if s.running != nil {
-		<-s.running.finished
-		s.Log.Info("backup job canceled", "job", s.running.Kind)
+		s.finishJob(ctx, <-s.running.finished)
 	}
 	if s.surveyor != nil {
 		_ = s.surveyor.repo.Close()
@@ -252,7 +267,7 @@ func (s *scheduler) close() {
 // settings returns the current settings, or false if they are no longer those of the term, which is then about to end.
 func (s *scheduler) settings() (protected.Settings, bool) {
 	settings, _ := s.Settings.Current()
-	return settings, s.term.continues(s.Member.Report(), settings)
+	return settings, s.term.whyOver(s.Member.Report(), settings) == nil
 }
 
 func (s *scheduler) currentTrigger() trigger {
@@ -430,7 +445,12 @@ func (s *scheduler) startJob(ctx context.Context, settings protected.Settings, n
 func (s *scheduler) finishJob(ctx context.Context, o outcome) {
 	job := s.running
 	s.running = nil
-	if ctx.Err() != nil {
+	if job.requester != nil {
+		defer func() { job.requester <- o }()
+	}
+	if ctx.Err() != nil && o.err != nil {
+		s.Log.Info("backup job canceled", "job", job.Kind, "reason", context.Cause(ctx))
+		o.err = fmt.Errorf("the %s was canceled, because %w", job.Kind, context.Cause(ctx))
 		return
 	}
 	s.failures = slices.DeleteFunc(s.failures, func(j backup.Job) bool { return j.Kind == job.Kind })
@@ -442,6 +462,9 @@ func (s *scheduler) finishJob(ctx context.Context, o outcome) {
 		job.Error = o.err.Error()
 		s.failures = append(s.failures, job.Job)
 	}
+	if ctx.Err() != nil {
+		return
+	}
 	s.observe(ctx)
 	// A job that succeeds without effect must not be repeated at once either.
 	if o.err != nil || s.isStillDue(job) {
@@ -450,9 +473,6 @@ func (s *scheduler) finishJob(ctx context.Context, o outcome) {
 		*retry = backoff{}
 	}
 	s.publish(ctx)
-	if job.requester != nil {
-		job.requester <- o
-	}
 }
 
 func (s *scheduler) isStillDue(job *runningJob) bool {
@@ -501,10 +521,12 @@ func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status)
 		status = s.inventory.status()
 		status.ObservedAt = s.observedAt
 	} else if predecessor := s.published.Load(); predecessor.Repository == withSettings(status, settings).Repository {
-		status = backup.Status{ObservedAt: predecessor.ObservedAt, Backups: predecessor.Backups, LastTest: predecessor.LastTest}
+		status = backup.Status{ObservedAt: predecessor.ObservedAt, Backups: predecessor.Backups, LastTest: predecessor.LastTest,
+			Untested: predecessor.Untested}
 	}
 	if s.trigger.hasBacklog {
 		status.Defects = slices.DeleteFunc(status.Defects, func(d backup.Defect) bool { return d.Kind == backup.DefectArchiveGap })
+		status.Untested = false
 	}
 	if s.observeErr != nil {
 		status.RepositoryError = s.observeErr.Error()
@@ -517,7 +539,7 @@ func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status)
 	}
 	if why := s.whyWaiting(); why != nil {
 		status.Waiting = why.Error()
-	} else if s.inventory != nil {
+	} else if s.inventory != nil && !s.trigger.hasBacklog { // Until then, a gap cannot be told from a backlog.
 		next := s.inventory.nextBackup(settings.Policy.WithDefaults())
 		status.NextBackupAt = slices.MaxFunc([]time.Time{next.at, s.jobRetries[backup.JobBackup].until}, time.Time.Compare)
 	}

@@ -170,6 +170,10 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 			"wait for its result")
 	case test == nil:
 		e.addFinding(Warning, codeRestoreUntested, "", "no backup has passed a restore test yet", remedy)
+	case s.Untested:
+		e.addFinding(Warning, codeRestoreUntested, "",
+			"no backup from which the present can be restored has passed a restore test"+e.describeActivity(s),
+			"wait for the leader to take and test one; `pgregent backup list` shows the running job")
 	case e.isOverdue(s, test.StartedAt, s.Policy.TestInterval):
 		e.addFinding(Warning, codeRestoreUntested, "", fmt.Sprintf("the last restore test ran %s, but one is due every %s%s",
 			describeAge(test.StartedAt, e.At), humanize.Duration(s.Policy.TestInterval), e.describeActivity(s)), remedy)

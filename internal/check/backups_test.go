@@ -101,6 +101,7 @@ var backupTests = []evaluateTest{
 	{"a restore test cannot run", func(f *fixture) {
 		f.backedUp().LastFailure = failedJob(backup.JobTest)
 	}, Warning, "restore_untested"},
+	{"only a backup before a gap was tested", func(f *fixture) { f.backedUp().Untested = true }, Warning, "restore_untested"},
 	{"a restore test is overdue", func(f *fixture) {
 		f.backedUp().LastTest.StartedAt = f.At.Add(-10 * day)
 	}, Warning, "restore_untested"},

@@ -36,6 +36,9 @@ type Status struct {
 	LastFailure  *Job      `json:"last_failure,omitempty"`
 	NextBackupAt time.Time `json:"next_backup_at,omitzero"`
 	LastTest     *Test     `json:"last_test,omitempty"`
+	// Untested reports that no backup from which the end of the archive can be reached has passed a restore test. LastTest
+	// may have passed nevertheless, for example before a gap in the archive.
+	Untested bool `json:"untested,omitempty"`
 	// Waiting says why no job can start at present, such as a pending restart.
 	Waiting string `json:"waiting,omitempty"`
 }
