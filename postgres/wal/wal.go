@@ -41,6 +41,6 @@ type History struct {
 
 // HistoryFile is the history file of a timeline, byte for byte. The zero value stands for none, as on timeline 1.
 type HistoryFile struct {
-	Timeline Timeline
-	Content  string
+	Timeline Timeline `json:"timeline"`
+	Content  string   `json:"content"`
 }
