@@ -20,9 +20,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// DefaultCopyLifetime is how long a copy is kept unless [CopyOptions.Keep] is set.
-const DefaultCopyLifetime = api.DefaultCopyLifetime
-
 const (
 	copyPollInterval = 200 * time.Millisecond
 	// memberRestartTimeout is how long the client waits for a member that has stopped responding while it works on a copy.
@@ -42,7 +39,8 @@ type Copy struct {
 	// Progress describes the current step, and Error says why the request was refused or has failed.
 	Progress string `json:"progress,omitempty"`
 	Error    string `json:"error,omitempty"`
-	// Recovery and DroppedAt are as in [ResolvedTarget]. They are zero until the planning has succeeded.
+	// Recovery names the backup and the point, and DroppedAt is the time of the commit that [RestoreTarget.BeforeDrop] has
+	// found. They are zero until the planning has succeeded.
 	Recovery  backup.Recovery `json:"recovery,omitzero"`
 	DroppedAt time.Time       `json:"dropped_at,omitzero"`
 	// Position is the end of the last replayed record. LastCommitAt is the time of the last replayed commit, or zero if the
@@ -67,7 +65,7 @@ type CopyOptions struct {
 	// Member names the member that runs the copy. By default it is the standby with the most free space, or the leader if
 	// the backup fits only there.
 	Member string
-	// Keep is how long the copy is kept once it is ready. The default is [DefaultCopyLifetime].
+	// Keep is how long the copy is kept once it is ready. The default is 24 hours.
 	Keep time.Duration
 	// Temporary announces that the caller will discard the copy when it is done with it. Until then, a repeated call returns
 	// the same copy whatever the target is.
@@ -98,15 +96,18 @@ func (c *Client) CreateCopy(ctx context.Context, o CopyOptions) (Copy, error) {
 	return newCopy(ready), nil
 }
 
-// PlanCreateCopy returns what [Client.CreateCopy] would do. It resolves the target like [Client.ResolveRestoreTarget].
+// PlanCreateCopy returns what [Client.CreateCopy] would do. It needs the admin role. If the target may be newer than the
+// archive, the leader first archives its WAL. Only ctx limits the wait while the member responds.
+//
+// The error wraps [ErrRejected] if the target cannot be restored, and then says what can.
 func (c *Client) PlanCreateCopy(ctx context.Context, o CopyOptions) (Plan, error) {
-	resolved, err := c.ResolveRestoreTarget(ctx, ResolveOptions{Target: o.Target, Member: o.Member, Progress: o.Progress})
+	member, recovery, err := c.resolveRestoreTarget(ctx, o.Target, o.Member, o.Progress)
 	if err != nil {
 		return Plan{}, err
 	}
 	plan := Plan{Steps: []string{fmt.Sprintf("restore backup %s to a read-only copy on %s, and replay the WAL up to %s",
-		resolved.Recovery.Backup.Label, resolved.Member, describeRecoveryEnd(resolved.Recovery))}}
-	if warning := resolved.Recovery.Warning; warning != "" {
+		recovery.Backup.Label, member, describeRecoveryEnd(recovery))}}
+	if warning := recovery.Warning; warning != "" {
 		plan.Warnings = []string{warning}
 	}
 	return plan, nil

@@ -156,11 +156,11 @@ func (c *Client) restoreRequest(ctx context.Context, o InPlaceOptions) (api.Rest
 		return q, err
 	}
 	if o.Target.Ago != 0 || o.Target.BeforeDrop != "" {
-		resolved, err := c.ResolveRestoreTarget(ctx, ResolveOptions{Target: o.Target, Progress: o.Progress})
+		_, recovery, err := c.resolveRestoreTarget(ctx, o.Target, "", o.Progress)
 		if err != nil {
 			return q, err
 		}
-		q.Target = resolved.Recovery.Target
+		q.Target = recovery.Target
 	}
 	return q, q.Validate()
 }

@@ -24,37 +24,17 @@ type RestoreTarget struct {
 // Validate returns an error that wraps [ErrInvalid] if the target is invalid in any cluster.
 func (t RestoreTarget) Validate() error { return api.RestoreTarget(t).Validate() }
 
-// ResolveOptions configures [Client.ResolveRestoreTarget].
-type ResolveOptions struct {
-	Target RestoreTarget
-	// Member names the member that reads the repository. By default it is chosen as for [Client.CreateCopy].
-	Member   string
-	Progress ProgressFunc
-}
-
-// ResolvedTarget is the result of [Client.ResolveRestoreTarget].
-type ResolvedTarget struct {
-	// Recovery names the backup and the point. Its Target has neither a relative time nor a table.
-	Recovery backup.Recovery
-	// DroppedAt is the time of the commit that [RestoreTarget.BeforeDrop] has found.
-	DroppedAt time.Time
-	// Member is the member that has resolved the target.
-	Member string
-}
-
-// ResolveRestoreTarget returns how a target would be restored. It needs the admin role. If the target may be newer than the
-// archive, the leader first archives its WAL. Only ctx limits the wait while the member responds.
-//
-// The error wraps [ErrRejected] if the target cannot be restored, and then says what can.
-func (c *Client) ResolveRestoreTarget(ctx context.Context, o ResolveOptions) (ResolvedTarget, error) {
+// resolveRestoreTarget returns the member that has planned the restore of a target, and a recovery whose target has neither a
+// relative time nor a table. If member is empty, it is chosen as for a copy.
+func (c *Client) resolveRestoreTarget(ctx context.Context, t RestoreTarget, member string, progress ProgressFunc) (string, backup.Recovery, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	// The lifetime only matters if this process dies before it has removed the plan.
-	request := api.CopyRequest{RestoreTarget: api.RestoreTarget(o.Target), PlanOnly: true, Keep: memberRestartTimeout}
-	m, plan, err := c.requestCopy(ctx, request, o.Member, o.Progress)
+	request := api.CopyRequest{RestoreTarget: api.RestoreTarget(t), PlanOnly: true, Keep: memberRestartTimeout}
+	m, plan, err := c.requestCopy(ctx, request, member, progress)
 	if err != nil {
-		return ResolvedTarget{}, err
+		return "", backup.Recovery{}, err
 	}
 	_ = c.discardCopyOn(ctx, m, plan.ID) // Otherwise it expires.
-	return ResolvedTarget{Recovery: plan.Recovery, DroppedAt: plan.DroppedAt, Member: m.Name}, nil
+	return m.Name, plan.Recovery, nil
 }
