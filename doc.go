@@ -21,7 +21,7 @@
 //
 //	postgres               the Controller interface and its optional capabilities
 //	postgres/local         a Controller for a local data directory
-//	postgres/backup        the interface to a backup tool; postgres/backup/pgbackrest implements it
+//	postgres/backup        the Tool interface and the state of backups; postgres/backup/pgbackrest is a Tool
 //	postgres/wal           LSNs, timelines and timeline histories
 //
 //	problem                the codes, causes and remedies of conditions that need an operator
