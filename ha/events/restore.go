@@ -2,7 +2,7 @@ package events
 
 import "fmt"
 
-// explainRestoreInPlace corrects the account of an outage in which a restore in place was committed or abandoned. The
+// explainRestoreInPlace corrects the report on an outage in which a restore in place was committed or abandoned. The
 // argument next is nil if no member has taken over yet.
 func (h *history) explainRestoreInPlace(o *Outage, last term, next *term) {
 	until := h.now

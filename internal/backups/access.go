@@ -54,7 +54,9 @@ func (a access) call(ctx context.Context, to cluster.Member, path string, reques
 	return json.Unmarshal([]byte(text), response)
 }
 
-func (a access) flush(ctx context.Context) error {
+// Flush makes every time up to now restorable: it commits a transaction, and waits for at most two minutes until that is
+// archived. The member must be the primary.
+func (a access) Flush(ctx context.Context) error {
 	s, _ := a.Settings.Current()
 	switch r := a.Member.Report(); {
 	case s.Backups == nil:

@@ -70,7 +70,7 @@ func (p *InPlace) countDiscarded(ctx context.Context, plan *api.RestorePlan) err
 	if err != nil {
 		return err
 	}
-	restored, err := historyOf(r.Branch)
+	restored, err := r.Branch.History()
 	if err != nil {
 		return err
 	}

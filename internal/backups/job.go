@@ -51,7 +51,7 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 	case <-time.After(min(time.Until(b.StoppedAt), 2*time.Second) + time.Millisecond):
 	case <-ctx.Done():
 	}
-	if err := j.flush(ctx); err != nil && ctx.Err() == nil {
+	if err := j.Flush(ctx); err != nil && ctx.Err() == nil {
 		j.Log.Warn("failed to archive the latest WAL", "error", err)
 	}
 	return &b, nil

@@ -29,15 +29,6 @@ type stretch struct {
 	lastCommit backup.Record
 }
 
-// historyOf returns the timeline history of a branch.
-func historyOf(b backup.Branch) (wal.History, error) {
-	if len(b.HistoryFiles) == 0 {
-		return wal.History{Tip: 1}, nil
-	}
-	last := b.HistoryFiles[len(b.HistoryFiles)-1]
-	return wal.ParseHistory(last.Timeline, []byte(last.Content))
-}
-
 // tipOf returns the last timeline of a branch.
 func tipOf(b backup.Branch) wal.Timeline {
 	if len(b.HistoryFiles) == 0 {
@@ -60,7 +51,7 @@ func archiveOf(c backup.Catalog, systemID string) (all backup.Archive) {
 }
 
 func newLineage(b KeptBranch, c backup.Catalog, damage []backup.Damage) (*lineage, error) {
-	history, err := historyOf(b.Branch)
+	history, err := b.History()
 	if err != nil {
 		return nil, err
 	}

@@ -271,10 +271,6 @@ func (m *Manager) flushOnLeader(ctx context.Context) error {
 	return m.call(ctx, leader, api.FlushWALPath, struct{}{}, &struct{}{})
 }
 
-// Flush makes every time up to now restorable: it commits a transaction, and waits for at most two minutes until that is
-// archived. The member must be the primary.
-func (m *Manager) Flush(ctx context.Context) error { return m.flush(ctx) }
-
 // KeepBranch records a branch that a restore in place abandons, so that it stays restorable for the retention period. It
 // replaces an earlier record of the branch, and may be called before or after the cutover. The member must hold the lease.
 func (m *Manager) KeepBranch(ctx context.Context, b backup.Branch) error {

@@ -76,7 +76,7 @@ func (b KeptBranch) isSameBranch(other KeptBranch) bool {
 // advance makes b the current branch. It keeps the previous one, unless b follows from it by failovers. The WAL that those
 // abandon is not worth restoring, whereas a restore or an upgrade is something that an operator may want to undo.
 func (m *Manifest) advance(b backup.Branch, major int, now time.Time) error {
-	history, err := historyOf(b)
+	history, err := b.History()
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type testFunc func(ctx context.Context, q api.RestoreTestRequest, progress func(
 func (j job) test(ctx context.Context) (*backup.Test, error) {
 	j.surveyor.forgetHistoryFiles()
 	j.progress("archiving the latest WAL")
-	if err := j.flush(ctx); err != nil {
+	if err := j.Flush(ctx); err != nil {
 		return nil, err
 	}
 	recovery, err := j.planTest(ctx)

@@ -208,7 +208,7 @@ func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, 
 		return api.BackupJobResult{}, ctx.Err()
 	}
 	select {
-	case o := <-r.outcome: // The scheduler answers every request that it has taken, even when it stops.
+	case o := <-r.outcome: // The scheduler responds to every request that it has received, even when it stops.
 		return o.BackupJobResult, o.err
 	case <-ctx.Done():
 		return api.BackupJobResult{}, ctx.Err()

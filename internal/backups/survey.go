@@ -20,27 +20,6 @@ type WALScanner interface {
 	ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN, yield func(backup.Record) bool) error
 }
 
-// PlanRecovery is like [Manager.PlanRecovery] for a machine that has only the repository.
-func PlanRecovery(ctx context.Context, repo backup.Repository, scanner WALScanner, m Manifest, t backup.Target) (backup.Recovery, error) {
-	s := &surveyor{repo: repo, scanner: scanner}
-	inv, err := s.readInventory(ctx, m, 0)
-	if err != nil {
-		return backup.Recovery{}, err
-	}
-	return s.planRestore(ctx, inv, t)
-}
-
-// Inspect returns the backups, ranges and defects of a repository, for a machine that has only the repository.
-func Inspect(ctx context.Context, repo backup.Repository, scanner WALScanner, m Manifest) (backup.Status, error) {
-	s := &surveyor{repo: repo, scanner: scanner}
-	inv, err := s.readInventory(ctx, m, 0)
-	if err != nil {
-		return backup.Status{}, err
-	}
-	err = s.complete(ctx, inv)
-	return inv.status(), err
-}
-
 // surveyor reads what an inventory needs from a repository, and remembers what is expensive to read. It is safe for concurrent
 // use.
 type surveyor struct {

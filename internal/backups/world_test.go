@@ -207,7 +207,7 @@ func (w *world) FetchWAL(_ context.Context, systemID, name, path string) error {
 // readSegment returns a segment from the newest timeline of a branch that may contain it. Like PostgreSQL, it falls back on an
 // earlier timeline, although that copy may continue with abandoned WAL.
 func (w *world) readSegment(b backup.Branch, start wal.LSN) ([]backup.Record, bool) {
-	history, err := historyOf(b)
+	history, err := b.History()
 	require.NoError(w.t, err)
 	for _, s := range slices.Backward(append(history.Switches, wal.Switch{Timeline: history.Tip})) {
 		begin, _ := history.StartLSN(s.Timeline)

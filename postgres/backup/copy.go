@@ -36,6 +36,15 @@ type Branch struct {
 	EndedAt time.Time `json:"ended_at,omitzero"`
 }
 
+// History returns the timeline history of the branch. It fails if the last history file is malformed.
+func (b Branch) History() (wal.History, error) {
+	if len(b.HistoryFiles) == 0 {
+		return wal.History{Tip: 1}, nil
+	}
+	last := b.HistoryFiles[len(b.HistoryFiles)-1]
+	return wal.ParseHistory(last.Timeline, []byte(last.Content))
+}
+
 // Recovery says how to reach a target: restore Backup, and replay the WAL of Branch.
 type Recovery struct {
 	Backup Backup `json:"backup"`

@@ -93,11 +93,12 @@ type commandOutcome struct {
 	DryRunLines []string `json:"plan,omitempty"`
 	// Warnings says what the operation ends, or has not achieved.
 	Warnings []string `json:"warnings,omitempty"`
-	// Copies and File are the copies that restore has created or listed, and the file that it has written.
+	// Copies are the copies that restore has created or listed.
 	Copies []admin.Copy `json:"copies,omitempty"`
 	// Restore is the plan of a restore in place.
 	Restore *admin.InPlacePlan `json:"restore,omitempty"`
-	File    string             `json:"file,omitempty"`
+	// File is the file to which restore has written tables.
+	File string `json:"file,omitempty"`
 	// Key, Backup and Test are the repository's key that backup enable has generated, and the results of backup's jobs.
 	Key    string         `json:"key,omitempty"`
 	Backup *backup.Backup `json:"backup,omitempty"`

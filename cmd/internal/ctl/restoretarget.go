@@ -100,7 +100,7 @@ var timeAgoPattern = regexp.MustCompile(`^(\d{1,5}) *(second|sec|minute|min|hour
 func parseTimeAgo(text string) (time.Duration, bool) {
 	if m := timeAgoPattern.FindStringSubmatch(text); m != nil {
 		n, _ := strconv.Atoi(m[1])
-		unit := map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': 24 * time.Hour}[m[2][0]]
+		unit := map[byte]time.Duration{'s': time.Second, 'm': time.Minute, 'h': time.Hour, 'd': day}[m[2][0]]
 		return time.Duration(n) * unit, n > 0
 	}
 	duration, isRelative := strings.CutPrefix(text, "-")

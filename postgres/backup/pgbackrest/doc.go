@@ -20,7 +20,8 @@
 //
 // The archive_command returns when its segment is in the repository, and never discards WAL. While segments are waiting, it pushes
 // up to four at a time, or process-max if that is higher. It fails after about 90 seconds if the repository hangs. The
-// restore_command of a member gives up on a silent server within about 15 seconds. Package postgres/local interrupts it after 5.
+// restore_command of a member gives up on an unresponsive server within about 15 seconds. Package postgres/local interrupts it
+// after 5 seconds without progress.
 //
 // # Files
 //

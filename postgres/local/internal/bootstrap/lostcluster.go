@@ -112,13 +112,11 @@ func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ow
 
 // installHistory writes the history files of the branch to pg_wal, and makes the recovery end on the chosen timeline.
 func (b *Bootstrapper) installHistory(l LostCluster) (history wal.History, err error) {
-	history.Tip = 1
+	if history, err = l.Recovery.Branch.History(); err != nil {
+		return history, err
+	}
 	if files := l.Recovery.Branch.HistoryFiles; len(files) > 0 {
-		last := files[len(files)-1]
-		if history, err = wal.ParseHistory(last.Timeline, []byte(last.Content)); err != nil {
-			return history, err
-		}
-		if err := timelines.InstallLeaderHistory(b.dir, last, false); err != nil {
+		if err := timelines.InstallLeaderHistory(b.dir, files[len(files)-1], false); err != nil {
 			return history, err
 		}
 	}

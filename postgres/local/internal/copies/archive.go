@@ -21,15 +21,6 @@ const (
 	fetchTimeout     = 10 * time.Minute
 )
 
-// historyOf returns the timeline history of a branch.
-func historyOf(b backup.Branch) (wal.History, error) {
-	if len(b.HistoryFiles) == 0 {
-		return wal.History{Tip: 1}, nil
-	}
-	last := b.HistoryFiles[len(b.HistoryFiles)-1]
-	return wal.ParseHistory(last.Timeline, []byte(last.Content))
-}
-
 // timelineAt returns the timeline that has written the byte at lsn.
 func timelineAt(h wal.History, lsn wal.LSN) wal.Timeline {
 	for _, s := range h.Switches {
@@ -66,7 +57,7 @@ type archiveReader struct {
 
 // openArchive returns a reader that keeps its files in the new directory spool. It reads until ctx ends or close is called.
 func openArchive(ctx context.Context, r archiveRange, spool string) (*archiveReader, error) {
-	history, err := historyOf(r.branch)
+	history, err := r.branch.History()
 	if err != nil {
 		return nil, err
 	}

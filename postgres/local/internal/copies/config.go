@@ -108,7 +108,7 @@ func (c *Copier) choosePort(r record) (int, error) {
 // from affecting the cluster even if a superuser promotes it.
 func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 	r := in.record
-	history, err := historyOf(r.Recovery.Branch)
+	history, err := r.Recovery.Branch.History()
 	if err != nil {
 		return nil, err
 	}

@@ -44,7 +44,8 @@ func (c *Copier) CreateCopy(ctx context.Context, id string, purpose backup.Purpo
 		if err != nil {
 			return false, err
 		}
-		in.record.Position, in.record.LastRecord, in.record.LastCommitAt = p.position(), p.lastRecord, p.lastCommit
+		in.record.Position = p.position()
+		in.record.LastCommitAt = p.lastCommit
 		in.record.RecoveryTime = time.Since(begin)
 		if err := c.complete(ctx, in); err != nil {
 			return false, err
@@ -131,7 +132,7 @@ func (c *Copier) restoreAndStart(ctx context.Context, in *instance, repo backup.
 }
 
 func checkRecovery(r backup.Recovery) error {
-	history, err := historyOf(r.Branch)
+	history, err := r.Branch.History()
 	switch {
 	case err != nil:
 		return err

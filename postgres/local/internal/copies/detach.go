@@ -24,8 +24,6 @@ import (
 // receive the WAL that follows Position on that timeline.
 type Detached struct {
 	backup.Copy
-	// LastRecord is where the record that ends at Position begins, for use as an inclusive recovery_target_lsn.
-	LastRecord wal.LSN
 	// DataDir is on the file system of the member's data directory. If that cannot be renamed, DataDir is inside it.
 	DataDir string
 	// External maps the member's external directories (pg_wal and tablespaces) to the copy's, which are on the same file
@@ -33,15 +31,15 @@ type Detached struct {
 	External map[string]string
 }
 
-// Detach stops a copy of backup.PurposeReplace for good, and returns its directories. The caller moves them away and then calls
-// RemoveCopy. Detach can be repeated until then, also by a later process.
+// Detach stops a copy of backup.PurposeReplace for good, and returns its directories. It can be repeated, also by a
+// later process.
 func (c *Copier) Detach(ctx context.Context, id string) (d Detached, err error) {
 	defer op.WrapError(&err, "detach copy "+id)
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		if in.record.Purpose != backup.PurposeReplace {
 			return errors.New("the copy is not laid out to replace the data directory")
 		}
-		d = Detached{Copy: in.record.Copy, LastRecord: in.record.LastRecord, DataDir: in.dataDir(), External: in.record.External}
+		d = Detached{Copy: in.record.Copy, DataDir: in.dataDir(), External: in.record.External}
 		if in.isDetached.Load() {
 			return nil
 		}

@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 const (
@@ -57,7 +56,6 @@ func (l layout) externalFile() string { return filepath.Join(l.dir, "external.js
 // record is what a later process needs to run a complete copy.
 type record struct {
 	backup.Copy
-	LastRecord wal.LSN `json:"last_record"`
 	// Limits holds the highest values of pgconf.HotStandbyLimitParameters in the replayed WAL.
 	Limits map[string]int `json:"limits"`
 	// Port is the port that the copy prefers, so that its connection string survives a restart.

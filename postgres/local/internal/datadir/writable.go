@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -147,7 +148,7 @@ func (d *Dir) PermissionRemedy(found ...UnwritablePath) string {
 		if recursive {
 			path = d.topLevelDirOf(path)
 		}
-		word := "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		word := shell.Quote(path)
 		if path != "" && u.Err == first.Err && !slices.Contains(quoted, word) {
 			quoted = append(quoted, word)
 		}
