@@ -60,7 +60,7 @@ func (r *RepositoryFlags) Location(url string, environ []string) (at backup.Loca
 		switch {
 		case !ok || name == "":
 			return at, usageError{fmt.Errorf("--%soption expects NAME=VALUE", r.prefix)}
-		case value != "" && slices.Contains(secretRepositoryOptions, name):
+		case value != "" && isSecretRepositoryOption(name, value):
 			return at, usageError{fmt.Errorf("other users can read a command line, so put %s into the file of --%soptions-file", name, r.prefix)}
 		}
 		at.Options[name] = value
@@ -71,7 +71,12 @@ func (r *RepositoryFlags) Location(url string, environ []string) (at backup.Loca
 	return at, nil
 }
 
-var secretRepositoryOptions = []string{"s3-key-secret", "s3-token", "s3-sse-customer-key", "azure-key", "sftp-private-key-passphrase"}
+func isSecretRepositoryOption(name, value string) bool {
+	if name == "gcs-key" { // It is either the path of a key file or a token.
+		return !strings.HasPrefix(value, "/")
+	}
+	return slices.Contains([]string{"s3-key-secret", "s3-token", "s3-sse-customer-key", "azure-key", "sftp-private-key-passphrase"}, name)
+}
 
 func (r *RepositoryFlags) readKey() (string, error) {
 	if r.keyFile == "" {
