@@ -155,12 +155,17 @@ func (w *jobWatcher) scan() (jobs []toolProcess) {
 	return jobs
 }
 
-// await waits until pgBackRest runs a command, and returns its process ID. An expiry takes only milliseconds.
+// await waits until pgBackRest runs a command, and returns its process ID.
 func (w *jobWatcher) await(command string) int {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), initrig.Timeout)
 	defer cancel()
-	for ; ctx.Err() == nil; rig.Sleep(ctx, 5*time.Millisecond) {
+	// Frequent scans starve the jobs, which run at low priority. They are needed only for an expiry, which takes milliseconds.
+	interval := 100 * time.Millisecond
+	if command == "expire" {
+		interval = 5 * time.Millisecond
+	}
+	for ; ctx.Err() == nil; rig.Sleep(ctx, interval) {
 		for _, p := range w.scan() {
 			if p.command == command {
 				return p.pid
