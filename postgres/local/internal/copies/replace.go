@@ -114,7 +114,7 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 			return err
 		}
 		for memberDir, copyDir := range external {
-			if err := swapEntries(memberDir, copyDir, func(string) bool { return true }); err != nil {
+			if err := swapEntries(memberDir, copyDir, in.replacedEntriesOf(copyDir)); err != nil {
 				return err
 			}
 			if err := datadir.RetargetLinks(in.dataDir(), copyDir, memberDir); err != nil {
@@ -130,6 +130,14 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 		state.Phase = backup.ReplacementInstalled
 		return in.saveReplacement(state)
 	})
+}
+
+// replacedEntriesOf selects what an external directory of the copy replaces in the member's. In a tablespace location, that is
+// only the version directory. Other entries may belong to another cluster, and would be removed with the old data.
+func (in *instance) replacedEntriesOf(copyDir string) func(name string) bool {
+	walDir, _ := fsutil.LinkTarget(in.walDir()) // The link changes only after that directory is swapped.
+	versionPrefix := fmt.Sprintf("PG_%d_", in.record.Recovery.Backup.Major)
+	return func(name string) bool { return copyDir == walDir || strings.HasPrefix(name, versionPrefix) }
 }
 
 // swapEntries replaces the selected entries of memberDir with those of copyDir, and continues after a crash. The directory with
