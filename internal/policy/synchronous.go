@@ -127,12 +127,13 @@ func whyNoQuorum(v View, c Config) Cause {
 // hasNoCommitMissingHere reports whether a member certainly has no acknowledged commit that this node lacks.
 func hasNoCommitMissingHere(v View, p Peer) bool {
 	local := v.Server.Branch.End
+	reportsFullHistory := p.History.Known() && p.History.Tip == p.End.Timeline
 	switch {
 	case p.Superseded && peerWALEndIsFinal(v, p): // A member of the old major version has acknowledged no commit of the new one.
 		return true
 	case p.End.LSN == 0:
 		return false
-	case p.History.Tip == p.End.Timeline && predatesRestore(v, p.Promotions):
+	case reportsFullHistory && predatesRestore(v, p.Promotions):
 		// A member with the data from before a restore in place has acknowledged no commit since.
 		return peerWALEndIsFinal(v, p)
 	}

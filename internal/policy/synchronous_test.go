@@ -74,6 +74,17 @@ func TestVotesOfStandbys(t *testing.T) {
 		c.Disconnected = false
 		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited
 	}))
+	afterRestore := func(timeline wal.Timeline) func(v *policy.View, c *policy.Peer) {
+		return func(v *policy.View, c *policy.Peer) {
+			restore := cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: cluster.RestorePromotionID("r1")}
+			v.Lease.Metadata.Promotion = restore
+			v.Server.Branch = ancestry.Branch{End: wal.Position{Timeline: 2, LSN: end.LSN}, Promotions: []cluster.Promotion{restore},
+				History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: restore.LSN, PromotionID: restore.ID}}}}
+			c.End, c.History, c.Ineligible = wal.Position{Timeline: timeline, LSN: 0x4000000}, wal.History{Tip: timeline}, true
+		}
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect(afterRestore(1)), "c has the data from before the restore")
+	require.Equal(t, policy.ReasonNotEligible, elect(afterRestore(0)), "c reports no timeline, so it may be ahead on the new one")
 }
 
 // Member a was promoted and stopped, and the DCS has forgotten that b then resumed on the old timeline. Only the lease
