@@ -13,19 +13,12 @@ import (
 // archiveTimeout bounds the age of the commits that are not archived yet. An idle server does not switch segments for it.
 const archiveTimeout = "60s"
 
-// discardCommand is the archive_command after backups are disabled. archive_mode stays on until the next restart, and without
-// a command PostgreSQL would keep all WAL until then.
-const discardCommand = "true"
-
 var errNoTool = errors.New("this member has no backup tool; a program that embeds pgregent must set ha.Config.Backups")
 
 // PostgresSettings prepares tool for archiving as s specifies, and returns the settings that PostgreSQL needs for that. tool
 // may be nil while backups are disabled.
 func PostgresSettings(ctx context.Context, tool backup.Tool, s protected.Settings) (settings postgres.Settings, err error) {
 	if s.Backups == nil || s.Backups.ReadOnly {
-		if s.DiscardWAL {
-			settings.Parameters = map[string]string{"archive_command": discardCommand}
-		}
 		if s.Backups != nil { // Without a command, PostgreSQL keeps the WAL, so that the archive can continue without a gap.
 			settings.Parameters = map[string]string{"archive_mode": "on", "archive_command": ""}
 		}

@@ -30,7 +30,7 @@ func (s Settings) PostgreSQL() PostgreSQL {
 // overlay returns what s and the settings derived from it mean for PostgreSQL.
 func (s Settings) overlay(derived postgres.Settings) pgsettings.Overlay {
 	own := postgres.Settings{HBA: s.HBA, Ident: s.Ident, Parameters: s.Parameters}
-	return pgsettings.Overlay{Generation: s.Generation, Settings: pgsettings.Stack(own, derived)}
+	return pgsettings.Overlay{Generation: s.Generation, Settings: pgsettings.Stack(own, derived), DiscardWAL: s.DiscardWAL}
 }
 
 // ParsePostgreSQL converts the section postgresql of a configuration, as decoded from JSON or YAML, and validates the result.
