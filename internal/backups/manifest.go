@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/internal/versioned"
@@ -90,9 +91,14 @@ func (m *Manifest) advance(b backup.Branch, major int, now time.Time) error {
 		for i, k := range m.Kept { // After a reverted upgrade, the old version's branch is no longer a predecessor.
 			m.Kept[i].Abandoned = k.Abandoned || k.SystemID == b.SystemID
 		}
-	case history.Restored > tipOf(left.Branch) && !slices.ContainsFunc(m.Kept, left.isSameBranch):
-		left.Abandoned = true
-		m.keep(left)
+	case history.Restored > tipOf(left.Branch):
+		// A restore in place has recorded the exact end of the branch in its cutover. After any other restore, such a record
+		// stems from a cutover that failed. The cluster continued on the branch, so that end would let it expire too early.
+		wasInPlace := cluster.Promotion{ID: history.PromotionID(history.Restored)}.IsRestore()
+		if !wasInPlace || !slices.ContainsFunc(m.Kept, left.isSameBranch) {
+			left.Abandoned = true
+			m.keep(left)
+		}
 	}
 	m.Current, m.Major = b, major
 	return nil

@@ -9,8 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // fileStore is a repository that has only files.
@@ -66,6 +68,25 @@ func TestRevertedUpgradeIsAbandoned(t *testing.T) {
 	require.NoError(t, m.advance(old, 15, time.Now()))
 	require.Len(t, m.Kept, 2)
 	assert.True(t, m.Kept[0].Abandoned && m.Kept[1].Abandoned)
+}
+
+// A cutover records the branch as kept before it is committed. If it fails, the cluster continues on that branch.
+func TestEndOfABranchThatACutoverHasRecorded(t *testing.T) {
+	recorded := backup.Branch{SystemID: "1", End: 0x5000000, EndedAt: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+	now := recorded.EndedAt.Add(30 * day)
+	keptAfterRestore := func(promotionID string) []KeptBranch {
+		m := Manifest{Current: backup.Branch{SystemID: "1"}}
+		m.keep(KeptBranch{Branch: recorded, Abandoned: true})
+		history := wal.History{Tip: 2,
+			Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000000, Reason: "before LSN 0/3000000", PromotionID: promotionID}}}
+		restored := backup.Branch{SystemID: "1", HistoryFiles: []wal.HistoryFile{{Timeline: 2, Content: history.String()}}}
+		require.NoError(t, m.advance(restored, 18, now))
+		return m.Kept
+	}
+	assert.Equal(t, []KeptBranch{{Branch: recorded, Abandoned: true}}, keptAfterRestore(cluster.RestorePromotionID("r1")),
+		"the cutover has succeeded")
+	assert.Equal(t, []KeptBranch{{Branch: backup.Branch{SystemID: "1", EndedAt: now}, Abandoned: true}}, keptAfterRestore(""),
+		"the cutover has failed, and the cluster was later restored by hand")
 }
 
 func TestSettingsForRequest(t *testing.T) {
