@@ -56,8 +56,12 @@ func (inv *inventory) expired(p backup.Policy) (labels []string) {
 
 func (b KeptBranch) endedBefore(t time.Time) bool { return !b.EndedAt.IsZero() && b.EndedAt.Before(t) }
 
-// prunedManifest returns the manifest without what it says about backups that no longer exist, and without the branches that
-// have outlasted the retention period and have no backup of their own.
+// prunedManifest returns the manifest to store after an expiry. It drops two kinds of records, which would otherwise accumulate:
+//
+//   - The result of a restore test, once the backup that was tested is no longer in the repository.
+//   - A branch that the cluster left, by a restore or an upgrade, before the retention period began. The record stays while
+//     the branch has a usable backup that the current branch cannot use, because that backup cannot be restored without the
+//     branch's timeline history.
 func (inv *inventory) prunedManifest(p backup.Policy) Manifest {
 	m := inv.manifest
 	m.Verdicts, m.Kept = nil, nil

@@ -19,7 +19,9 @@ import (
 type LostCluster struct {
 	Manifest Manifest
 	Recovery backup.Recovery
-	// FreeTimeline is the first timeline number above all that the repository has.
+	// FreeTimeline is the timeline on which the restored cluster continues. It is one more than the highest timeline that the
+	// repository knows for this system identifier, including abandoned ones. The name of a WAL file begins with its timeline,
+	// so with a number that was used before, the restored cluster would archive files under names that are already taken.
 	FreeTimeline wal.Timeline
 	// LastWrite is the value for protected.Backups.LastWrite.
 	LastWrite time.Time
