@@ -67,6 +67,11 @@ func (p *peerClient) ReplicationProbes(ctx context.Context, apiURL string) (api.
 	return p.credentials.Load().client.ReplicationProbes(ctx, apiURL)
 }
 
+// Copies fetches the copies that a member has restored or is restoring.
+func (p *peerClient) Copies(ctx context.Context, apiURL string) (api.Copies, error) {
+	return p.credentials.Load().client.Copies(ctx, apiURL)
+}
+
 // OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from a member.
 func (p *peerClient) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
 	return p.credentials.Load().client.OpenUpgradeStream(ctx, apiURL, id)

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/backups"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/protected"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/restores"
@@ -59,7 +61,13 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		Copier:   c.Postgres.Capabilities().Copies,
 		Users:    c.DatabaseUsers,
 		Post:     peers.Post,
-		Log:      a.Log(),
+		ListCopies: func(ctx context.Context, m cluster.Member) (api.Copies, error) {
+			if m.Name == c.Name && s.rest.Copies != nil { // The member may be unable to reach the address that it advertises.
+				return s.rest.Copies.List(ctx, "")
+			}
+			return peers.Copies(ctx, m.APIURL)
+		},
+		Log: a.Log(),
 	})
 	s.rest.Backups = s.backups
 	s.runners = append(s.runners, s.backups.Run)

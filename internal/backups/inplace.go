@@ -170,7 +170,7 @@ func (p *InPlace) withRepository(ctx context.Context, id string, f func(backup.R
 func (p *InPlace) Stage(ctx context.Context, id string, progress func(string)) (staged backup.Copy, err error) {
 	err = p.withRepository(ctx, id, func(repo backup.Repository, s protected.Settings) (err error) {
 		staged, err = p.Replacer.StageReplacement(ctx, id, repo, s.Restore.Recovery, progress)
-		return err
+		return p.Manager.ExplainFailure(ctx, repo, s.Restore.Recovery, err)
 	})
 	return staged, err
 }

@@ -57,7 +57,9 @@ type Config struct {
 	Users    map[string]string // see Manifest.Users
 	// Post sends a request to another member's REST API.
 	Post func(ctx context.Context, url string, body []byte) (text string, code int, err error)
-	Log  *slog.Logger
+	// ListCopies returns the copies that `pgregent restore` has requested from a member, which may be this one.
+	ListCopies func(ctx context.Context, m cluster.Member) (api.Copies, error)
+	Log        *slog.Logger
 }
 
 // Manager is a member's part in the cluster's backups. Its methods are safe for concurrent use. An error that the caller's

@@ -113,6 +113,8 @@ type scheduler struct {
 	stored     backup.Status
 	storedAt   time.Time
 	storeRetry backoff
+
+	postponedExpiry *backup.Postponement // nil unless an expiry waits for a restore
 }
 
 // trigger holds the facts whose change makes the scheduler observe the repository at once.
@@ -395,8 +397,15 @@ func (s *scheduler) startNextJob(ctx context.Context) {
 	}
 	// With newer settings in the manifest, this member's retention period may be one that has since been extended.
 	isInDoubt := s.observeErr != nil || s.inventory.manifest.Settings.Generation > settings.Generation
-	for _, job := range s.inventory.schedule(settings.Backups.Policy.WithDefaults()) {
-		if isDue := !job.at.After(time.Now()) && s.jobRetries[job.kind].isOver(); !isDue || job.kind == backup.JobExpiry && isInDoubt {
+	jobs := s.inventory.schedule(settings.Backups.Policy.WithDefaults())
+	if !slices.ContainsFunc(jobs, func(job due) bool { return job.kind == backup.JobExpiry }) {
+		s.postponedExpiry = nil
+	}
+	for _, job := range jobs {
+		if isDue := !job.at.After(time.Now()) && s.jobRetries[job.kind].isOver(); !isDue {
+			continue
+		}
+		if job.kind == backup.JobExpiry && (isInDoubt || s.postponeExpiry(ctx, settings)) {
 			continue
 		}
 		// The repository may have changed since the observation, for example while a job failed again and again.
@@ -534,6 +543,7 @@ func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status)
 	if s.running != nil {
 		status.Running = new(s.running.Job)
 	}
+	status.PostponedExpiry = s.postponedExpiry
 	if failure, ok := last(s.failures); ok {
 		status.LastFailure = &failure
 	}

@@ -14,6 +14,9 @@ import (
 // maxBackupStatusAge is twice the longest interval at which the leader reads the repository and writes the DCS key.
 const maxBackupStatusAge = 20 * time.Minute
 
+// maxExpiryPostponement is how long an expiry may wait for restores before that is a warning.
+const maxExpiryPostponement = 24 * time.Hour
+
 // backupStatus returns the state of the backups. The leader's own report takes precedence over the DCS key, which anyone with
 // write access to the DCS can forge.
 func (e *evaluation) backupStatus() backup.Status {
@@ -54,6 +57,7 @@ func (e *evaluation) checkBackups() *health.Backups {
 		e.checkRestoreTest(s)
 		e.checkDefects(s)
 		e.checkRetention(s)
+		e.checkPostponedExpiry(s)
 	}
 	return describeBackups(s, e.At)
 }
@@ -219,6 +223,23 @@ func (e *evaluation) checkRetention(s backup.Status) {
 				humanize.Duration(max(e.At.Sub(oldest.From), 0)), humanize.Duration(s.Policy.Retention)),
 			"keep any other backups until "+formatUTC(oldest.From.Add(s.Policy.Retention)))
 	}
+}
+
+// checkPostponedExpiry reports an expiry that waits for a restore. The leader waits without a limit, so nothing else reveals a
+// restore that hangs or was forgotten.
+func (e *evaluation) checkPostponedExpiry(s backup.Status) {
+	p := s.PostponedExpiry
+	if p == nil {
+		return
+	}
+	severity := OK
+	if e.At.Sub(p.Since) > maxExpiryPostponement {
+		severity = Warning
+	}
+	e.addFinding(severity, codeExpiryPostponed, "",
+		fmt.Sprintf("the expiry of old backups was due %s, and the repository grows while it waits: %s", describeAge(p.Since, e.At),
+			printable(p.Reason)),
+		"let the restore finish or cancel it; if a member cannot be asked, repair the access to its REST API")
 }
 
 // initializedAt returns the time of initdb, which is the upper half of a system identifier.

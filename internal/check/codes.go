@@ -75,6 +75,7 @@ const (
 	codeBackupOverdue         problem.Code = "backup_overdue"
 	codeBackupFailed          problem.Code = "backup_failed"
 	codeExpiryFailed          problem.Code = "expiry_failed"
+	codeExpiryPostponed       problem.Code = "expiry_postponed"
 	codeRestoreTestFailed     problem.Code = "restore_test_failed"
 	codeRestoreUntested       problem.Code = "restore_untested"
 	codeRepositoryDefect      problem.Code = "repository_defect"

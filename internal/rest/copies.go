@@ -2,11 +2,14 @@ package rest
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/redact"
 )
 
 // Copies is the service that keeps a member's restored copies. Package restores implements and documents it.
@@ -63,6 +66,23 @@ func copyEndpoints() []Endpoint {
 		list[i].Codes[http.StatusNotImplemented] = cannotRestore
 	}
 	return list
+}
+
+// Copies returns a member's copies. A member that cannot restore backups has none.
+func (c *Client) Copies(ctx context.Context, apiURL string) (list api.Copies, err error) {
+	u, err := api.EndpointURL(apiURL, api.CopiesPath)
+	if err != nil {
+		return list, err
+	}
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	if err != nil || code == http.StatusNotImplemented {
+		return list, err
+	}
+	if code != http.StatusOK || json.Unmarshal([]byte(text), &list) != nil {
+		return api.Copies{}, fmt.Errorf("rest: GET %s: unexpected response with HTTP status %d: %s", api.CopiesPath, code,
+			redact.Printable(text))
+	}
+	return list, nil
 }
 
 func (a *API) getCopies(x *exchange) *textResponse {

@@ -86,5 +86,6 @@ func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (backup.
 		return backup.Copy{}, err
 	}
 	defer func() { _ = repo.Close() }()
-	return s.Copier.CreateCopy(ctx, r.ID, backup.PurposeInspect, repo, recovery, progress)
+	restored, err := s.Copier.CreateCopy(ctx, r.ID, backup.PurposeInspect, repo, recovery, progress)
+	return restored, s.Backups.ExplainFailure(ctx, repo, recovery, err)
 }

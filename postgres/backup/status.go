@@ -41,6 +41,14 @@ type Status struct {
 	Untested bool `json:"untested,omitempty"`
 	// Waiting says why no job can start at present, such as a pending restart.
 	Waiting string `json:"waiting,omitempty"`
+	// PostponedExpiry is set while backups are due to expire, but are kept because a restore may be reading them.
+	PostponedExpiry *Postponement `json:"postponed_expiry,omitempty"`
+}
+
+// Postponement says why a job that is due has not started.
+type Postponement struct {
+	Since  time.Time `json:"since"` // when the current leader first postponed the job
+	Reason string    `json:"reason"`
 }
 
 // LatestUsable returns the latest backup from which the cluster can be restored, and false if there is none.

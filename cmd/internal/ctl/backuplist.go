@@ -100,6 +100,9 @@ func (a *app) printBackupSummary(s backup.Status, now time.Time) {
 		a.printLabeledLine("Running", strings.TrimSuffix(fmt.Sprintf("the %s that began %s (%s); %s", job.Kind, ago(job.StartedAt),
 			job.Reason, job.Progress), "; "))
 	}
+	if p := s.PostponedExpiry; p != nil {
+		a.printLabeledLine("Postponed", fmt.Sprintf("the expiry that was due %s: %s", ago(p.Since), p.Reason))
+	}
 	a.printLabeledLine("Waiting", s.Waiting)
 	if s.NextBackupAt.After(now) {
 		a.printLabeledLine("Next backup", formatTime(s.NextBackupAt))
