@@ -95,6 +95,12 @@ var backupTests = []evaluateTest{
 		s.Backups[0].StoppedAt, s.Running = f.At.Add(-3*day), &backup.Job{Kind: backup.JobBackup}
 	}, Warning, "backup_overdue"},
 	{"expiry fails", func(f *fixture) { f.backedUp().LastFailure = failedJob(backup.JobExpiry) }, Warning, "expiry_failed"},
+	{"expiry waits for a restore", func(f *fixture) {
+		f.backedUp().PostponedExpiry = &backup.Postponement{Since: f.At.Add(-time.Hour), Reason: "pg2 is restoring copy a"}
+	}, OK, "expiry_postponed"},
+	{"expiry has waited for too long", func(f *fixture) {
+		f.backedUp().PostponedExpiry = &backup.Postponement{Since: f.At.Add(-2 * day), Reason: "pg2 is restoring copy a"}
+	}, Warning, "expiry_postponed"},
 	{"a restore test fails", func(f *fixture) {
 		f.backedUp().LastTest.Failures = []string{"corrupt index"}
 	}, Warning, "restore_test_failed"},
@@ -129,6 +135,12 @@ Backups:  restorable from 2029-12-24 00:00:00 UTC to 2029-12-31 23:58:30 UTC
           last WAL archived: 90 s ago (the repository was read 60 s ago)
           last restore test: passed 2 hours ago, with a recovery time of 40 s
 `)
+}
+
+func TestRestoreTestBeforeAGapInText(t *testing.T) {
+	f := healthy()
+	f.backedUp().Untested = true
+	require.Equal(t, "none that covers the present (the last one passed 2 hours ago)", f.evaluate().Backups.LastTest)
 }
 
 // Unlike CheckResult.Text, list and explain print the texts of a verdict as they are.

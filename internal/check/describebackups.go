@@ -31,6 +31,8 @@ func describeBackups(s backup.Status, now time.Time) *health.Backups {
 	case test == nil:
 	case len(test.Failures) > 0:
 		b.LastTest = "failed " + describeAge(test.StartedAt, now)
+	case s.Untested:
+		b.LastTest = "none that covers the present (the last one passed " + describeAge(test.StartedAt, now) + ")"
 	default:
 		b.LastTest = "passed " + describeAge(test.StartedAt, now) + ", with a recovery time of " + humanize.Duration(test.RecoveryTime)
 	}
