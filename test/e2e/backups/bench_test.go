@@ -24,40 +24,53 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// benchTimeout limits each step of the benchmark whose duration depends on the size of the data.
+// benchTimeout limits each step of a benchmark whose duration depends on the size of the data.
 const benchTimeout = 30 * time.Minute
 
-// BenchmarkBackupAndRestore compares a backup with pgBackRest alone, and a restore in place with the manual procedure of
-// docs/tasks/restore.md, on one cluster of three members. PGREGENT_BENCH_MB is the size of the data, by default 5120. The run
-// needs about seven times as much space in TMPDIR. Without that variable, the data is in memory.
-//
-//	TMPDIR=/var/tmp go test ./test/e2e/backups -run '^$' -bench . -benchtime 1x -timeout 2h -v
-func BenchmarkBackupAndRestore(b *testing.B) {
-	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("PGREGENT_BENCH_MB"), "5120"))
-	require.NoError(b, err, "PGREGENT_BENCH_MB")
-	c := newBenchCluster(b, megabytes)
-	b.ReportMetric(0, "ns/op")
-
+// BenchmarkBackup compares a full backup with pgBackRest alone, by the medians of three runs each. The two take turns to be
+// first, and every run follows a restore test, so that neither has a warmer cache.
+func BenchmarkBackup(b *testing.B) {
+	c := newBenchCluster(b)
 	leader := c.AwaitHealthy()
-	began := time.Now()
-	c.pgregent("backup", "run", "--full")
-	c.report("backup-pgregent", time.Since(began))
-	c.awaitTested()
-	began = time.Now()
-	c.pgBackRest(leader, "backup", "--log-level-console=detail", "--type=full")
-	c.report("backup-pgbackrest", time.Since(began))
+	backUp := map[string]func(){
+		"pgregent":   func() { c.pgregent("backup", "run", "--full") },
+		"pgbackrest": func() { c.pgBackRest(leader, "backup", "--log-level-console=detail", "--type=full") },
+	}
+	durations := map[string][]time.Duration{}
+	for _, name := range []string{"pgregent", "pgbackrest", "pgbackrest", "pgregent", "pgregent", "pgbackrest"} {
+		c.awaitTested()
+		began := time.Now()
+		backUp[name]()
+		durations[name] = append(durations[name], time.Since(began))
+	}
+	b.Log(durations)
+	for name, all := range durations {
+		slices.Sort(all)
+		c.report(name, all[len(all)/2])
+	}
+}
 
+// BenchmarkRestore compares a restore in place with the manual procedure of docs/tasks/restore.md.
+func BenchmarkRestore(b *testing.B) {
+	c := newBenchCluster(b)
 	c.measureRestore("inplace", func(target string) { b.Log(c.pgregent("restore", "--in-place", "--to", target, "--force")) })
 	c.measureRestore("manual", c.restoreManually)
 }
 
+// benchCluster has three members and a backup. PGREGENT_BENCH_MB is the size of its data, by default 5120. A benchmark needs
+// about seven times as much space in TMPDIR. Without that variable, the data is in memory.
+//
+//	TMPDIR=/var/tmp go test ./test/e2e/backups -run '^$' -bench . -benchtime 1x -timeout 2h -v
 type benchCluster struct {
 	*cluster
 	b *testing.B
 }
 
 // newBenchCluster loads the data before the standbys and the archive exist, so that its WAL is written only once.
-func newBenchCluster(b *testing.B, megabytes int) benchCluster {
+func newBenchCluster(b *testing.B) benchCluster {
+	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("PGREGENT_BENCH_MB"), "5120"))
+	require.NoError(b, err, "PGREGENT_BENCH_MB")
+	b.ReportMetric(0, "ns/op")
 	c := benchCluster{&cluster{Cluster: initrig.New(b)}, b}
 	c.repository = filepath.Join(c.RootDir, "repository")
 	require.NoError(b, os.Mkdir(c.repository, 0o700))
@@ -78,7 +91,6 @@ func newBenchCluster(b *testing.B, megabytes int) benchCluster {
 	}
 	c.AwaitHealthy()
 	c.pgregent("backup", "enable", c.repository, "--force", "--allow-degraded")
-	c.awaitTested()
 	return c
 }
 
