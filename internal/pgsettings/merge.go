@@ -1,6 +1,7 @@
 package pgsettings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"strings"
@@ -94,12 +95,27 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 			merged[strings.ToLower(k)] = formatParameterValue(v)
 		}
 	}
+	own := map[string]string{}
 	for k, v := range local {
 		if !isClusterWideParameter(k) {
-			merged[strings.ToLower(k)] = v
+			own[strings.ToLower(k)] = v
 		}
 	}
+	maps.DeleteFunc(merged, func(name, _ string) bool { return SetsParameter(postgres.Settings{Parameters: own}, name) })
+	maps.Copy(merged, own)
 	return merged
+}
+
+// renamedParameters maps the former names that PostgreSQL still accepts to the current ones (map_old_guc_names in guc.c).
+var renamedParameters = map[string]string{"sort_mem": "work_mem", "vacuum_mem": "maintenance_work_mem", "ssl_ecdh_curve": "ssl_groups"}
+
+// isSameParameter reports whether PostgreSQL takes two names for the same parameter.
+func isSameParameter(a, b string) bool {
+	current := func(name string) string {
+		name = strings.ToLower(strings.TrimSpace(name))
+		return cmp.Or(renamedParameters[name], name)
+	}
+	return current(a) == current(b)
 }
 
 // mergeReplicaMethods merges the replica creation methods. A local order takes precedence, and so does each local method

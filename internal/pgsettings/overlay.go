@@ -96,7 +96,7 @@ var recoveryCommands = []string{"restore_command", "archive_cleanup_command", "r
 func SetsParameter(s postgres.Settings, name string) bool {
 	for _, section := range []map[string]string{s.Parameters, s.RecoveryConf} {
 		for other := range section {
-			if strings.EqualFold(other, strings.TrimSpace(name)) {
+			if isSameParameter(other, name) {
 				return true
 			}
 		}

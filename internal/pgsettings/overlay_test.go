@@ -1,6 +1,7 @@
 package pgsettings
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -54,6 +55,21 @@ func TestRoleVariantsDoNotOverrideOverlay(t *testing.T) {
 		require.Equal(t, derived.HBA, s.HBA, role)
 		require.Subset(t, ChangedNames(nil, dynamic), []string{"archive_mode", "pg_hba", "restore_command"}, role)
 		require.Empty(t, ChangedNames(dynamic, dynamic), role)
+	}
+}
+
+func TestFormerNamesDoNotOverride(t *testing.T) {
+	for former, current := range map[string]string{"Sort_Mem": "work_mem", "vacuum_mem": "maintenance_work_mem", "ssl_ecdh_curve": "ssl_groups"} {
+		for _, names := range [][2]string{{current, strings.ToLower(former)}, {strings.ToLower(former), current}, {current, former}} {
+			own := postgres.Settings{Parameters: map[string]string{names[0]: "own"}}
+			values := map[string]any{names[1]: "dynamic"}
+			dynamic := map[string]any{"parameters": values}
+			require.Equal(t, Merge(own, nil), Merge(own, dynamic), "a local setting")
+
+			overlay := Overlay{Generation: 1, Settings: own}
+			dynamic["recovery_conf"] = values
+			require.Equal(t, Merge(own, nil), overlay.Merge(postgres.Settings{}, dynconfig.Dynamic{PostgreSQL: dynamic}), "a protected one")
+		}
 	}
 }
 

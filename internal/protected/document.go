@@ -116,7 +116,8 @@ func (r keyring) open(value []byte) (d document, hasFirstKey bool, err error) {
 	var unsupported *versioned.UnsupportedError
 	// Every release has written a version, so a value without one is merely damaged.
 	if err := sealedFormat.Unmarshal(value, &e); errors.As(err, &unsupported) && unsupported.Found != "" {
-		return document{}, false, err
+		// The version is outside the sealed text, so any writer of the DCS can have changed it.
+		return document{}, false, fmt.Errorf("%w; if no member has run such a release, delete the key, which the leader then writes again", err)
 	}
 	for i, aead := range r {
 		if text, err := aead.Open(nil, nil, e.Sealed, nil); err == nil {

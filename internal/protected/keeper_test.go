@@ -455,9 +455,16 @@ func TestLaterFormatIsLeftAlone(t *testing.T) {
 		later := []byte(`{"format":2}`)
 		c.put(cluster.KeyProtected, later)
 		c.settle()
-		require.ErrorIs(t, c.a.update(withCommand("two")), api.ErrRejected)
+		err := c.a.update(withCommand("two"))
+		require.ErrorIs(t, err, api.ErrRejected)
 		require.Equal(t, later, c.stored())
 		require.Equal(t, []problem.Code{problem.ProtectedSettingsUnreadable}, c.a.problemCodes())
+
+		require.ErrorContains(t, err, "delete the key")
+		c.commit(dcs.Delete(cluster.KeyProtected))
+		c.settle()
+		require.Empty(t, c.a.problemCodes())
+		require.NoError(t, c.a.update(withCommand("two")))
 
 		c.a.stop()
 		require.NoError(t, os.WriteFile(filepath.Join(c.a.dir, File), later, 0o600))
