@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/api"
@@ -13,6 +14,10 @@ import (
 	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
+
+// walSenderExitTimeout is how long a removal waits for the member's WAL sender to exit. It exceeds the default of
+// wal_sender_timeout, which is one minute.
+const walSenderExitTimeout = 70 * time.Second
 
 // MemberRemoval removes a decommissioned member. With the embedded DCS, it first takes away the member's vote and its
 // admission, which stops the member. It then asks the leader to drop the member's replication slot. See "Removing a
@@ -42,7 +47,8 @@ type RemovalResult struct {
 	Synchronous   bool   // the member is in the sync key until the leader has replaced it
 }
 
-// Plan checks the removal and changes nothing. If the member has just stopped, it waits until its key has expired.
+// Plan checks the removal and changes nothing. If the member has just stopped, it waits until its key has expired and
+// its WAL sender has exited.
 func (r MemberRemoval) Plan(ctx context.Context) (RemovalPlan, error) {
 	plan, _, err := r.plan(ctx)
 	return plan, err
@@ -72,6 +78,9 @@ func (r MemberRemoval) plan(ctx context.Context) (RemovalPlan, State, error) {
 	case mayBeStopped && !r.Host.IsListening(ctx, m.APIURL):
 		r.reportProgress("Waiting for the DCS key of %s to expire", r.Member)
 		s, err = r.awaitMemberKeyExpiry(ctx, s)
+	}
+	if err == nil {
+		s, err = r.awaitWALSenderExit(ctx, s)
 	}
 	if err != nil {
 		return RemovalPlan{}, s, err
@@ -119,6 +128,9 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 
 func (r MemberRemoval) dropSlotAfterKeyExpiry(ctx context.Context, s State) (RemovalResult, error) {
 	s, err := r.awaitMemberKeyExpiry(ctx, s)
+	if err == nil {
+		s, err = r.awaitWALSenderExit(ctx, s)
+	}
 	if err != nil || !r.isMemberKnown(s) {
 		return RemovalResult{}, err
 	}
@@ -131,15 +143,36 @@ func (r MemberRemoval) dropSlotAfterKeyExpiry(ctx context.Context, s State) (Rem
 // awaitMemberKeyExpiry gives the member the time to stop, and its key the time to expire. It returns the state after that,
 // whether or not the member is gone.
 func (r MemberRemoval) awaitMemberKeyExpiry(ctx context.Context, s State) (State, error) {
-	var readErr error
-	_ = Retry(ctx, r.Host, 2*s.Config.TTL+DCSTimeout, func() error {
-		if s, readErr = Read(ctx, r.Cluster); readErr != nil {
-			return readErr
-		}
+	return r.readUntil(ctx, 2*s.Config.TTL+DCSTimeout, func(s State) error {
 		if _, present := s.Member(r.Member); present {
 			return errors.New("its member key still exists")
 		}
-		return r.checkNotStreaming(ctx, s)
+		return nil
+	})
+}
+
+// awaitWALSenderExit waits while a member without a key appears to be streaming. It returns the state after that, whether or
+// not the WAL sender has exited.
+//
+// A machine that loses power does not close its connections, so its WAL sender remains until wal_sender_timeout. The age of
+// the last reply would not prove that the standby is gone, because an idle one need not reply. The slot also cannot be
+// dropped while the WAL sender holds it.
+func (r MemberRemoval) awaitWALSenderExit(ctx context.Context, s State) (State, error) {
+	if _, present := s.Member(r.Member); present || r.checkNotStreaming(ctx, s) == nil {
+		return s, nil
+	}
+	r.reportProgress("Waiting for the replication connection of %s to close; if its machine is down, that takes up to "+
+		"wal_sender_timeout", r.Member)
+	return r.readUntil(ctx, walSenderExitTimeout, func(s State) error { return r.checkNotStreaming(ctx, s) })
+}
+
+// readUntil reads the state until check accepts it or the timeout expires, and returns the last one. A timeout is not an error.
+func (r MemberRemoval) readUntil(ctx context.Context, timeout time.Duration, check func(State) error) (s State, readErr error) {
+	_ = Retry(ctx, r.Host, timeout, func() error {
+		if s, readErr = Read(ctx, r.Cluster); readErr != nil {
+			return readErr
+		}
+		return check(s)
 	})
 	if readErr == nil && ctx.Err() != nil {
 		return s, errorBeforeAnyChange(api.ErrUnavailable, "%w", ctx.Err())
@@ -191,7 +224,8 @@ func (r MemberRemoval) checkNoConflictingOperation(s State) error {
 func (r MemberRemoval) checkNotStreaming(ctx context.Context, s State) error {
 	for _, polled := range r.Cluster.PollMembers(ctx, s.Members) {
 		if slices.Contains(polled.Status.Streams, postgres.ApplicationName(r.Member)) {
-			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first", polled.Member)
+			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first, or if its machine is down, "+
+				"repeat the command after wal_sender_timeout", polled.Member)
 		}
 	}
 	return nil

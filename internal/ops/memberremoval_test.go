@@ -20,7 +20,8 @@ type removalFixture struct {
 	t            *testing.T
 	store        dcs.Store
 	now          time.Time
-	streams      []string // the standbys that each member reports
+	streams      []string  // the standbys that each member reports
+	streamsEndAt time.Time // when they stop reporting them; zero for never
 	beforeCommit func()
 	commits      int
 }
@@ -67,6 +68,9 @@ func (f *removalFixture) Commit(ctx context.Context, txn dcs.Txn) error {
 }
 
 func (f *removalFixture) PollMembers(_ context.Context, members []cluster.Member) (results []api.PollResult) {
+	if !f.streamsEndAt.IsZero() && !f.now.Before(f.streamsEndAt) {
+		f.streams = nil
+	}
 	for _, m := range members {
 		results = append(results, api.PollResult{Member: m.Name, Status: api.Status{Streams: f.streams}})
 	}
@@ -109,6 +113,25 @@ func TestMemberRemovalRefusals(t *testing.T) {
 		require.ErrorIs(t, err, api.ErrRejected, c.want)
 		require.Zero(t, f.commits, c.want)
 	}
+}
+
+// The WAL sender of a machine that has lost power remains until wal_sender_timeout.
+func TestMemberRemovalWaitsForWALSenderTimeout(t *testing.T) {
+	f := newRemovalFixture(t)
+	f.streams, f.streamsEndAt = []string{"pg3"}, f.now.Add(time.Minute)
+	removal := f.removal("pg3")
+	var messages []string
+	removal.Progress = func(message string) { messages = append(messages, message) }
+	plan, err := removal.Plan(t.Context())
+	require.NoError(t, err)
+	require.True(t, plan.Slot)
+	require.Len(t, messages, 1)
+	require.Contains(t, messages[0], "wal_sender_timeout")
+
+	f.streams, f.streamsEndAt = []string{"pg3"}, f.now.Add(time.Minute)
+	removal.Progress = func(string) { f.put("config", `{"pause":true}`) }
+	_, err = removal.Plan(t.Context())
+	require.ErrorContains(t, err, "paused", "the conditions apply to the state after the wait")
 }
 
 func TestRepeatedMemberRemovalWaitsForTheFirst(t *testing.T) {
