@@ -25,6 +25,7 @@ const (
 	pageFlagsOffset     = 2
 	pageAddressOffset   = 8
 	pageRemainderOffset = 16
+	pageSizeOffset      = 36 // only on the first page of a segment
 
 	xidOffset      = 4
 	previousOffset = 8
@@ -131,6 +132,10 @@ func (r *Reader) enterPage(page []byte, missing int) error {
 		return fmt.Errorf("%w at %v: the page header is wrong", ErrInvalid, r.next)
 	}
 	header := pageHeaderSize(r.next, r.segmentSize)
+	if size := order.Uint32(page[pageSizeOffset:]); header == datadir.SegmentHeaderSize && size != datadir.PageSize {
+		return fmt.Errorf("the WAL at %v was written with a wal_block_size of %d bytes: only %d is supported", r.next, size,
+			datadir.PageSize)
+	}
 	r.next += header
 	if isBeforeFirst {
 		r.next += min(align(remainder), datadir.PageSize-header)
