@@ -324,15 +324,19 @@ func TestCopyRemovesReplayedWAL(t *testing.T) {
 	require.Equal(t, "12", r.queryCopy(c, "SELECT count(*) FROM t"))
 }
 
-func TestDetachCopy(t *testing.T) {
+func TestDetachCopy(t *testing.T) { forCopyVersions(t, testDetachCopy) }
+
+func testDetachCopy(t *testing.T, major string) {
 	walDir, location := filepath.Join(t.TempDir(), "wal"), filepath.Join(t.TempDir(), "space")
-	r := newBackedUpRig(t, "15", func(cfg *Config) { cfg.InitdbOptions = append(cfg.InitdbOptions, "waldir="+walDir) })
+	r := newBackedUpRig(t, major, func(cfg *Config) { cfg.InitdbOptions = append(cfg.InitdbOptions, "waldir="+walDir) })
 	ctx := t.Context()
 	r.must(os.Mkdir(location, 0o700))
 	r.run("CREATE TABLESPACE space LOCATION '"+location+"'", "CREATE TABLE t TABLESPACE space AS SELECT 1 AS n",
 		"ALTER SYSTEM SET work_mem = '7MB'")
 	r.takeBackup()
-	r.run("BEGIN; DROP TABLE t; SELECT pg_create_restore_point('locked'); COMMIT")
+	// Every segment gets records that take locks, and no checkpoint lets the copy remove it.
+	r.run("DO $$BEGIN FOR i IN 1..20000 LOOP LOCK TABLE t; COMMIT; END LOOP; END$$",
+		"BEGIN; DROP TABLE t; SELECT pg_create_restore_point('locked'); COMMIT")
 	c, err := r.create("c", backup.PurposeReplace, r.flush(), backup.Target{Name: "locked"})
 	r.must(err)
 	require.Equal(t, "1", r.queryCopy(c, "TABLE t"))
@@ -343,18 +347,37 @@ func TestDetachCopy(t *testing.T) {
 	autoConf, err := os.ReadFile(filepath.Join(d.DataDir, "postgresql.auto.conf"))
 	r.must(err)
 	require.Contains(t, string(autoConf), "7MB")
-	name := wal.SegmentName(1, c.Position.LSN, copiesSegmentSize)
-	want, err := os.ReadFile(r.dir.WALFile(name))
-	r.must(err)
-	clear(want[c.Position.LSN%copiesSegmentSize:])
-	got, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", name))
-	r.must(err)
-	require.True(t, bytes.Equal(want, got), "the copy must have the original WAL up to its position, and no more")
+	// originalAt returns the cluster's segment that begins at start, without what follows the copy's position.
+	originalAt := func(start wal.LSN) []byte {
+		content, err := os.ReadFile(r.dir.WALFile(wal.SegmentName(1, start, copiesSegmentSize)))
+		r.must(err)
+		clear(content[min(c.Position.LSN-start, copiesSegmentSize):])
+		return content
+	}
+	first, last := r.backup.Stop.LSN&^(copiesSegmentSize-1), c.Position.LSN&^(copiesSegmentSize-1)
+	require.Greater(t, last, first+copiesSegmentSize)
+	for start := first; start <= last; start += copiesSegmentSize {
+		name := wal.SegmentName(1, start, copiesSegmentSize)
+		got, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", name))
+		r.must(err)
+		require.True(t, bytes.Equal(originalAt(start), got), "%s must have the original WAL up to the position, and no more", name)
+		require.FileExists(t, filepath.Join(d.DataDir, "pg_wal", "archive_status", name+".done"))
+	}
 
 	r.reopen()
 	again, err := r.copier.Detach(ctx, "c")
 	r.must(err)
 	require.Equal(t, d.Position, again.Position)
+
+	// The first segment of the new timeline is archived and sent to the standbys. It begins with the WAL of the old one.
+	_, err = r.copier.ForkReplacement(ctx, "c", 2, "test")
+	r.must(err)
+	forked, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", wal.SegmentName(2, last, copiesSegmentSize)))
+	r.must(err)
+	inherited := c.Position.LSN - last
+	require.True(t, bytes.Equal(originalAt(last)[:inherited], forked[:inherited]), "the new timeline must inherit the original WAL")
+	ready, _ := filepath.Glob(filepath.Join(d.DataDir, "pg_wal", "archive_status", "00000001*.ready"))
+	require.Empty(t, ready)
 	r.must(r.copier.RemoveCopy(ctx, "c"))
 	require.NoDirExists(t, walDir+".copies")
 	require.NoDirExists(t, location+".copies")
