@@ -110,6 +110,22 @@ func TestBackupLifecycle(t *testing.T) {
 	c.enableBackups("--key-file", keyFile)
 	again := c.awaitIdle()
 	assert.Greater(t, again.Backups[len(again.Backups)-1].Stop.LSN, status.Backups[len(status.Backups)-1].Stop.LSN)
+
+	switchToOwnArchiveCommand(t, c)
+}
+
+// switchToOwnArchiveCommand disables backups and sets an archive_command. No member restarts, so each would discard its WAL if
+// that command did not take effect.
+func switchToOwnArchiveCommand(t *testing.T, c *cluster) {
+	c.run("backup", "disable", "--force")
+	ownArchive := filepath.Join(c.RootDir, "own-archive")
+	require.NoError(t, os.Mkdir(ownArchive, 0o700))
+	c.run("edit-config", "--protected", "--force", "-p", "archive_mode=on", "-p", "archive_command=cp %p "+ownArchive+"/%f")
+	for _, m := range c.Members {
+		m.AwaitValue("SELECT strpos(current_setting('archive_command'), '"+ownArchive+"') > 0", "t")
+	}
+	c.Exec("CREATE TABLE written AS SELECT pg_walfile_name(pg_current_wal_insert_lsn()) AS segment; SELECT pg_switch_wal()")
+	c.AwaitHealthy().AwaitValue("SELECT segment IN (SELECT pg_ls_dir('"+ownArchive+"')) FROM written", "t")
 }
 
 // joinWithPrivateDirectory adds a member for whose pgBackRest a repository with the given base name is another directory.

@@ -23,9 +23,11 @@ type restoredCluster struct {
 	writer *commitWriter
 }
 
-func newRestoredCluster(t *testing.T) restoredCluster {
-	c := newClusterWithBackups(t, 3)
-	c.Exec("CREATE TABLE commits (id bigint PRIMARY KEY); CREATE TABLE marks (name text)")
+// newRestoredCluster enables backups and starts the load. The marks are stored in the given tablespace.
+func newRestoredCluster(t *testing.T, c *cluster, tablespace string) restoredCluster {
+	c.Exec("CREATE TABLE marks (name text) TABLESPACE " + tablespace)
+	c.enableBackups()
+	c.Exec("CREATE TABLE commits (id bigint PRIMARY KEY)")
 	return restoredCluster{c, startCommitWriter(t, c.Cluster)}
 }
 
@@ -80,9 +82,10 @@ func (c restoredCluster) standbyOf(leader *initrig.Member) *initrig.Member {
 // baseBackupPattern matches what a member logs when it copies the data of another.
 var baseBackupPattern = regexp.MustCompile(`(?i)pg_basebackup|pg_rewind|\bclon(e|ing)\b`)
 
-// TestRestoreInPlace takes a cluster back under writes, and returns it to the discarded branch.
+// TestRestoreInPlace takes a cluster back under writes, and returns it to the discarded branch. The members have
+// pg_wal and a tablespace outside their data directories.
 func TestRestoreInPlace(t *testing.T) {
-	c := newRestoredCluster(t)
+	c := newRestoredCluster(t, newClusterWithExternalDirs(t), externalTablespace)
 	c.Exec("ALTER ROLE replicator PASSWORD 'rotated since'")
 	target := c.mark("a")
 	c.Exec(fmt.Sprintf("ALTER ROLE replicator PASSWORD '%s'", c.anyMember().Password("replication")))
@@ -108,6 +111,7 @@ func TestRestoreInPlace(t *testing.T) {
 	leader.AwaitValue(fmt.Sprintf("SELECT count(*) FROM commits WHERE id = %d", beforeCutover), "0")
 	c.mark("c")
 	c.requireInOrder()
+	c.requireExternalDirs()
 
 	t.Log("A canceled restore changes nothing.")
 	_, err = c.anyMember().Command("restore", "--in-place", "--undo")
@@ -115,12 +119,14 @@ func TestRestoreInPlace(t *testing.T) {
 	c.run("restore", "--in-place", "--cancel")
 	c.requireMarks("a c")
 	c.requireInOrder()
+	c.requireExternalDirs()
 
 	t.Log("Undo returns to the last commit of the discarded branch.")
 	t.Log(c.run("restore", "--in-place", "--undo", "--force"))
 	leader = c.requireMarks("a b")
 	leader.AwaitValue(fmt.Sprintf("SELECT count(*) FROM commits WHERE id = %d", beforeCutover), "1")
 	c.requireInOrder()
+	c.requireExternalDirs()
 	for _, m := range c.Members {
 		require.NotRegexp(t, baseBackupPattern, m.Log()[logged[m]:], m.Name)
 	}
@@ -128,7 +134,7 @@ func TestRestoreInPlace(t *testing.T) {
 
 // TestRestoreInPlaceWithFailures restores a cluster while a member is down, and then kills the leader at the commit point.
 func TestRestoreInPlaceWithFailures(t *testing.T) {
-	c := newRestoredCluster(t)
+	c := newRestoredCluster(t, newCluster(t, 3), "pg_default")
 	target := c.mark("a")
 	c.mark("b")
 
