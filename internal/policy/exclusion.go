@@ -2,6 +2,7 @@ package policy
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -212,7 +213,9 @@ func whyOperationMustAbort(c cluster.Cluster, op Operation) string {
 		// The last row of an operation covers all of its phases.
 		for _, other := range slices.Backward(exclusions) {
 			if slices.Contains(own.yieldsTo, other.of) && other.isUnderWay(c, time.Time{}) {
-				return other.refusal
+				// The remedy is for an operation that has yet to begin. This one must be started again.
+				cause, _, _ := strings.Cut(other.refusal, ";")
+				return cause
 			}
 		}
 	}

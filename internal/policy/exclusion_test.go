@@ -61,5 +61,6 @@ func TestExclusions(t *testing.T) {
 		require.Empty(t, whyOperationMustAbort(c, OpUpgrade), state)
 		c.Failover = switchover(now.Add(time.Hour)).Failover
 		require.Equal(t, yields, whyOperationMustAbort(c, OpUpgrade) != "", state)
+		require.NotContains(t, whyOperationMustAbort(c, OpUpgrade), "wait for it", state)
 	}
 }
