@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -89,6 +90,13 @@ func (c *Client) PlanDisableBackups(ctx context.Context) (Plan, error) {
 	var status backup.Status
 	if err := c.callBackupsOnAnyMember(ctx, http.MethodGet, api.BackupsPath, nil, &status); err != nil || status.Repository == "" {
 		return Plan{}, err
+	}
+	s, err := c.readStateUnlessMoved(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	if s.Restore.Active() {
+		return Plan{}, newError(ErrRejected, "a restore in place needs the repository; complete or cancel it first")
 	}
 	plan := Plan{Steps: []string{"stop archiving and taking backups, and leave " + status.Repository + " as it is"},
 		Warnings: []string{"commits from now on cannot be restored"}}
@@ -219,8 +227,11 @@ func (c *Client) callBackups(ctx context.Context, state cluster.Cluster, method,
 		return newError(ErrRejected, "the leader runs Patroni, which takes no backups")
 	}
 	r, err := c.callMember(ctx, leader, method, path, body, timeout)
-	if err == nil {
+	switch {
+	case err == nil:
 		err = r.err()
+	case errors.Is(err, ErrOutcomeUnknown):
+		err = fmt.Errorf("the leader %s did not report the outcome, which `pgregent backup list` shows: %w", leader.Name, err)
 	}
 	return decodeBackupResponse(r.text, err, result)
 }

@@ -122,6 +122,10 @@ func (c *Client) EnableBackups(ctx context.Context, o EnableBackupsOptions) (bac
 	}
 	var result api.EnableBackupsResult
 	if err := c.callBackupLeader(ctx, http.MethodPost, api.BackupsPath, o.request(), &result, backupRequestTimeout); err != nil {
+		if plan.NeedsKey {
+			err = fmt.Errorf("%w; the new key may not be the cluster's, so keep the one that `pgregent backup key` shows once "+
+				"backups are enabled", err)
+		}
 		return backup.Status{}, err
 	}
 	o.Progress.reportStep("the cluster's repository is " + result.URL)

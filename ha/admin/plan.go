@@ -16,6 +16,17 @@ type Plan struct {
 	Warnings []string
 }
 
+// abandonmentWarnings returns a warning for each operation in progress that a pause or a change of leader would end.
+func abandonmentWarnings(c cluster.Cluster) (warnings []string) {
+	if c.Restore.Cancelable() {
+		warnings = append(warnings, "the restore in place that is in progress is abandoned, and must be started again")
+	}
+	if c.Upgrade.State == cluster.UpgradePreflight {
+		warnings = append(warnings, "the major upgrade that is in progress is abandoned, and must be started again")
+	}
+	return warnings
+}
+
 // Progress is a step that an operation has reached.
 type Progress struct {
 	Member  string // the member concerned; empty for the whole cluster

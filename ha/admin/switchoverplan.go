@@ -104,7 +104,8 @@ func (p *LeaderChangePlan) setLoss(loss *WALLoss) {
 func (c *Client) addPrimaryShutdownImpact(ctx context.Context, s ops.State, f cluster.Failover, plan *LeaderChangePlan) {
 	slots, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, f)
 	plan.UnreadySlots = slots
-	plan.Warnings = slices.Concat(plan.Warnings, warnings, c.impactWarnings(ctx, s, map[string]interruptionKind{s.Leader.Name: demoted}))
+	plan.Warnings = slices.Concat(plan.Warnings, warnings, abandonmentWarnings(s.Cluster),
+		c.impactWarnings(ctx, s, map[string]interruptionKind{s.Leader.Name: demoted}))
 }
 
 // logicalSlotsMissingOnCandidate returns the logical slots that the requested candidate, or else the best one, lacks,

@@ -36,7 +36,11 @@ func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error 
 		word, state, unchanged = "pause", "paused", "Cluster is already paused"
 		makePlan, run = s.admin.PlanPause, s.admin.Pause
 	}
-	switch plan, err := makePlan(ctx); {
+	plan, err := makePlan(ctx)
+	for _, warning := range plan.Warnings {
+		a.printPlanWarning(warning)
+	}
+	switch {
 	case err != nil:
 		return err
 	case len(plan.Steps) == 0:

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -105,6 +106,7 @@ func TestBackupLifecycle(t *testing.T) {
 	_, err = other.anyMember().Command("backup", "enable", c.repository, "--force", "--key-file", keyFile)
 	require.ErrorContains(t, err, "belongs to another cluster")
 	assert.Equal(t, stored, filesIn(t, c.repository, "*"))
+	loseRaceToEnable(t, other)
 
 	// The discarded WAL is a gap, so the old backups do not count as the first one.
 	c.enableBackups("--key-file", keyFile)
@@ -112,6 +114,24 @@ func TestBackupLifecycle(t *testing.T) {
 	assert.Greater(t, again.Backups[len(again.Backups)-1].Stop.LSN, status.Backups[len(status.Backups)-1].Stop.LSN)
 
 	switchToOwnArchiveCommand(t, c)
+}
+
+// loseRaceToEnable enables backups with another key and repository after a client has handed its new key to the operator.
+func loseRaceToEnable(t *testing.T, c *cluster) {
+	second := filepath.Join(c.RootDir, "second")
+	require.NoError(t, os.Mkdir(second, 0o700))
+	config, err := admin.LoadConfig(c.anyMember().Config, admin.LoadOptions{})
+	require.NoError(t, err)
+	client, err := admin.New(config)
+	require.NoError(t, err)
+	defer func() { _ = client.Close() }()
+	_, err = client.EnableBackups(t.Context(), admin.EnableBackupsOptions{Location: backup.Location{URL: second}, NoWait: true,
+		OnNewKey: func(string) error {
+			c.enableBackups()
+			return nil
+		}})
+	require.ErrorIs(t, err, admin.ErrRejected)
+	require.ErrorContains(t, err, "the new key may not be the cluster's")
 }
 
 // switchToOwnArchiveCommand disables backups and sets an archive_command. No member restarts, so each would discard its WAL if

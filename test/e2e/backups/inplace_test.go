@@ -102,6 +102,11 @@ func TestRestoreInPlace(t *testing.T) {
 	out, err := c.anyMember().Command("restore", "--in-place", "--to", target)
 	require.ErrorContains(t, err, "The copies remain", out)
 	require.Contains(t, out, "psql ")
+	for _, command := range []string{"switchover", "pause"} {
+		require.Contains(t, c.run(command, "--dry-run"), "is abandoned", command)
+	}
+	_, err = c.anyMember().Command("backup", "disable", "--dry-run")
+	require.ErrorContains(t, err, "needs the repository")
 	c.requireMarks("a b")
 
 	t.Log("The confirmation takes every member back.")
