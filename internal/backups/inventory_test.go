@@ -394,3 +394,29 @@ func TestRestoreResortsToSuspectBackups(t *testing.T) {
 	_, err = w.surveyor.planRestore(t.Context(), w.survey(), backup.Target{Time: afterB3.Time})
 	assert.ErrorIs(t, err, api.ErrRejected, "a damaged backup cannot be restored")
 }
+
+func TestWarningForTimeThatARestoreHasDiscarded(t *testing.T) {
+	w := newWorld(t)
+	w.backUp(true)
+	kept := w.flush()
+	discarded := w.flush()
+	w.backUp(false)
+	afterBackup := w.flush()
+	last := w.flush()
+	w.now = w.now.Add(time.Minute)
+	w.fork(discarded.LSN, "before LSN "+discarded.LSN.String())
+	later := w.flush()
+	w.flush()
+	warning := func(target backup.Target) string {
+		t.Helper()
+		r, err := w.surveyor.planRestore(t.Context(), w.survey(), target)
+		require.NoError(t, err)
+		return r.Warning
+	}
+	assert.Empty(t, warning(backup.Target{Time: kept.Time}))
+	assert.Contains(t, warning(backup.Target{Time: discarded.Time}), "add --timeline 1")
+	assert.Contains(t, warning(backup.Target{Time: afterBackup.Time}), "add --timeline 1")
+	assert.Contains(t, warning(backup.Target{Time: last.Time.Add(time.Second)}), "--to latest --timeline 1")
+	assert.Empty(t, warning(backup.Target{Time: later.Time}))
+	assert.Empty(t, warning(backup.Target{Time: discarded.Time, Timeline: 1}))
+}

@@ -233,11 +233,8 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 	case err != nil:
 		err = fmt.Errorf("%w; the latest WAL could not be archived: %v", err, flushErr)
 	case !isExact:
-		if r.Warning != "" {
-			r.Warning += "; "
-		}
-		r.Warning += fmt.Sprintf("the latest WAL could not be archived (%v), so the restore lacks anything after the end of "+
-			"the archive at %v", flushErr, r.ArchiveEnd)
+		addWarning(&r, fmt.Sprintf("the latest WAL could not be archived (%v), so the restore lacks anything after the end of "+
+			"the archive at %v", flushErr, r.ArchiveEnd))
 	}
 	return r, err
 }

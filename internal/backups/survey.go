@@ -152,8 +152,24 @@ func (s *surveyor) forgetHistoryFiles() {
 	s.historyFiles = nil
 }
 
-// planRestore is like planRecovery, but resorts to a suspect backup, with a warning, if no sound one reaches the target.
+// planRestore returns the recovery for an operator's restore, with its warnings.
 func (s *surveyor) planRestore(ctx context.Context, inv *inventory, t backup.Target) (backup.Recovery, error) {
+	r, err := s.planFromBestBackup(ctx, inv, t)
+	if err == nil {
+		addWarning(&r, s.describeDiscardedTime(ctx, inv.lenient, r))
+	}
+	return r, err
+}
+
+func addWarning(r *backup.Recovery, warning string) {
+	if r.Warning != "" && warning != "" {
+		r.Warning += "; "
+	}
+	r.Warning += warning
+}
+
+// planFromBestBackup is like planRecovery, but resorts to a suspect backup, with a warning, if no sound one reaches the target.
+func (s *surveyor) planFromBestBackup(ctx context.Context, inv *inventory, t backup.Target) (backup.Recovery, error) {
 	// The suspect backups take part in finding the target. Otherwise a name could resolve to an older restore point.
 	r, err := s.planRecovery(ctx, inv.lenient, t)
 	i := slices.IndexFunc(inv.entries, func(e backup.Entry) bool { return e.Label == r.Backup.Label && e.LastResort })

@@ -53,8 +53,9 @@ type Recovery struct {
 	// ArchiveEnd is the end of the branch's archived WAL. A recovery without a target fails unless it gets there, because
 	// PostgreSQL cannot tell a missing segment from the end of the archive. No recovery goes beyond it.
 	ArchiveEnd wal.LSN `json:"archive_end"`
-	// Warning is set if Backup has failed its restore test or has bad pages, and no sound backup reaches the target, or if
-	// the target may lie in WAL that could not be archived. It is a sentence for the operator.
+	// Warning is set if Backup has failed its restore test or has bad pages, and no sound backup reaches the target, if
+	// the target may lie in WAL that could not be archived, or if it is a time that an earlier restore has discarded. It is a
+	// sentence for the operator.
 	Warning string `json:"warning,omitempty"`
 }
 
