@@ -50,8 +50,13 @@ func (a *app) printBackupProgress(p admin.Progress) {
 
 // reviewBackupPlan prints a plan, and reports whether to carry it out. It asks the question unless that is empty.
 func (a *app) reviewBackupPlan(plan admin.Plan, o actionOptions, question string) (proceed bool, err error) {
-	if o.isDryRun || o.mayPrompt() && question != "" {
+	if o.isDryRun {
 		a.printDryRunSteps(plan)
+	} else if o.mayPrompt() && question != "" {
+		a.printLine("This will:")
+		for _, step := range plan.Steps {
+			a.printLine("  - %s", step)
+		}
 	}
 	for _, warning := range plan.Warnings {
 		a.printPlanWarning(warning)

@@ -137,6 +137,15 @@ func (f *fixture) withBackups() *fixture {
 	return f
 }
 
+func TestBackupPromptIsNotWordedAsDryRun(t *testing.T) {
+	f := newFixture(t).withBackups()
+	f.input = "n\n"
+	out, err := f.run("backup enable --original-is-gone")
+	require.ErrorContains(t, err, "aborted")
+	assert.Contains(t, out, "This will:\n  - have all members archive to /backups\n")
+	assert.NotContains(t, out, "Would")
+}
+
 // With --format json, every command prints exactly one JSON document, and it holds the result.
 func TestJSONOutput(t *testing.T) {
 	decisions := filepath.Join(t.TempDir(), "decisions.json")

@@ -97,9 +97,13 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 func (a *app) printInPlacePlan(p admin.InPlacePlan) {
 	a.printLine("Target: %s, from backup %s. Each member needs %d MB for its copy.", p.Target, p.Recovery.Backup.Label,
 		p.Recovery.Backup.Size>>20)
-	if p.DiscardedCommits == 0 {
+	switch p.DiscardedCommits {
+	case 0:
 		a.printLine("No commit after the target was found. Any that follows before the cutover is discarded.")
-	} else {
+	case 1:
+		a.printLine("Discarded: 1 commit at %s, and all later ones until the cutover.", formatPreciseTime(p.FirstDiscardedAt))
+		a.printLine("It may be one of pgregent's own commits, which change no table of yours.")
+	default:
 		a.printLine("Discarded: %d commits from %s to %s, and all later ones until the cutover.", p.DiscardedCommits,
 			formatPreciseTime(p.FirstDiscardedAt), formatPreciseTime(p.LastDiscardedAt))
 		a.printLine("The count and the times include pgregent's own commits, which change no table of yours.")
