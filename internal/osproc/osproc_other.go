@@ -2,7 +2,10 @@
 
 package osproc
 
-import "syscall"
+import (
+	"os/exec"
+	"syscall"
+)
 
 // Placeholders for signals that package syscall does not define on every system.
 const (
@@ -14,6 +17,9 @@ const (
 
 // Kill returns ErrUnsupported.
 func Kill(int, syscall.Signal) error { return ErrUnsupported }
+
+// Run returns ErrUnsupported.
+func Run(*exec.Cmd, func()) error { return ErrUnsupported }
 
 // ResetPriority does nothing.
 func ResetPriority(int) {}

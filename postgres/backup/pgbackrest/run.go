@@ -97,7 +97,7 @@ func run(ctx context.Context, in invocation) ([]byte, error) {
 			osproc.ResetPriority(pid)
 		}
 	})
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
+	if err == nil {
 		return stdout.Bytes(), nil
 	}
 	if ctx.Err() != nil {
@@ -129,20 +129,16 @@ func runWithWatchdog(cmd *exec.Cmd, started func(pid int)) error {
 	if err := watchdog.Start(); err != nil {
 		return err
 	}
-	stopWatchdog := func() {
-		_ = lifeline.Close()
-		_ = watchdog.Wait() // It fails if the group is empty, as it normally is.
-	}
-	if err := cmd.Start(); err != nil {
-		stopWatchdog()
+	err = osproc.Run(cmd, func() {
+		_, _ = fmt.Fprintln(lifeline, cmd.Process.Pid)
+		started(cmd.Process.Pid)
+	})
+	_ = lifeline.Close()
+	_ = watchdog.Wait() // It fails if the group is empty, as it normally is.
+	if cmd.Process == nil {
 		return err
 	}
-	pid := cmd.Process.Pid
-	_, _ = fmt.Fprintln(lifeline, pid)
-	started(pid)
-	err = cmd.Wait()
-	stopWatchdog()
-	for deadline := time.Now().Add(exitTimeout); osproc.IsGroupRunning(pid) && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(exitTimeout); osproc.IsGroupRunning(cmd.Process.Pid) && time.Now().Before(deadline); {
 		time.Sleep(5 * time.Millisecond)
 	}
 	return err

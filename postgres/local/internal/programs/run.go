@@ -111,9 +111,6 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	cmd.SysProcAttr = osproc.Attr{NewSession: t.LowPriority, NewGroup: !t.LowPriority, DieWithParent: true}.SysProcAttr()
 	cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
-	if t.Stdout != nil { // A slow writer would lose the end of the output.
-		cmd.WaitDelay = 0
-	}
 	if t.IsPostmaster { // SIGQUIT makes it terminate its children
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 		cmd.WaitDelay = 10 * time.Second
@@ -131,7 +128,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)
 	out := Output{Stdout: stdout.String(), Stderr: stderr.String()}
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it succeeded, but a child keeps the output open
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it succeeded, but a child keeps the input open
 		return out, nil
 	}
 	if cause := context.Cause(ctx); cause != nil {
@@ -150,13 +147,10 @@ func runOnLockedThread(cmd *exec.Cmd, started func()) error {
 	go func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		err := cmd.Start()
-		if err == nil {
+		done <- osproc.Run(cmd, func() {
 			osproc.ResetPriority(cmd.Process.Pid)
 			started()
-			err = cmd.Wait()
-		}
-		done <- err
+		})
 	}()
 	return <-done
 }
