@@ -23,6 +23,9 @@ type Settings struct {
 	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
 	RejectClients bool
+	// DiscardWAL makes PostgreSQL discard the WAL that it would archive, unless some configuration file names an archiver.
+	// After backups are disabled, archive_mode stays on until the next restart, and PostgreSQL would keep all WAL until then.
+	DiscardWAL bool
 	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with ForRole before
 	// it passes Settings to a Controller.
 	Roles map[string]RoleSettings

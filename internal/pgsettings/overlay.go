@@ -16,17 +16,14 @@ type Overlay struct {
 	Generation uint64
 	// Settings is a result of Stack.
 	Settings postgres.Settings
-	// DiscardWAL makes PostgreSQL discard the WAL that it would archive, unless an archiver is configured. After backups are
-	// disabled, archive_mode stays on until the next restart, and without a command PostgreSQL would keep all WAL until then.
+	// DiscardWAL becomes postgres.Settings.DiscardWAL.
 	DiscardWAL bool
 }
 
 // Merge is like the function Merge, with the overlay between local and d.
 func (o Overlay) Merge(local postgres.Settings, d dynconfig.Dynamic) postgres.Settings {
 	s := Merge(ForStandbyCluster(Stack(o.Settings, local), d.Remote), o.withoutOverridden(d.PostgreSQL))
-	if hasArchiver := SetsParameter(s, "archive_command") || SetsParameter(s, "archive_library"); o.DiscardWAL && !hasArchiver {
-		s.Parameters = withEntry(s.Parameters, "archive_command", "true")
-	}
+	s.DiscardWAL = o.DiscardWAL
 	return s
 }
 

@@ -72,15 +72,3 @@ func TestFormerNamesDoNotOverride(t *testing.T) {
 		}
 	}
 }
-
-func TestDiscardingWALYieldsToAnyArchiver(t *testing.T) {
-	commandWith := func(protected map[string]string, dynamic map[string]any) string {
-		o := Overlay{Generation: 1, DiscardWAL: true, Settings: postgres.Settings{Parameters: protected}}
-		return o.Merge(postgres.Settings{}, dynconfig.Dynamic{PostgreSQL: dynamic}).ForRole("primary").Parameters["archive_command"]
-	}
-	require.Equal(t, "true", commandWith(nil, nil))
-	require.Equal(t, "own %p", commandWith(map[string]string{"archive_command": "own %p"}, nil))
-	require.Equal(t, "own %p", commandWith(nil, map[string]any{"parameters": map[string]any{"archive_command": "own %p"}}))
-	require.Equal(t, "own %p", commandWith(nil, map[string]any{"parameters_primary": map[string]any{"archive_command": "own %p"}}))
-	require.Empty(t, commandWith(map[string]string{"archive_library": "own"}, nil))
-}

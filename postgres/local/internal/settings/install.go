@@ -34,6 +34,9 @@ func (m *Manager) requestedItems(c *configureCall) (configItems, []rejectedItem,
 	if m.cfg.CustomConf != "" {
 		c.paths.baseConf, c.paths.includePath = m.dir.ResolveConfigPath(m.cfg.CustomConf), m.cfg.CustomConf
 	}
+	if c.settings.DiscardWAL && !hasArchiver(parameters, c.paths.baseConf) {
+		parameters["archive_command"] = "true"
+	}
 	p := configItems(parameters)
 	var err error
 	if c.paths.hba, err = m.addAccessFileItem(p, itemHBA, c.settings.HBA); err != nil {
@@ -59,6 +62,14 @@ func (m *Manager) requestedItems(c *configureCall) (configItems, []rejectedItem,
 		p[itemAlterSystem+name] = value
 	}
 	return p, refused, nil
+}
+
+// hasArchiver reports whether the parameters, or else the file that postgresql.conf includes, say how to archive WAL. ALTER SYSTEM
+// need not be considered, because it overrides both.
+func hasArchiver(parameters map[string]string, includedFile string) bool {
+	all := pgconf.ReadWithIncludes(includedFile)
+	maps.Copy(all, parameters)
+	return all["archive_command"] != "" || all["archive_library"] != ""
 }
 
 // accessFileParameterAndPath returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its

@@ -4,12 +4,15 @@ package settings
 
 import (
 	"log/slog"
+	"os"
+	"path/filepath"
 	"reflect"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
@@ -28,6 +31,27 @@ func TestParameterNames(t *testing.T) {
 	}
 	if parameters["my.own_1"] != "y" || len(recovery) != 0 || parameters["archive_command"] != "" {
 		t.Errorf("%v, %v", parameters, recovery)
+	}
+}
+
+func TestDiscardingWALYieldsToAnyArchiver(t *testing.T) {
+	dir := t.TempDir()
+	m := &Manager{cfg: Config{CustomConf: filepath.Join(dir, "custom.conf")}, dir: &datadir.Dir{}, log: slog.New(slog.DiscardHandler)}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "nested.conf"), []byte("archive_command = 'own %p'\n"), 0o600))
+	for _, c := range []struct {
+		parameters     map[string]string
+		included, want string
+	}{
+		{nil, "#archive_command = 'own %p'", "true"},
+		{map[string]string{"archive_command": "own %p"}, "", "own %p"},
+		{map[string]string{"archive_library": "own"}, "", ""},
+		{nil, "archive_library = own", ""},
+		{nil, "include 'nested.conf'", ""},
+	} {
+		require.NoError(t, os.WriteFile(m.cfg.CustomConf, []byte(c.included+"\n"), 0o600))
+		items, _, err := m.requestedItems(&configureCall{settings: postgres.Settings{Parameters: c.parameters, DiscardWAL: true}})
+		require.NoError(t, err)
+		require.Equal(t, c.want, items["archive_command"], "%+v", c)
 	}
 }
 
