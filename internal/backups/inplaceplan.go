@@ -47,7 +47,8 @@ func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
 	counting, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	if err := p.countDiscarded(counting, plan); err != nil {
-		plan.Warnings = append(plan.Warnings, "the restore discards more commits than could be counted: "+err.Error())
+		cause := strings.TrimPrefix(err.Error(), "local: ") // The name of the package means nothing to an operator.
+		plan.Warnings = append(plan.Warnings, "the restore may discard more commits than could be counted: "+cause)
 	}
 	return ctx.Err()
 }
