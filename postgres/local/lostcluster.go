@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"time"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -26,6 +27,8 @@ type LostCluster struct {
 type RestoredCluster struct {
 	// Fork is where the recovery has ended and the new timeline begins.
 	Fork wal.Position
+	// LastCommitAt is when the last replayed transaction ended. It is zero if none has ended since the start of the backup.
+	LastCommitAt time.Time
 	// DisabledSubscriptions are the names of the subscriptions that were enabled.
 	DisabledSubscriptions []string
 }

@@ -113,11 +113,23 @@ func (m *machine) configureRestoredMember(ctx context.Context, o InitOptions, se
 	return err
 }
 
+// describeLastCommit tells the operator from which time on commits are lost.
+func describeLastCommit(data *restoreData) string {
+	const layout = "2006-01-02 15:04:05.000000 MST"
+	if at := data.Result.LastCommitAt; !at.IsZero() {
+		return fmt.Sprintf("The last restored commit is from %s. Any later commit of the original cluster is missing.",
+			at.UTC().Format(layout))
+	}
+	return fmt.Sprintf("The last restored commit precedes the backup, which began at %s. Any later commit of the original "+
+		"cluster is missing.", data.Plan.Recovery.Backup.StartedAt.UTC().Format(layout))
+}
+
 // describeRestore returns what the operator must know about a restored cluster.
 func (m *machine) describeRestore(file configFile, data *restoreData, changes []string) []string {
 	dir := m.pkiDir()
 	notes := []string{
 		fmt.Sprintf("The data is restored up to LSN %v of timeline %d.", data.Result.Fork.LSN, data.Result.Fork.Timeline),
+		describeLastCommit(data),
 		"Application roles keep their passwords. Clients must replace:",
 		fmt.Sprintf("  - the addresses of the members: PostgreSQL is at %s, and the REST API at %s", file.Address(join.PostgreSQL),
 			file.Address(join.RestAPI)),

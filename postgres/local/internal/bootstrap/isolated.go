@@ -28,13 +28,14 @@ import (
 // archiving to the regular server.
 //
 // If recovery is non-nil, even if empty, WAL is restored from an archive and a new timeline begins. If it is nil, only
-// the WAL in the backup is replayed.
-func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Control, recovery map[string]string) error {
+// the WAL in the backup is replayed. lastCommitAt is zero if no transaction was replayed.
+func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Control,
+	recovery map[string]string) (lastCommitAt time.Time, err error) {
 	parameters := map[string]string{
 		"listen_addresses": "", "unix_socket_directories": b.dir.Path, "port": strconv.Itoa(b.cfg.Port), "ssl": "off",
 		"hot_standby": "off", "archive_mode": "on", "archive_command": "", "wal_level": "replica", "autovacuum": "off",
 		"logging_collector": "off", "log_destination": "stderr", "restart_after_crash": "off", "jit": "off",
-		"max_logical_replication_workers": "0", "lc_messages": "C",
+		"max_logical_replication_workers": "0", "lc_messages": "C", "timezone": "GMT",
 	}
 	if len(b.dir.Path) > 80 { // socket paths are limited in length
 		parameters["unix_socket_directories"] = "."
@@ -43,17 +44,17 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 		parameters[name] = strconv.Itoa(value)
 	}
 	if err := errors.Join(atomicfile.Remove(b.dir.Join("standby.signal")), atomicfile.Remove(b.dir.Join("recovery.signal"))); err != nil {
-		return err
+		return time.Time{}, err
 	}
 	if recovery != nil {
 		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
 		if _, err := atomicfile.WriteIfChanged(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
-			return err
+			return time.Time{}, err
 		}
 	}
 	args, remove, err := b.prepareIsolatedServerArgs(parameters)
 	if err != nil {
-		return err
+		return time.Time{}, err
 	}
 	defer remove()
 	ended := make(chan struct{})
@@ -62,13 +63,13 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
 		Dir: b.dir.Path, IsUserProgram: true, IsPostmaster: true, StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
-		return fmt.Errorf("recover the backup: %w", err)
+		return time.Time{}, fmt.Errorf("recover the backup: %w", err)
 	}
 	now, readErr := datadir.ReadControl(b.dir.Path)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
-		return fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.Stderr))
+		return time.Time{}, fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.Stderr))
 	}
-	return nil
+	return serverlog.LastReplayedTransaction(out.Stderr), nil
 }
 
 // bootstrapRecoveryParameters returns the parameters for a recovery that creates a new cluster. It has no upstream and does not clean

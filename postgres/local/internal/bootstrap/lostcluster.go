@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
@@ -34,6 +35,7 @@ type LostCluster struct {
 // RestoredCluster is local.RestoredCluster, which documents it.
 type RestoredCluster struct {
 	Fork                  wal.Position
+	LastCommitAt          time.Time
 	DisabledSubscriptions []string
 }
 
@@ -60,7 +62,7 @@ func (b *Bootstrapper) RestoreLostCluster(ctx context.Context, l LostCluster,
 	err = b.fillFromBackup(ctx, m, progress, func(ownConfig bool, progress func(postgres.Progress)) (clone.ExternalDirs, error) {
 		_, external, err := b.cloner.RestoreWithBackRest(ctx, m, progress)
 		if err == nil {
-			result.Fork, err = b.recoverAlongBranch(ctx, l, ownConfig)
+			result, err = b.recoverAlongBranch(ctx, l, ownConfig)
 		}
 		if err == nil {
 			result.DisabledSubscriptions, err = b.resetPasswordsAndDisableSubscriptions(ctx)
@@ -70,44 +72,44 @@ func (b *Bootstrapper) RestoreLostCluster(ctx context.Context, l LostCluster,
 	return result, err
 }
 
-// recoverAlongBranch recovers the backup in the data directory, and returns where the new timeline has left the branch.
-func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ownConfig bool) (fork wal.Position, err error) {
+// recoverAlongBranch recovers the backup in the data directory, and returns where and when the recovery has ended.
+func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ownConfig bool) (result RestoredCluster, err error) {
 	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
-		return fork, err
+		return result, err
 	}
 	history, err := b.installHistory(l)
 	if err != nil {
-		return fork, err
+		return result, err
 	}
 	// ALTER SYSTEM would override the settings that keep the restored cluster from archiving.
 	set := pgconf.ReadAutoConf(b.dir.Path)
 	maps.DeleteFunc(set, func(name, _ string) bool { return strings.HasPrefix(name, "archive_") })
 	if _, err := atomicfile.WriteIfChanged(b.dir.Join("postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
-		return fork, err
+		return result, err
 	}
 	parameters := targetParameters(l.Recovery.Target)
 	hasTarget := len(parameters) > 0
 	parameters["recovery_target_timeline"] = fmt.Sprint(uint32(history.Tip))
 	parameters["restore_command"] = restrictToHistory(l.RestoreCommand, history, c.Redo, c.SegmentSize)
-	if err := b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, parameters); err != nil {
-		return fork, err
+	if result.LastCommitAt, err = b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, parameters); err != nil {
+		return result, err
 	}
 	if err := timelines.LabelNextPromotion(b.dir, history.Tip, ""); err != nil {
-		return fork, err
+		return result, err
 	}
 	restored, err := datadir.ReadTimelineHistory(b.dir.Path, l.Timeline)
 	if err != nil {
-		return fork, err
+		return result, err
 	}
-	fork = restored.BranchPoint(l.Timeline)
+	result.Fork = restored.BranchPoint(l.Timeline)
 	// PostgreSQL takes a damaged segment for the end of the WAL. The last record may continue in a segment that was never
 	// archived, so the recovery need only get into the last one.
-	if end := l.Recovery.ArchiveEnd; !hasTarget && fork.LSN+wal.LSN(c.SegmentSize) < end {
-		return fork, fmt.Errorf("the recovery ended at %v, but the archive continues to %v, so a WAL segment is probably damaged; "+
-			"to accept the loss of the later commits, restore to an LSN before %[1]v", fork.LSN, end)
+	if end := l.Recovery.ArchiveEnd; !hasTarget && result.Fork.LSN+wal.LSN(c.SegmentSize) < end {
+		return result, fmt.Errorf("the recovery ended at %v, but the archive continues to %v, so a WAL segment is probably damaged; "+
+			"to accept the loss of the later commits, restore to an LSN before %[1]v", result.Fork.LSN, end)
 	}
-	return fork, nil
+	return result, nil
 }
 
 // installHistory writes the history files of the branch to pg_wal, and makes the recovery end on the chosen timeline.

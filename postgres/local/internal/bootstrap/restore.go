@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
@@ -93,25 +94,26 @@ func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method,
 		recovery, external, err = b.cloner.RestoreWithBackRest(ctx, m, progress)
 	}
 	if err == nil {
-		err = b.recoverBackupAsNewCluster(ctx, m, ownConfig, recovery)
+		_, err = b.recoverBackupAsNewCluster(ctx, m, ownConfig, recovery)
 	}
 	return external, err
 }
 
-// recoverBackupAsNewCluster turns the backup in the data directory into a new cluster.
+// recoverBackupAsNewCluster turns the backup in the data directory into a new cluster. lastCommitAt is zero if it replayed
+// no transaction.
 func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres.Method, ownConfig bool,
-	recovery map[string]string) error {
+	recovery map[string]string) (lastCommitAt time.Time, err error) {
 	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
-		return fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
+		return time.Time{}, fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
 	}
 	if c.CatalogMajor != b.programs.Major() {
-		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
+		return time.Time{}, fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
 			c.CatalogMajor, b.programs.Major())
 	}
 	other := b.needsNewSystemID(m)
 	if err := errors.Join(datadir.RestrictPermissions(b.dir.Path), b.dir.RestoreConfigFiles()); err != nil {
-		return err
+		return time.Time{}, err
 	}
 	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
 	set := pgconf.ReadAutoConf(b.dir.Path)
@@ -120,39 +122,39 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	})
 	auto := b.dir.Join("postgresql.auto.conf")
 	if _, err := atomicfile.WriteIfChanged(auto, nil, b.dir.FileMode()); err != nil {
-		return err
+		return time.Time{}, err
 	}
-	if err := b.recoverInIsolatedServer(ctx, c, recovery); err != nil {
-		return err
+	if lastCommitAt, err = b.recoverInIsolatedServer(ctx, c, recovery); err != nil {
+		return time.Time{}, err
 	}
 	if other {
 		if err := b.resetClusterIdentity(ctx, ownConfig); err != nil {
-			return err
+			return time.Time{}, err
 		}
 	}
 	if err := b.resetSuperuserPassword(ctx, other); err != nil {
-		return err
+		return time.Time{}, err
 	}
 	if _, err := atomicfile.WriteIfChanged(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
-		return err
+		return time.Time{}, err
 	}
 	// Remove the files that describe the original cluster's settings. The new cluster has its own dynamic
 	// configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
 		if err := atomicfile.Remove(b.dir.Join(name)); err != nil {
-			return err
+			return time.Time{}, err
 		}
 	}
 	if !ownConfig {
 		if err := b.unmarkGeneratedHBAAndIdent(); err != nil {
-			return err
+			return time.Time{}, err
 		}
 	}
 	hba := filepath.Join(b.dir.ConfigDir, "pg_hba.conf")
 	if !fsutil.Exists(hba) {
-		return nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
+		return lastCommitAt, nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
 	}
-	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
+	return lastCommitAt, fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
 }
 
 // unmarkGeneratedHBAAndIdent removes the "generated" header from the backup's pg_hba.conf and pg_ident.conf, so that they
