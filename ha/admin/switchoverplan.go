@@ -106,6 +106,12 @@ func (c *Client) addPrimaryShutdownImpact(ctx context.Context, s ops.State, f cl
 	plan.UnreadySlots = slots
 	plan.Warnings = slices.Concat(plan.Warnings, warnings, abandonmentWarnings(s.Cluster),
 		c.impactWarnings(ctx, s, map[string]interruptionKind{s.Leader.Name: demoted}))
+	if s.Backups.Status.ReadOnly && s.Leader.Name != "" {
+		// A new leader archives only WAL that it has, and a member that joins receives none from before its base backup.
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the cluster does not archive yet, and the WAL that %s has kept will "+
+			"never be archived, so the time from the restore to the next backup will not be restorable; to avoid that, first run "+
+			"`pgregent backup enable --original-is-gone`", s.Leader.Name))
+	}
 }
 
 // logicalSlotsMissingOnCandidate returns the logical slots that the requested candidate, or else the best one, lacks,

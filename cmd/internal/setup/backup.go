@@ -96,7 +96,8 @@ func describeBackups(c *config.Config) (string, error) {
 	case s.Backups == nil:
 		return "The cluster has no backups. To turn them on, run: pgregent backup enable REPOSITORY", nil
 	case s.Backups.ReadOnly:
-		return "The cluster takes no backups yet, and keeps all of its WAL. Once the original cluster is gone for good, run:\n" +
+		return "The cluster takes no backups yet, and this member keeps all of its WAL while it is the leader. Once the original " +
+			"cluster is gone for good, and before any switchover, run:\n" +
 			"pgregent backup enable --original-is-gone", nil
 	}
 	return fmt.Sprintf("Backups go to %s. To see when one has passed its restore test, run: pgregent backup list",

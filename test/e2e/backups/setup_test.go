@@ -92,6 +92,7 @@ func TestRestoreLostCluster(t *testing.T) {
 	require.NoError(t, err)
 	pg1.Kill()
 	pg2.AwaitValue("SELECT pg_is_in_recovery()", "f")
+	failedOverAt := time.Now()
 	c.Exec("INSERT INTO orders VALUES (2); CREATE SUBSCRIPTION feed CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false); " +
 		"ALTER SUBSCRIPTION feed ENABLE")
 	c.Exec("BEGIN; INSERT INTO orders VALUES (100); PREPARE TRANSACTION 'open'")
@@ -104,6 +105,7 @@ func TestRestoreLostCluster(t *testing.T) {
 	require.NoError(t, err)
 	pg2.Kill()
 	witness.Kill()
+	lostAt := time.Now()
 
 	// The cluster is lost before its manifest has the new timeline, and somebody's test restore has archived a later one.
 	require.NoError(t, os.WriteFile(manifests[0], staleManifest, 0o600))
@@ -131,6 +133,11 @@ func TestRestoreLostCluster(t *testing.T) {
 	t.Log(restored.Output())
 	require.Contains(t, restored.Output(), "interrupted restore")
 	require.Contains(t, restored.Output(), "cluster shop")
+	_, lastCommit, _ := strings.Cut(restored.Output(), "The last restored commit is from ")
+	lastCommit, _, _ = strings.Cut(lastCommit, " UTC")
+	lastCommitAt, err := time.Parse(time.DateTime, lastCommit)
+	require.NoError(t, err)
+	require.WithinRange(t, lastCommitAt, failedOverAt, lostAt)
 	require.Contains(t, restored.Output(), "subscriptions are now disabled: feed")
 	require.NotEqual(t, pg2.Password("superuser"), restored.Password("superuser"))
 	restored.AwaitValue("SELECT sum(id) FROM orders", "3")
@@ -170,9 +177,29 @@ func TestRestoreLostCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(label), "pgBackRest", "the replica comes from the repository")
 	c.AwaitHealthy()
-	c.run("switchover", "--candidate", "new2", "--force")
+	require.NotContains(t, c.run("switchover", "--candidate", "new2", "--force"), "never be archived")
 	require.Same(t, joiner, c.AwaitHealthy())
 	c.run("backup", "test")
+
+	t.Log("The cluster is lost again, and its successor changes its leader before the confirmation.")
+	switchAndAwaitArchive(t, joiner)
+	restored.Kill()
+	joiner.Kill()
+	c.Init("third1", restore...)
+	c.Exec("INSERT INTO orders VALUES (10000); SELECT pg_switch_wal()")
+	leader := c.Join("third2")
+	c.AwaitHealthy()
+	c.awaitBackups("the repository is read", func(s backup.Status) bool { return s.ReadOnly && len(s.Backups) > 0 })
+	require.Contains(t, c.run("switchover", "--candidate", "third2", "--force"), "the WAL that third1 has kept will never be archived")
+	require.Same(t, leader, c.AwaitHealthy())
+	confirmedAt := time.Now()
+	c.run("backup", "enable", "--original-is-gone", "--force")
+	status = c.awaitBackups("the times before and after the gap are restorable", func(s backup.Status) bool {
+		return len(s.Ranges) == 2 && s.Ranges[1].To.After(confirmedAt) && !s.Untested
+	})
+	require.True(t, slices.ContainsFunc(status.Defects, func(d backup.Defect) bool {
+		return d.Kind == backup.DefectArchiveGap && d.Superseded
+	}), status.Defects)
 }
 
 func TestRestoreLostClusterToTime(t *testing.T) {
