@@ -57,6 +57,9 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 // working SQL connection, so a setting that breaks the connection can always be corrected.
 func (s *Server) Configure(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
+	if role == postgres.RoleReplica {
+		s.archiver.PreferNewUpstream(up)
+	}
 	return s.conf.Configure(ctx, settings, role, up)
 }
 

@@ -15,8 +15,8 @@ import (
 )
 
 // newStandbyOfSlowArchive returns a standby without an upstream, whose restore_command is running delay. Only the
-// archive has the table t.
-func newStandbyOfSlowArchive(t *testing.T, delay string) *rig {
+// archive and the primary have the table t.
+func newStandbyOfSlowArchive(t *testing.T, delay string) (standby, primary *rig) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
 	s := b.settings()
@@ -34,7 +34,7 @@ func newStandbyOfSlowArchive(t *testing.T, delay string) *rig {
 	_, err = b.Configure(t.Context(), s, postgres.RoleReplica, postgres.Upstream{})
 	b.must(err)
 	b.eventually("restore_command runs", func() bool { return fsutil.Exists(b.dir.Join("requested")) })
-	return b
+	return b, a
 }
 
 // TestStopReceivingDuringRestore checks that a slow archive does not keep a standby out of a quorum (rule R15), and that the
@@ -42,7 +42,7 @@ func newStandbyOfSlowArchive(t *testing.T, delay string) *rig {
 //
 //make:test
 func TestStopReceivingDuringRestore(t *testing.T) {
-	b := newStandbyOfSlowArchive(t, "touch requested && { test -e repaired || sleep 600; }")
+	b, _ := newStandbyOfSlowArchive(t, "touch requested && { test -e repaired || sleep 600; }")
 	b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(t.Context()) == nil })
 	b.must(os.WriteFile(b.dir.Join("repaired"), nil, 0o600))
 	b.eventually("the last hung command has ended", func() bool { return b.StopReceiving(t.Context()) == nil })
@@ -50,9 +50,20 @@ func TestStopReceivingDuringRestore(t *testing.T) {
 	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.t"))
 }
 
+// TestNewUpstreamIsAskedBeforeArchive checks that an archive that hangs does not delay streaming from a new leader, on which its
+// commits wait.
+//
+//make:test
+func TestNewUpstreamIsAskedBeforeArchive(t *testing.T) {
+	b, a := newStandbyOfSlowArchive(t, "touch requested && sleep 600")
+	_, err := b.Configure(t.Context(), b.conf.LastApplied().Settings(), postgres.RoleReplica, a.asUpstream())
+	b.must(err)
+	b.eventually("the standby streams", func() bool { return b.sql("SELECT to_regclass('public.t') IS NOT NULL") == "t" })
+}
+
 // TestSlowArchive checks that a standby gets its WAL from an archive whose every response looks like a hang at first.
 func TestSlowArchive(t *testing.T) {
-	b := newStandbyOfSlowArchive(t, "touch requested && sleep 8")
+	b, _ := newStandbyOfSlowArchive(t, "touch requested && sleep 8")
 	b.eventually("the archived WAL is replayed", func() bool {
 		b.Observe(t.Context())
 		return b.sql("SELECT to_regclass('public.t') IS NOT NULL") == "t"

@@ -3,7 +3,9 @@ package archive
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"os"
 	"strconv"
 	"sync"
 	"syscall"
@@ -30,6 +32,9 @@ const (
 	restoreIdleTimeout = 5 * time.Second
 	// unresponsiveIdleTimeout takes its place once another request has timed out.
 	unresponsiveIdleTimeout = 2 * time.Second
+	// newUpstreamSeconds is how long a standby bypasses the archive in favor of a new upstream. It ends before the agent would
+	// report WAL that the upstream lacks.
+	newUpstreamSeconds = 4
 )
 
 // restoreWatch is the state of the search for a restore_command that hangs.
@@ -83,6 +88,20 @@ func (a *Archiver) bypassUnresponsiveArchive() {
 	if w := &a.restoreWatch; w.mu.TryLock() {
 		defer w.mu.Unlock()
 		a.interruptIdleRestoreLocked(unresponsiveIdleTimeout)
+	}
+}
+
+// PreferNewUpstream makes a standby that is about to get another member as its upstream ask that member before the archive.
+// PostgreSQL would first ask the archive for several files, while the commits of a new leader wait for the standby.
+func (a *Archiver) PreferNewUpstream(up postgres.Upstream) {
+	last := a.conf.LastApplied()
+	isNewMember := up.Host != "" && !up.Keep && !up.Remote && last != nil && last.Upstream().Name != up.Name
+	if !isNewMember || !a.conf.ArchiveAccess().HidesHistoryFiles() {
+		return
+	}
+	marker := fmt.Appendf(nil, "%d %d\n", time.Now().Unix(), newUpstreamSeconds)
+	if os.WriteFile(a.dir.WALFile(timelines.BypassMarker), marker, 0o600) == nil { // Otherwise it only takes longer.
+		interruptRestoreCommand(a.findInterruptibleRestore(), timelines.InterruptSignal)
 	}
 }
 

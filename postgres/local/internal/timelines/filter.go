@@ -32,7 +32,8 @@ const (
 	InterruptSignal = osproc.SIGUSR1
 	// BypassSignal is like InterruptSignal, but also keeps a standby from asking the archive for the next 10 seconds.
 	BypassSignal = osproc.SIGUSR2
-	// BypassMarker is the file in pg_wal that holds the time at which those seconds began.
+	// BypassMarker is the file in pg_wal that holds the Unix time at which those seconds began. Another number of
+	// seconds may follow it.
 	BypassMarker = "pgregent.archive-bypassed"
 	// ArchivedCopyFormat is the name in pg_wal of the script's copy of an archived history file, given the timeline.
 	ArchivedCopyFormat = "pgregent.%08X.archived"

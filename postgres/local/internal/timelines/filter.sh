@@ -23,8 +23,8 @@ bypass() {
 
 # Only a running standby asks again. Other recovery would end at the first missing file, and pg_rewind would fail.
 is_bypassed() {
-	[ -f standby.signal ] && [ -f postmaster.pid ] && [ -f $bypassed ] && read -r since <$bypassed || return 1
-	[ "$began" -ge "$since" ] && [ "$began" -lt $((since + 10)) ]
+	[ -f standby.signal ] && [ -f postmaster.pid ] && [ -f $bypassed ] && read -r since seconds <$bypassed || return 1
+	[ "$began" -ge "$since" ] && [ "$began" -lt $((since + ${seconds:-10})) ]
 }
 
 # The agent sends one of these signals before it kills the command. PostgreSQL would exit if it saw the command's status.
