@@ -36,9 +36,12 @@ func NewClient(o ClientOptions) *Client {
 	if o.Transport != nil {
 		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
+	// Some requests may take hours. The probes end one within 15 seconds if the member's machine has failed.
+	dialer := &net.Dialer{Timeout: 500 * time.Millisecond,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second, Count: 5}}
 	return &Client{options: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     refusingWitnesses(o.TLS),
-		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
+		DialContext:         dialer.DialContext,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,
 	}, CheckRedirect: noRedirect}}
