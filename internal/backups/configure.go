@@ -80,6 +80,11 @@ func (m *Manager) enable(ctx context.Context, q api.EnableBackupsRequest, author
 		return result, err
 	}
 	defer unlock()
+	// A request that has held the lock meanwhile may have written a manifest with another key, and the repository has nothing else
+	// yet by which checkContent could tell.
+	if now, _ := m.Settings.Current(); now.Generation != before.Generation {
+		return result, errSettingsChanged
+	}
 	manifest, warnings, err := m.checkContent(ctx, repo, next, before)
 	if err != nil {
 		return result, err
@@ -99,7 +104,7 @@ func (m *Manager) enable(ctx context.Context, q api.EnableBackupsRequest, author
 	}
 	after, err := m.Settings.Update(ctx, author, func(s *protected.Settings) error {
 		if s.Generation != before.Generation {
-			return &api.Refusal{Text: "the protected settings have changed meanwhile; try again", Conflict: true}
+			return errSettingsChanged
 		}
 		s.Backups, s.DiscardWAL = &next, false
 		return nil
@@ -142,7 +147,7 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	case policyErr != nil:
 		err = invalid("%v", policyErr)
 	case isSame && next.Location.Key != current.Location.Key:
-		err = refuse("the encryption of a repository cannot be changed; move to another repository instead")
+		err = refuse("the cluster already uses this repository, whose encryption cannot be changed; keep it, or move to another one")
 	case isSame && current.TakenOver:
 		err = errTakenOver
 	case isSame && current.ReadOnly && !q.OriginalIsGone:
@@ -153,7 +158,8 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	case result.NeedsKey:
 		err = invalid("key: required unless no_encryption is set")
 	case isMove && !q.Move:
-		err = refuse("the cluster already has the repository %s; confirm the move to %s", result.FormerURL, result.URL)
+		err = refuse("the cluster already has the repository %s; to move to %s, repeat the command and confirm the move",
+			result.FormerURL, result.URL)
 	}
 	if result.NeedsKey {
 		next.Location.Key = rand.Text() // A dry run needs one to recognize a repository that is in use.
@@ -172,7 +178,10 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	return next, result, err
 }
 
-var errRestoreInProgress = &api.Refusal{Text: "a restore in place needs the repository; complete or cancel it first", Conflict: true}
+var (
+	errSettingsChanged   = &api.Refusal{Text: "the protected settings have changed meanwhile; try again", Conflict: true}
+	errRestoreInProgress = &api.Refusal{Text: "a restore in place needs the repository; complete or cancel it first", Conflict: true}
+)
 
 // checkCluster refuses a cluster of which not every member can be checked, or that archives with a command of its own.
 func checkCluster(c cluster.Cluster, s protected.Settings) error {

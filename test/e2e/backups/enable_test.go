@@ -2,6 +2,7 @@ package backups
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -9,8 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -106,7 +109,6 @@ func TestBackupLifecycle(t *testing.T) {
 	_, err = other.anyMember().Command("backup", "enable", c.repository, "--force", "--key-file", keyFile)
 	require.ErrorContains(t, err, "belongs to another cluster")
 	assert.Equal(t, stored, filesIn(t, c.repository, "*"))
-	loseRaceToEnable(t, other)
 
 	// The discarded WAL is a gap, so the old backups do not count as the first one.
 	c.enableBackups("--key-file", keyFile)
@@ -116,22 +118,44 @@ func TestBackupLifecycle(t *testing.T) {
 	switchToOwnArchiveCommand(t, c)
 }
 
-// loseRaceToEnable enables backups with another key and repository after a client has handed its new key to the operator.
-func loseRaceToEnable(t *testing.T, c *cluster) {
-	second := filepath.Join(c.RootDir, "second")
-	require.NoError(t, os.Mkdir(second, 0o700))
+// TestEnableTwiceAtOnce sends two requests for the same repository, each with a new key. The loser must not affect the repository.
+func TestEnableTwiceAtOnce(t *testing.T) {
+	c := newCluster(t, 1)
 	config, err := admin.LoadConfig(c.anyMember().Config, admin.LoadOptions{})
 	require.NoError(t, err)
 	client, err := admin.New(config)
 	require.NoError(t, err)
 	defer func() { _ = client.Close() }()
-	_, err = client.EnableBackups(t.Context(), admin.EnableBackupsOptions{Location: backup.Location{URL: second}, NoWait: true,
-		OnNewKey: func(string) error {
-			c.enableBackups()
-			return nil
-		}})
-	require.ErrorIs(t, err, admin.ErrRejected)
-	require.ErrorContains(t, err, "the new key may not be the cluster's")
+
+	var keys [2]string
+	var errs [2]error
+	var requests sync.WaitGroup
+	meeting := make(chan struct{})
+	for i := range keys {
+		requests.Go(func() {
+			_, errs[i] = client.EnableBackups(t.Context(), admin.EnableBackupsOptions{Location: backup.Location{URL: c.repository},
+				NoWait: true, OnNewKey: func(key string) error {
+					keys[i] = key
+					select {
+					case meeting <- struct{}{}:
+					case <-meeting:
+					case <-time.After(initrig.Timeout):
+						return errors.New("the other request has no key")
+					}
+					return nil
+				}})
+		})
+	}
+	requests.Wait()
+	winner := slices.Index(errs[:], nil)
+	require.NotEqual(t, -1, winner, errs)
+	require.ErrorIs(t, errs[1-winner], admin.ErrRejected)
+	require.ErrorContains(t, errs[1-winner], "the new key may not be the cluster's")
+	require.Equal(t, keys[winner], strings.TrimSpace(c.run("backup", "key")))
+	status, err := client.Backups(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, status.RepositoryError)
+	require.NotContains(t, c.anyMember().Log(), "replacing the manifest")
 }
 
 // switchToOwnArchiveCommand disables backups and sets an archive_command. No member restarts, so each would discard its WAL if
