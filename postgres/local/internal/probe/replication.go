@@ -2,6 +2,7 @@ package probe
 
 import (
 	"context"
+	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -20,12 +21,21 @@ func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source)
 	case invalidPassword:
 		r.Remedy = "correct postgresql.authentication.replication and reload, or set that password with ALTER ROLE"
 	case invalidAuthorization:
-		r.Remedy = "allow the connection in postgresql.pg_hba (`pgregent edit-config --protected`, unless a member's file sets it); " +
-			"if the error is about the role, " + grant
+		r.Remedy = adviseOnRefusedLogin(err, grant)
 	case insufficientRights:
 		r.Remedy = grant
 	case tooManyConnections:
 		r.Remedy = "stop other replication clients, or raise max_wal_senders"
 	}
 	return p.explainPasswordExpiry(r, pgclient.Replication)
+}
+
+// adviseOnRefusedLogin returns the remedy for an error with the SQLSTATE invalidAuthorization, which PostgreSQL uses for pg_hba.conf,
+// for the authentication methods and for roles that may not log in. The file's name is the same in every language.
+func adviseOnRefusedLogin(err error, roleRemedy string) string {
+	const hbaRemedy = "allow the connection in postgresql.pg_hba (`pgregent edit-config --protected`, unless a member's file sets it)"
+	if strings.Contains(err.Error(), "pg_hba.conf") {
+		return hbaRemedy
+	}
+	return "if the error is about the role, " + roleRemedy + "; otherwise, " + hbaRemedy
 }

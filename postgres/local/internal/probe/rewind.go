@@ -46,8 +46,7 @@ func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) pos
 	case r.SQLState == invalidPassword:
 		r.Remedy = "correct postgresql.authentication.rewind and reload, or set that password with ALTER ROLE or CREATE USER"
 	case r.SQLState == invalidAuthorization:
-		r.Remedy = "allow the connection in postgresql.pg_hba (`pgregent edit-config --protected`, unless a member's file sets it); " +
-			"if the error is about the role, " + adviseSQLOnPrimary("ALTER ROLE "+user+" LOGIN")
+		r.Remedy = adviseOnRefusedLogin(err, adviseSQLOnPrimary("ALTER ROLE "+user+" LOGIN"))
 	case err != nil && ctx.Err() != nil:
 		r.Outcome = postgres.ProbeUnknown
 		r.Remedy = "run `pgregent check --timeout 30s`"
