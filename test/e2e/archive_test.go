@@ -126,7 +126,11 @@ func TestMemberDownForADay(t *testing.T) {
 		r.sql(l, "SELECT pg_switch_wal()")
 	}
 	r.sql(l, "CHECKPOINT")
-	require.Equal(t, "lost", r.sql(l, "SELECT wal_status FROM pg_replication_slots"))
+	rig.Eventually(t, time.Minute, "the slot is lost, or the agent has already replaced it", func() bool {
+		log, _ := os.ReadFile(l.LogPath())
+		return strings.Contains(string(log), "it is invalidated") ||
+			r.sql(l, "SELECT count(*) FROM pg_replication_slots WHERE wal_status = 'lost'") == "1"
+	})
 	before, err := os.ReadFile(d.LogPath())
 	require.NoError(t, err)
 	d.Start()

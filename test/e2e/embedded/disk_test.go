@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -47,14 +48,18 @@ func awaitProblem(t *testing.T, n *rig.Node, code problem.Code) {
 	rig.Eventually(t, timeout, n.Name+" reports "+string(code), func() bool { return n.HasProblem(code) })
 }
 
-// terminate sends SIGTERM and waits until PostgreSQL and the agent's main thread have exited. The kernel keeps a thread
-// that waits for the disk, so the process cannot be reaped yet.
+// killIsPending matches the bit of SIGKILL among the pending signals of a thread in /proc/PID/status.
+var killIsPending = regexp.MustCompile(`(?m)^SigPnd:\s+\w+[13579bdf]\w\w$`)
+
+// terminate sends SIGTERM and waits until PostgreSQL and the agent have exited. The kernel keeps a thread that waits for the
+// disk, so the process cannot be reaped yet. If that is the main thread, the exit shows only as a pending SIGKILL.
 func terminate(t *testing.T, n *rig.Node) {
 	t.Helper()
 	require.NoError(t, n.Cmd.Process.Signal(syscall.SIGTERM))
 	rig.Eventually(t, timeout, n.Name+" stops", func() bool {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Cmd.Process.Pid))
-		return (err != nil || strings.Contains(string(status), "zombie")) && len(n.ServerPIDs()) == 0
+		hasExited := err != nil || strings.Contains(string(status), "zombie") || killIsPending.Match(status)
+		return hasExited && len(n.ServerPIDs()) == 0
 	})
 }
 
