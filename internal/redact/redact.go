@@ -24,6 +24,14 @@ func IsSecretName(name string) bool {
 	return secretNamePattern.MatchString(name) && !strings.EqualFold(name, "password_encryption")
 }
 
+// Setting returns the value of a setting without its secrets. An empty value stays empty.
+func Setting(name, value string) string {
+	if IsSecretName(name) && value != "" {
+		return Placeholder
+	}
+	return Passwords(value)
+}
+
 // URLs replaces the passwords of all URLs in text.
 func URLs(text string) string {
 	return urlPasswordPattern.ReplaceAllString(text, "${1}"+Placeholder+"@")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -390,9 +391,10 @@ func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]s
 		if !waits {
 			continue
 		}
-		change := postgres.Change{Old: old}
+		// The values are published in the DCS.
+		change := postgres.Change{Old: redact.Setting(name, old)}
 		if v != nil {
-			change.New = *v
+			change.New = redact.Setting(name, *v)
 		}
 		st.PendingRestart[name] = change
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -151,4 +153,14 @@ func TestLowerOnStandby(t *testing.T) {
 	r.until("the replica streams and replays", func(st postgres.Status) bool {
 		return st.Streaming && !st.ReplayPaused && st.InsufficientParameter == ""
 	})
+}
+
+// TestReportedSettingsHaveNoSecrets covers the values that the agent publishes in the DCS.
+func TestReportedSettingsHaveNoSecrets(t *testing.T) {
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	done := r.configure(with(r.settings(), "bonjour_name", "user=a password=hidden", "statement_timeout", "password=hidden"))
+	require.Len(t, done.Rejected, 1)
+	require.Contains(t, done.Rejected[0].Reason, "password=<redacted>")
+	st := r.until("the setting is pending", func(st postgres.Status) bool { return len(st.PendingRestart) == 1 })
+	require.Equal(t, "user=a password=<redacted>", st.PendingRestart["bonjour_name"].New)
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -144,6 +145,10 @@ func (m *Manager) toRejectedSettings(c *configureCall, refused []rejectedItem) [
 	var out []postgres.RejectedSetting
 	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
 	for _, r := range refused {
+		// PostgreSQL quotes the value in its error, which is published in the DCS.
+		if value := c.settings.Parameters[r.Item]; value != "" {
+			r.Reason = strings.ReplaceAll(r.Reason, `"`+value+`"`, `"`+redact.Setting(r.Item, value)+`"`)
+		}
 		if m.isManuallyEdited(c, r.Item) {
 			_, own := m.accessFileParameterAndPath(r.Item)
 			r.Reason += "; your edited file is saved as " + own + datadir.RefusedSuffix
