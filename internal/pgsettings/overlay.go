@@ -22,8 +22,15 @@ type Overlay struct {
 
 // Merge is like the function Merge, with the overlay between local and d.
 func (o Overlay) Merge(local postgres.Settings, d dynconfig.Dynamic) postgres.Settings {
+	// A standby cluster's restore_command has to take precedence, because the remote cluster has another archive.
+	if SetsParameter(o.Settings, "recovery_min_apply_delay") {
+		d.Remote.MinApplyDelay = ""
+	}
+	if SetsParameter(o.Settings, "archive_cleanup_command") {
+		d.Remote.ArchiveCleanupCommand = ""
+	}
 	s := Merge(ForStandbyCluster(Stack(o.Settings, local), d.Remote), o.withoutOverridden(d.PostgreSQL))
-	s.DiscardWAL = o.DiscardWAL
+	s.DiscardWAL, s.Trusted = o.DiscardWAL, Names(o.Settings)
 	return s
 }
 

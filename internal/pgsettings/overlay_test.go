@@ -33,6 +33,7 @@ func TestOverlayPrecedence(t *testing.T) {
 	require.Equal(t, all("protected", "restore_command"), s.RecoveryConf)
 	require.Equal(t, []string{"protected"}, s.HBA)
 	require.Equal(t, []string{"dynamic"}, s.Ident)
+	require.Equal(t, []string{"b", "c", "d", "pg_hba", "restore_command"}, s.Trusted)
 
 	s = overlay.Merge(postgres.Settings{Parameters: all("local", "restore_command"), HBA: []string{"local"}}, dynamic)
 	require.Empty(t, s.RecoveryConf)
@@ -68,7 +69,17 @@ func TestFormerNamesDoNotOverride(t *testing.T) {
 
 			overlay := Overlay{Generation: 1, Settings: own}
 			dynamic["recovery_conf"] = values
-			require.Equal(t, Merge(own, nil), overlay.Merge(postgres.Settings{}, dynconfig.Dynamic{PostgreSQL: dynamic}), "a protected one")
+			s := overlay.Merge(postgres.Settings{}, dynconfig.Dynamic{PostgreSQL: dynamic})
+			require.Equal(t, Merge(own, nil).Parameters, s.Parameters, "a protected one")
+			require.Empty(t, s.RecoveryConf)
 		}
 	}
+}
+
+func TestStandbyClusterOverridesOnlyRestoreCommand(t *testing.T) {
+	own := map[string]string{"recovery_min_apply_delay": "0", "archive_cleanup_command": "protected", "restore_command": "protected"}
+	remote := dynconfig.StandbyCluster{MinApplyDelay: "5h", ArchiveCleanupCommand: "dynamic", RestoreCommand: "dynamic"}
+	s := Overlay{Generation: 1, Settings: postgres.Settings{RecoveryConf: own}}.Merge(postgres.Settings{}, dynconfig.Dynamic{Remote: remote})
+	require.Equal(t, map[string]string{"recovery_min_apply_delay": "0", "archive_cleanup_command": "protected", "restore_command": "dynamic"},
+		s.ForRole("standby_leader").RecoveryConf)
 }

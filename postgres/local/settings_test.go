@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -255,6 +257,20 @@ func TestFailedStart(t *testing.T) {
 	if got := r.sql("SHOW work_mem"); got != "5MB" {
 		t.Errorf("work_mem is %s", got)
 	}
+	r.refused(r.configure(r.settings()))
+
+	// A trusted setting is not given up for another's fault, but is for its own.
+	s = with(s, "work_mem", "6MB")
+	s.Trusted = []string{"work_mem"}
+	fails(s)
+	r.start(postgres.RolePrimary, s, postgres.Upstream{})
+	require.Equal(t, "6MB", r.sql("SHOW work_mem"))
+	r.refused(r.configure(r.settings()))
+	s.Trusted = []string{"logging_collector", "log_directory"}
+	fails(s)
+	fails(s)
+	r.start(postgres.RolePrimary, s, postgres.Upstream{})
+	require.Equal(t, "6MB", r.sql("SHOW work_mem"))
 	r.refused(r.configure(r.settings()))
 
 	original := r.sql("SELECT setting || '/auto_explain.so' FROM pg_config WHERE name = 'PKGLIBDIR'")

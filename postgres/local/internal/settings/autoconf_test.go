@@ -53,7 +53,7 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 func TestSuspectsAreNamed(t *testing.T) {
 	m := &Manager{dir: &datadir.Dir{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	m.loadSettingsHistory().LastWorking = configItems{"work_mem": "4MB"}
-	m.lastApplied = &AppliedConfig{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
+	m.lastApplied = &AppliedConfig{change: &configureCall{}, items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
 	m.RecordStartFailure("FATAL: no")
 	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no; the next restart tries again"
 	require.Equal(t, map[string]itemFailure{

@@ -45,6 +45,9 @@ func (m *Manager) RecordStartSuccess(ctx context.Context) {
 //
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
 // fails too, the changed items are excluded only until the server runs.
+//
+// Trusted items are suspected only after a start has failed without the others. Otherwise a writer of the DCS could keep an
+// older pg_hba.conf in effect by adding a parameter that prevents the start.
 func (m *Manager) RecordStartFailure(why string) {
 	if m.lastApplied == nil {
 		return
@@ -58,9 +61,12 @@ func (m *Manager) RecordStartFailure(why string) {
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
 	suspects := itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(l.LastWorking), why)
-	if l.LastWorking == nil || len(suspects) == 0 {
+	if untrusted := slices.DeleteFunc(slices.Clone(suspects), m.isTrusted); len(untrusted) > 0 && l.LastWorking != nil {
+		suspects = untrusted
+	} else { // Excluding the earlier suspects has not helped.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
-	} else {
+	}
+	if l.LastWorking != nil && len(suspects) > 0 {
 		titles := make([]string, len(suspects))
 		for i, name := range suspects {
 			titles[i] = m.itemDisplayName(name)
@@ -75,6 +81,10 @@ func (m *Manager) RecordStartFailure(why string) {
 		}
 	}
 	m.saveSettingsHistory()
+}
+
+func (m *Manager) isTrusted(item string) bool {
+	return slices.Contains(m.lastApplied.Settings().Trusted, m.itemDisplayName(strings.TrimPrefix(item, itemRecovery)))
 }
 
 // clearStartFailuresForRetry forgets that items have prevented a start when the cause may be gone. The cause can lie
