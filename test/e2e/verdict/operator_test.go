@@ -28,7 +28,7 @@ var (
 	databasePattern = regexp.MustCompile(`\bin (?:the )?database "?(\w+)`)
 	locationPattern = regexp.MustCompile(`\bon (pg\d|the leader|the primary)\b`)
 	// editorPattern matches a command that opens an editor, so that the change itself is manual work.
-	editorPattern = regexp.MustCompile(`^pgregent edit-config( main)?$`)
+	editorPattern = regexp.MustCompile(`^pgregent edit-config( main)?( --protected)?$`)
 	// diagnosticPattern matches commands whose exit status reports the condition.
 	diagnosticPattern = regexp.MustCompile(`^pgregent (check|validate|whatif)\b`)
 )
