@@ -50,6 +50,8 @@ type itemFailure struct {
 	// ConfigDigest is the digest of the configuration in which the item locked the agent out. It is retried in any other
 	// configuration. It is empty if the item broke a start; see Manager.clearStartFailuresForRetry.
 	ConfigDigest string `json:"config_digest,omitempty"`
+	// SuspectedIn is the digest of the configuration in which a trusted item broke a start. It is retried in any other.
+	SuspectedIn string `json:"suspected_in,omitempty"`
 	// Transient reports whether the failure may have had another cause. The item is retried as soon as the server runs.
 	Transient bool `json:"transient,omitempty"`
 }
@@ -73,7 +75,8 @@ func (l *settingsHistory) revertFailedItems(wanted, usable configItems, refused 
 	// A failed start is blamed on all changed items. If one of them changes again, the others are retried, because it
 	// may have been the only cause.
 	for name, d := range l.Failures {
-		if d.ConfigDigest == "" && wanted[name] != d.Value {
+		hasOtherContext := d.SuspectedIn != "" && d.SuspectedIn != wanted.digest()
+		if d.ConfigDigest == "" && wanted[name] != d.Value || hasOtherContext {
 			l.clearFailures(func(o itemFailure) bool { return o.ConfigDigest == "" && o.Reason == d.Reason })
 		}
 	}

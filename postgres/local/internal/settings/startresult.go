@@ -46,8 +46,9 @@ func (m *Manager) RecordStartSuccess(ctx context.Context) {
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
 // fails too, the changed items are excluded only until the server runs.
 //
-// Trusted items are suspected only after a start has failed without the others. Otherwise a writer of the DCS could keep an
-// older pg_hba.conf in effect by adding a parameter that prevents the start.
+// A writer of the DCS can make a start fail, which must not keep older trusted settings in effect. Trusted parameters are therefore
+// suspected only after a start has failed without the other items, and only until anything else changes. Trusted access files
+// are never suspected: the dry run before the next start tests them.
 func (m *Manager) RecordStartFailure(why string) {
 	if m.lastApplied == nil {
 		return
@@ -61,6 +62,7 @@ func (m *Manager) RecordStartFailure(why string) {
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
 	suspects := itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(l.LastWorking), why)
+	suspects = slices.DeleteFunc(suspects, func(name string) bool { return (name == itemHBA || name == itemIdent) && m.isTrusted(name) })
 	if untrusted := slices.DeleteFunc(slices.Clone(suspects), m.isTrusted); len(untrusted) > 0 && l.LastWorking != nil {
 		suspects = untrusted
 	} else { // Excluding the earlier suspects has not helped.
@@ -77,7 +79,11 @@ func (m *Manager) RecordStartFailure(why string) {
 		}
 		reason += "; the next restart tries again"
 		for _, name := range suspects {
-			l.recordFailure(name, itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing})
+			failure := itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing}
+			if m.isTrusted(name) {
+				failure.SuspectedIn = m.lastApplied.change.requestedDigest
+			}
+			l.recordFailure(name, failure)
 		}
 	}
 	m.saveSettingsHistory()
