@@ -226,6 +226,28 @@ func (r *rig) makeCertificate() (path string) {
 	return path
 }
 
+// TestTrustedSettingIsNotDropped breaks the last working configuration, so that the culprit of a rejected change is sought from
+// the defaults. That change is valid without the trusted library.
+func TestTrustedSettingIsNotDropped(t *testing.T) {
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	original := r.sql("SELECT setting || '/auto_explain.so' FROM pg_config WHERE name = 'PKGLIBDIR'")
+	library := filepath.Join(t.TempDir(), "vanishing.so")
+	r.must(os.Symlink(original, library))
+	s := with(r.settings(), "shared_preload_libraries", "pg_stat_statements")
+	s.Trusted = []string{"shared_preload_libraries"}
+	vanishing := with(s, "session_preload_libraries", library)
+	r.proc.Stop(syscall.SIGINT)
+	r.start(postgres.RolePrimary, vanishing, postgres.Upstream{})
+	r.refused(r.configure(vanishing))
+	r.must(os.Remove(library))
+	r.proc.Stop(syscall.SIGINT)
+
+	hostile := with(s, "pg_stat_statements.max", "1000000000")
+	r.refused(r.configure(hostile), "pg_stat_statements.max", "shared memory")
+	r.start(postgres.RolePrimary, hostile, postgres.Upstream{})
+	require.Equal(t, "pg_stat_statements", r.sql("SHOW shared_preload_libraries"))
+}
+
 // TestFailedStart checks that a setting that fails only in a real start is excluded from the next one, as is a library
 // that has disappeared since it was accepted.
 func TestFailedStart(t *testing.T) {

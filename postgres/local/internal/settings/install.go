@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
@@ -231,9 +232,13 @@ func (m *Manager) itemsOnDisk(c *configureCall) configItems {
 
 // baselinesForBisection returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and
 // the defaults with a minimal pg_hba.conf.
+//
+// A rejected item gets its value from the baseline, so each has the trusted items with which the server last ran. Otherwise a
+// writer of the DCS could remove an auditing library, by setting one of its parameters to a value that the server refuses.
 func (m *Manager) baselinesForBisection(c *configureCall) []configItems {
 	var all []configItems
-	if ran := m.history.LastWorking; ran != nil {
+	ran := m.history.LastWorking
+	if ran != nil {
 		if c.role == postgres.RolePrimary {
 			ran = ran.withoutRecoveryParameters()
 		}
@@ -248,7 +253,8 @@ func (m *Manager) baselinesForBisection(c *configureCall) []configItems {
 		}
 	}
 	least := bare.withValuesFrom(configItems{itemHBA: m.minimalHBA(), itemIdent: ""}, itemHBA, itemIdent)
-	return append(all, bare, least)
+	trusted := slices.DeleteFunc(slices.Collect(maps.Keys(ran)), func(name string) bool { return !m.isTrusted(c, name) })
+	return append(all, bare.withValuesFrom(ran, trusted...), least.withValuesFrom(ran, trusted...))
 }
 
 // minimalHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.

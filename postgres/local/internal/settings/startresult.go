@@ -62,8 +62,9 @@ func (m *Manager) RecordStartFailure(why string) {
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
 	suspects := itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(l.LastWorking), why)
-	suspects = slices.DeleteFunc(suspects, func(name string) bool { return (name == itemHBA || name == itemIdent) && m.isTrusted(name) })
-	if untrusted := slices.DeleteFunc(slices.Clone(suspects), m.isTrusted); len(untrusted) > 0 && l.LastWorking != nil {
+	isTrusted := func(item string) bool { return m.isTrusted(m.lastApplied.change, item) }
+	suspects = slices.DeleteFunc(suspects, func(name string) bool { return (name == itemHBA || name == itemIdent) && isTrusted(name) })
+	if untrusted := slices.DeleteFunc(slices.Clone(suspects), isTrusted); len(untrusted) > 0 && l.LastWorking != nil {
 		suspects = untrusted
 	} else { // Excluding the earlier suspects has not helped.
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
@@ -80,7 +81,7 @@ func (m *Manager) RecordStartFailure(why string) {
 		reason += "; the next restart tries again"
 		for _, name := range suspects {
 			failure := itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing}
-			if m.isTrusted(name) {
+			if isTrusted(name) {
 				failure.SuspectedIn = m.lastApplied.change.requestedDigest
 			}
 			l.recordFailure(name, failure)
@@ -89,8 +90,8 @@ func (m *Manager) RecordStartFailure(why string) {
 	m.saveSettingsHistory()
 }
 
-func (m *Manager) isTrusted(item string) bool {
-	return slices.Contains(m.lastApplied.Settings().Trusted, m.itemDisplayName(strings.TrimPrefix(item, itemRecovery)))
+func (m *Manager) isTrusted(c *configureCall, item string) bool {
+	return slices.Contains(c.settings.Trusted, m.itemDisplayName(strings.TrimPrefix(item, itemRecovery)))
 }
 
 // clearStartFailuresForRetry forgets that items have prevented a start when the cause may be gone. The cause can lie
