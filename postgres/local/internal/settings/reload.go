@@ -84,7 +84,8 @@ func (m *Manager) itemNeedsRestart(ctx context.Context, part string) bool {
 			}
 		}
 	}
-	return m.restartParameters[strings.TrimPrefix(part, itemAlterSystem)]
+	// recovery_conf may name any parameter.
+	return m.restartParameters[strings.TrimPrefix(strings.TrimPrefix(part, itemAlterSystem), itemRecovery)]
 }
 
 // itemsReadAtStart returns the items that are read at server start: files, TLS settings and postmaster parameters.

@@ -42,3 +42,12 @@ func TestTrustedItemsOutlastFailuresOfOthers(t *testing.T) {
 	usable, _ = l.revertFailedItems(wanted, wanted, nil)
 	require.Equal(t, wanted, usable)
 }
+
+func TestReloadDoesNotProveParametersThatNeedRestart(t *testing.T) {
+	m := &Manager{dir: &datadir.Dir{StateDir: t.TempDir()}, restartParameters: map[string]bool{"huge_pages": true}}
+	for _, prefix := range []string{"", itemAlterSystem, itemRecovery} {
+		m.loadSettingsHistory().LastWorking = configItems{}
+		m.recordWorkingConfig(t.Context(), configItems{prefix + "huge_pages": "on", "work_mem": "5MB"}, false)
+		require.Equal(t, configItems{"work_mem": "5MB"}, m.history.LastWorking, prefix)
+	}
+}
