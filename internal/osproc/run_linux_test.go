@@ -3,9 +3,7 @@ package osproc
 import (
 	"bytes"
 	"errors"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -17,23 +15,27 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func TestRunKeepsOutputThatIsReadAfterWaitDelay(t *testing.T) {
-	proceed := filepath.Join(t.TempDir(), "proceed")
-	cmd := exec.Command("sh", "-c", `echo first; until [ -e "$0" ]; do sleep 0.01; done; echo last`, proceed)
-	cmd.WaitDelay = time.Nanosecond
-	pid := make(chan int, 1)
+func TestOutputIsKeptIfTheReaderStallsPastTheDeadline(t *testing.T) {
 	var out bytes.Buffer
-	cmd.Stdout = writerFunc(func(p []byte) (int, error) {
-		if out.Len() == 0 { // The reader stalls until the process has exited and the delay has passed.
-			require.NoError(t, os.WriteFile(proceed, nil, 0o600))
-			for pid := <-pid; syscall.Kill(pid, 0) == nil; {
-				time.Sleep(time.Millisecond)
-			}
-			time.Sleep(50 * time.Millisecond)
+	stalled, resumed := make(chan struct{}), make(chan struct{})
+	p, err := newOutputPipe(writerFunc(func(data []byte) (int, error) {
+		if out.Len() == 0 {
+			close(stalled)
+			<-resumed
 		}
-		return out.Write(p)
-	})
-	require.NoError(t, Run(cmd, func() { pid <- cmd.Process.Pid }))
+		return out.Write(data)
+	}))
+	require.NoError(t, err)
+	_, err = p.writeEnd.WriteString("first\n")
+	require.NoError(t, err)
+	<-stalled
+	_, err = p.writeEnd.WriteString("last\n")
+	require.NoError(t, err)
+
+	deadline := time.Now().Add(-time.Second)
+	require.NoError(t, p.readEnd.SetReadDeadline(deadline))
+	close(resumed)
+	require.NoError(t, p.finish(deadline))
 	require.Equal(t, "first\nlast\n", out.String())
 }
 
