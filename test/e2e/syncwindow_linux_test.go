@@ -29,6 +29,8 @@ func TestNoAsynchronousCommitAfterSwitchover(t *testing.T) {
 	resumeCheckpointer := holdCheckpointer(t, successor)
 	hold := old.DataDir + ".hold"
 	require.NoError(t, os.WriteFile(hold, nil, 0o600))
+	// The former primary would skip restore_command in favor of its new upstream, but not if it cannot write this marker.
+	require.NoError(t, os.Mkdir(old.DataDir+"/pg_wal/pgregent.archive-bypassed", 0o700))
 
 	code, text := old.Post("/switchover", `{"leader":"`+old.Name+`"}`)
 	require.Equal(t, 200, code, text)
