@@ -70,6 +70,7 @@ func TestSettingsThatBreakTheNextStart(t *testing.T) {
 		{"session_preload_libraries", "no_such_library", "No such file"},
 		{"no_such_parameter", "1", "unrecognized"},
 		{"archive_mode", "perhaps", "invalid value"},
+		{"session_preload_libraries", strings.Repeat("auto_explain,", 12000) + "auto_explain", "too long"},
 	}
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {

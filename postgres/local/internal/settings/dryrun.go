@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
@@ -245,6 +246,8 @@ func (r *dryRun) runPostgres(ctx context.Context, parameters map[string]string, 
 		return out, reason, nil
 	case errors.As(err, &exit):
 		return out, serverlog.StartupError(out.Stderr), nil
+	case errors.Is(err, syscall.E2BIG): // The settings on the command line exceed a limit of the kernel.
+		return out, "the value is too long", nil
 	}
 	return out, "", err
 }

@@ -45,49 +45,65 @@ func (m *Manager) RecordStartSuccess(ctx context.Context) {
 //
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
 // fails too, the changed items are excluded only until the server runs.
-//
-// A writer of the DCS can make a start fail, which must not keep older trusted settings in effect. Trusted parameters are therefore
-// suspected only after a start has failed without the other items, and only until anything else changes. Trusted access files
-// are never suspected: the dry run before the next start tests them.
 func (m *Manager) RecordStartFailure(why string) {
 	if m.lastApplied == nil {
 		return
 	}
 	l := m.loadSettingsHistory()
-	passing := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why)
-	if passing && !l.StartFailed {
-		l.StartFailed = true
-		m.saveSettingsHistory()
+	defer m.saveSettingsHistory()
+	hasOtherCause := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why)
+	isFirstFailure := !l.StartFailed
+	l.StartFailed = true
+	if hasOtherCause && isFirstFailure {
 		return
 	}
-	l.Passed, l.Tried, l.StartFailed = nil, "", true
-	suspects := itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(l.LastWorking), why)
-	isTrusted := func(item string) bool { return m.isTrusted(m.lastApplied.change, item) }
-	suspects = slices.DeleteFunc(suspects, func(name string) bool { return (name == itemHBA || name == itemIdent) && isTrusted(name) })
-	if untrusted := slices.DeleteFunc(slices.Clone(suspects), isTrusted); len(untrusted) > 0 && l.LastWorking != nil {
-		suspects = untrusted
-	} else { // Excluding the earlier suspects has not helped.
-		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
+	l.Passed, l.Tried = nil, ""
+
+	untrusted, trusted := m.startFailureSuspects(why)
+	failure := itemFailure{Transient: hasOtherCause}
+	if len(untrusted) > 0 {
+		m.excludeSuspects(untrusted, why, failure)
+		return
 	}
-	if l.LastWorking != nil && len(suspects) > 0 {
-		titles := make([]string, len(suspects))
-		for i, name := range suspects {
-			titles[i] = m.itemDisplayName(name)
-		}
-		reason := "PostgreSQL failed to start after a change to " + strings.Join(titles, ", ")
-		if why != "" {
-			reason += ": " + why
-		}
-		reason += "; the next restart tries again"
-		for _, name := range suspects {
-			failure := itemFailure{Value: m.lastApplied.items[name], Reason: reason, Transient: passing}
-			if isTrusted(name) {
-				failure.SuspectedIn = m.lastApplied.change.requestedDigest
-			}
-			l.recordFailure(name, failure)
+	// Excluding the earlier suspects has not helped. A writer of the DCS can make a start fail, which must not keep older trusted
+	// settings in effect. They are therefore suspected last, and only until anything else changes.
+	l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
+	failure.SuspectedIn = m.lastApplied.change.requestedDigest
+	m.excludeSuspects(trusted, why, failure)
+}
+
+// startFailureSuspects returns the items that have changed since the last successful run and can have caused a failed start with
+// the logged reason why. It omits trusted access files, which the dry run before the next start tests.
+func (m *Manager) startFailureSuspects(why string) (untrusted, trusted []string) {
+	if m.history.LastWorking == nil {
+		return nil, nil
+	}
+	for _, name := range itemsSuspectedOfStartFailure(m.lastApplied.items.changedKeys(m.history.LastWorking), why) {
+		switch {
+		case !m.isTrusted(m.lastApplied.change, name):
+			untrusted = append(untrusted, name)
+		case name != itemHBA && name != itemIdent:
+			trusted = append(trusted, name)
 		}
 	}
-	m.saveSettingsHistory()
+	return untrusted, trusted
+}
+
+// excludeSuspects records failure for each of the suspects, with the suspect's value and a reason that names them all.
+func (m *Manager) excludeSuspects(suspects []string, why string, failure itemFailure) {
+	titles := make([]string, len(suspects))
+	for i, name := range suspects {
+		titles[i] = m.itemDisplayName(name)
+	}
+	failure.Reason = "PostgreSQL failed to start after a change to " + strings.Join(titles, ", ")
+	if why != "" {
+		failure.Reason += ": " + why
+	}
+	failure.Reason += "; the next restart tries again"
+	for _, name := range suspects {
+		failure.Value = m.lastApplied.items[name]
+		m.history.recordFailure(name, failure)
+	}
 }
 
 func (m *Manager) isTrusted(c *configureCall, item string) bool {
