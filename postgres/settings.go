@@ -26,8 +26,9 @@ type Settings struct {
 	// DiscardWAL makes PostgreSQL discard the WAL that it would archive, unless some configuration file names an archiver.
 	// After backups are disabled, archive_mode stays on until the next restart, and PostgreSQL would keep all WAL until then.
 	DiscardWAL bool
-	// Trusted names the settings that a writer of the DCS cannot have made: parameters in lower case, pg_hba and pg_ident. A
-	// Controller that rejects settings should reject these last, and must keep the values with which the server last ran.
+	// Trusted names the cluster's protected settings, which a writer of the DCS cannot have made: parameters in lower case, pg_hba
+	// and pg_ident. They are unrelated to [ProtectedParameters]. A Controller that rejects settings should reject these last, and
+	// must keep the values with which the server last ran.
 	Trusted []string
 	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with ForRole before
 	// it passes Settings to a Controller.

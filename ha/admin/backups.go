@@ -96,7 +96,7 @@ func (c *Client) PlanDisableBackups(ctx context.Context) (Plan, error) {
 		return Plan{}, err
 	}
 	if s.Restore.Active() {
-		return Plan{}, newError(ErrRejected, "a restore in place needs the repository; complete or cancel it first")
+		return Plan{}, api.ErrRepositoryInUse
 	}
 	plan := Plan{Steps: []string{"stop archiving and taking backups, and leave " + status.Repository + " as it is"},
 		Warnings: []string{"commits from now on cannot be restored"}}

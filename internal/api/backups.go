@@ -15,6 +15,9 @@ const (
 	BackupSourcePath    = "/backup-source"
 )
 
+// ErrRepositoryInUse refuses to disable backups, or to move them to another repository, during a restore in place.
+var ErrRepositoryInUse = &Refusal{Text: "a restore in place needs the repository; complete or cancel it first", Conflict: true}
+
 // EnableBackupsRequest is the body of POST /backups.
 type EnableBackupsRequest struct {
 	// URL is the repository: an absolute path that all members share, or a URL such as s3://bucket/prefix. If it is empty, the

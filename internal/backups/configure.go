@@ -153,7 +153,7 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	case isSame && current.ReadOnly && !q.OriginalIsGone:
 		err = errReadOnly
 	case s.Restore != nil && !isSame:
-		err = errRestoreInProgress
+		err = api.ErrRepositoryInUse
 	case q.DryRun:
 	case result.NeedsKey:
 		err = invalid("key: required unless no_encryption is set")
@@ -178,10 +178,7 @@ func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protect
 	return next, result, err
 }
 
-var (
-	errSettingsChanged   = &api.Refusal{Text: "the protected settings have changed meanwhile; try again", Conflict: true}
-	errRestoreInProgress = &api.Refusal{Text: "a restore in place needs the repository; complete or cancel it first", Conflict: true}
-)
+var errSettingsChanged = &api.Refusal{Text: "the protected settings have changed meanwhile; try again", Conflict: true}
 
 // checkCluster refuses a cluster of which not every member can be checked, or that archives with a command of its own.
 func checkCluster(c cluster.Cluster, s protected.Settings) error {
@@ -351,7 +348,7 @@ func (m *Manager) Probe(ctx context.Context, q api.RepositoryProbe) error {
 func (m *Manager) Disable(ctx context.Context, author string) error {
 	_, err := m.Settings.Update(ctx, author, func(s *protected.Settings) error {
 		if s.Restore != nil {
-			return errRestoreInProgress
+			return api.ErrRepositoryInUse
 		}
 		s.DiscardWAL = s.DiscardWAL || s.Backups != nil
 		s.Backups = nil

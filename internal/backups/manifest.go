@@ -92,10 +92,12 @@ func (m *Manifest) advance(b backup.Branch, major int, now time.Time) error {
 			m.Kept[i].Abandoned = k.Abandoned || k.SystemID == b.SystemID
 		}
 	case history.Restored > tipOf(left.Branch):
-		// A restore in place has recorded the exact end of the branch in its cutover. After any other restore, such a record
-		// stems from a cutover that failed. The cluster continued on the branch, so that end would let it expire too early.
+		// The cutover of a restore in place has already kept the branch, with its exact end. After a restore of another kind,
+		// an existing entry can only be the leftover of a failed cutover. It is replaced, because the cluster went on writing
+		// to the branch, and the earlier end would let the branch expire too soon.
 		wasInPlace := cluster.Promotion{ID: history.PromotionID(history.Restored)}.IsRestore()
-		if !wasInPlace || !slices.ContainsFunc(m.Kept, left.isSameBranch) {
+		isKeptByCutover := wasInPlace && slices.ContainsFunc(m.Kept, left.isSameBranch)
+		if !isKeptByCutover {
 			left.Abandoned = true
 			m.keep(left)
 		}
