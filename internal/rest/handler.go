@@ -295,7 +295,10 @@ func (a *API) getEvents(x *exchange) *textResponse {
 	}
 	began := time.Now()
 	response := x.writeResponse(http.StatusOK, "application/json", eventsToJSONArray(a.node.Events(since, newest)))
-	time.AfterFunc(4*time.Since(began), func() { <-a.eventsSem })
+	go func(cooldown time.Duration) { // With time.AfterFunc, the race detector of Go 1.26 has crashed in tests.
+		time.Sleep(cooldown)
+		<-a.eventsSem
+	}(4 * time.Since(began))
 	return response
 }
 
