@@ -106,7 +106,8 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 	rig.Sleep(context.Background(), loopWait+rig.RandomDuration(r.rng, 0, loopWait)) // varies the timing of the fault
 	harden(t, r)
 	r.markFault()
-	leader.Kill()
+	// An agent that is writing to a blocked disk cannot exit, so its exit is awaited only after the disk is unblocked.
+	require.NoError(t, leader.Cmd.Process.Kill())
 	var emptied time.Time
 	var left []int
 	empty := func() bool {
@@ -129,6 +130,7 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 		soften(t, r)
 		rig.Eventually(t, 5*time.Second, "all processes have exited", empty)
 	}
+	leader.Wait(5 * time.Second)
 	m.empty = emptied.Sub(deadline)
 	for _, a := range f.load.record() {
 		if a.term.node == leader {
