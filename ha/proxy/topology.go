@@ -1,0 +1,31 @@
+package proxy
+
+// Topology is what a proxy knows about a cluster. A value is not modified after a Source has returned it.
+type Topology struct {
+	// Primary is the server that accepts writes. It is the zero Server while none is known to, as in a failover.
+	Primary Server
+	// Term identifies the latest leadership that is known. It is empty if there is none. It changes as soon as another
+	// leadership supersedes it, which is usually before the new leader accepts writes. A session that began in an earlier
+	// term may be attached to a former leader.
+	Term string
+	// Leader is the name of the member that holds the lease in Term, whether or not it accepts writes. It is empty if
+	// the holder has released the lease, which it does after its server has stopped.
+	Leader string
+	// Standbys lists the standbys that may serve reads, in the order of their names.
+	Standbys []Server
+}
+
+// Server is the PostgreSQL server of one member.
+type Server struct {
+	Name    string // the member's name
+	Address string // host:port
+	Site    string // empty if the member has none
+	// Lag is how many bytes of the primary's WAL a standby has not yet replayed. It is 0 for the primary.
+	Lag int64
+}
+
+// Source provides the topology of a cluster. Its method may be called concurrently.
+type Source interface {
+	// Topology returns the current topology without blocking, and a channel that is closed when that is out of date.
+	Topology() (Topology, <-chan struct{})
+}
