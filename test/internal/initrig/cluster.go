@@ -29,6 +29,8 @@ type Cluster struct {
 	T       testing.TB
 	RootDir string
 	BinDir  string // PostgreSQL's programs
+	// ProgramDir holds pgregent and its helper programs. If it is empty, the cluster runs the build under test.
+	ProgramDir string
 	// Token is the token that init printed.
 	Token string
 	// Superuser is the role with which Connect connects.
@@ -45,6 +47,14 @@ func New(t testing.TB) *Cluster {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
 	return &Cluster{T: t, RootDir: root, BinDir: binDir, Superuser: "postgres"}
+}
+
+// program returns the path of pgregent.
+func (c *Cluster) program() string {
+	if c.ProgramDir == "" {
+		return rig.ProgramPath("pgregent")
+	}
+	return filepath.Join(c.ProgramDir, "pgregent")
 }
 
 // NewMember chooses the directory and the ports of a member on 127.0.0.1. It starts nothing.

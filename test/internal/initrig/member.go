@@ -103,7 +103,7 @@ func (m *Member) Launch(args ...string) {
 	log, err := os.OpenFile(m.Dir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(t, err)
 	defer func() { _ = log.Close() }()
-	cmd, done := exec.Command(rig.ProgramPath("pgregent"), args...), make(chan struct{})
+	cmd, done := exec.Command(m.Cluster.program(), args...), make(chan struct{})
 	cmd.Stdout, cmd.Stderr = out, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, m.start(cmd))
@@ -236,7 +236,7 @@ func (m *Member) Command(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(m.Cluster.T.Context(), Timeout)
 	defer cancel()
 	var out, errOut bytes.Buffer
-	cmd := exec.CommandContext(ctx, rig.ProgramPath("pgregent"), args...)
+	cmd := exec.CommandContext(ctx, m.Cluster.program(), args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+m.Config)
 	cmd.WaitDelay = time.Second // its descendants may hold the pipes
