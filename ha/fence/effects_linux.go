@@ -14,11 +14,15 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
-			sig, _ := signalForStopMode(e.Mode)
-			g.signalPostmaster(sig)
+			if e.Mode == ModeFast {
+				g.requestFastShutdown()
+			} else {
+				g.signalPostmaster(syscall.SIGQUIT)
+			}
 		case fencerules.KillProcesses:
 			g.killServerProcesses(e.First)
 		case fencerules.FreezeSessions:
+			g.cancelFastShutdown()
 			g.freezer = g.freezeSessions()
 		case fencerules.StopFreezing:
 			g.freezer.cancel()
@@ -107,6 +111,7 @@ func (g *guard) signalPostmaster(sig syscall.Signal) {
 
 // killServerProcesses sends one round of SIGKILL.
 func (g *guard) killServerProcesses(first bool) {
+	g.cancelFastShutdown()
 	stopped := g.freezer.cancel()
 	g.freezer = nil
 	if first {
@@ -200,6 +205,7 @@ func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
 
 // onServerGone releases the resources of a server whose processes have all exited.
 func (g *guard) onServerGone() {
+	g.cancelFastShutdown()
 	g.closeAdoptedPostmaster()
 	g.idleSince = g.clock.Now()
 	if g.cancelServerCtx != nil {

@@ -29,7 +29,6 @@ package fence
 import (
 	"errors"
 	"net/netip"
-	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence/guardapi"
@@ -70,19 +69,6 @@ const (
 	EventClockJump = guardapi.EventClockJump
 	EventGuardLost = guardapi.EventGuardLost
 )
-
-// signalForStopMode returns the signal for a stop mode.
-func signalForStopMode(m Mode) (syscall.Signal, bool) {
-	switch m {
-	case ModeFast:
-		return syscall.SIGINT, true
-	case ModeImmediate:
-		return syscall.SIGQUIT, true
-	case ModeKill:
-		return syscall.SIGKILL, true
-	}
-	return 0, false
-}
 
 // idleExitTimeout is how long a guard without a server and without an agent waits before it exits.
 const idleExitTimeout = 30 * time.Second

@@ -27,16 +27,11 @@ type sessionFreezer struct {
 // remaining backends 5 s later; until then the stopped ones acknowledge nothing (hazards A2, A4). Other PostgreSQL
 // processes keep running: without its logger, the postmaster could block forever while logging the shutdown request.
 func (g *guard) freezeSessions() *sessionFreezer {
-	f := &sessionFreezer{frozenPIDs: map[int]bool{}}
+	f := newSessionFreezer()
 	postmaster := g.rules.State().Postmaster.PID
 	go func() {
-		for seen := map[int]bool{}; ; time.Sleep(freezeScanInterval) { // new clients may still connect
-			for _, pid := range childPIDs(postmaster) {
-				if !seen[pid] && isClientBackend(pid) {
-					seen[pid] = true
-					f.freezeProcess(pid)
-				}
-			}
+		for ; ; time.Sleep(freezeScanInterval) { // new clients may still connect
+			f.freezeNewSessions(postmaster)
 			if !f.finishScanAndCheckForMore() {
 				return
 			}
@@ -45,11 +40,38 @@ func (g *guard) freezeSessions() *sessionFreezer {
 	return f
 }
 
+func newSessionFreezer() *sessionFreezer { return &sessionFreezer{frozenPIDs: map[int]bool{}} }
+
+// freezeNewSessions sends SIGSTOP to the client backends that have not had it. Only one goroutine may call it and
+// signalFrozen.
+func (f *sessionFreezer) freezeNewSessions(postmaster int) {
+	for _, pid := range childPIDs(postmaster) {
+		if !f.frozenPIDs[pid] && isClientBackend(pid) {
+			f.freezeProcess(pid)
+		}
+	}
+}
+
 func (f *sessionFreezer) freezeProcess(pid int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if !f.canceled && syscall.Kill(pid, syscall.SIGSTOP) == nil {
+		f.frozenPIDs[pid] = true
+	}
+}
+
+// signalFrozen sends a signal to each session that was sent SIGSTOP.
+func (f *sessionFreezer) signalFrozen(sig syscall.Signal) {
+	for pid := range f.frozenPIDs {
+		f.signalUnlessCanceled(pid, sig)
+	}
+}
+
+func (f *sessionFreezer) signalUnlessCanceled(pid int, sig syscall.Signal) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if !f.canceled {
-		f.frozenPIDs[pid] = syscall.Kill(pid, syscall.SIGSTOP) == nil
+		_ = syscall.Kill(pid, sig)
 	}
 }
 

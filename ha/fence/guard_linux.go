@@ -80,6 +80,7 @@ type guard struct {
 	admission            *clientFirewall
 	watchdog             *watchdog
 	freezer              *sessionFreezer    // non-nil while sessions are being frozen
+	fastShutdown         *fastShutdown      // the latest request to the running server; nil if there is none
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
 	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child
 	serverCtx            context.Context    // canceled when the server is gone

@@ -10,12 +10,15 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
@@ -423,5 +426,49 @@ func TestFrozenSessions(t *testing.T) {
 				return running(d.data) == 0
 			}, within+deadline-dcs.Boottime().Now(), 2*time.Millisecond)
 		})
+	}
+}
+
+// A fast shutdown ends the wait of a commit for its standby, which makes its rows visible. No session may read them
+// (hazard B4). The postmaster signals the newest session first, so the idle sessions give the readers time to do so.
+func TestFastShutdownRevealsNoWaitingCommit(t *testing.T) {
+	d := newDatabase(t, "synchronous_standby_names=absent")
+	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
+	for round := range 3 {
+		postmaster, err := g.Start(ctx(t), d.start(true, 1))
+		require.NoError(t, err)
+		table := fmt.Sprint("t", round)
+		admin := d.connect("socket")
+		_, err = admin.Exec(ctx(t), "set synchronous_commit = local; create table "+table+" ()")
+		require.NoError(t, err)
+
+		readers := []*pgx.Conn{d.connect("socket"), d.connect("socket")}
+		for range 60 {
+			d.connect("socket")
+		}
+		writer := d.connect("socket")
+		var sessions sync.WaitGroup
+		sessions.Go(func() { _, _ = writer.Exec(ctx(t), "insert into "+table+" default values") })
+		require.Eventually(t, func() bool {
+			var waits bool
+			err := admin.QueryRow(ctx(t), "select count(*) = 1 from pg_stat_activity where wait_event = 'SyncRep'").Scan(&waits)
+			return err == nil && waits
+		}, 10*time.Second, time.Millisecond)
+
+		var reads, rowsRead atomic.Int64
+		for _, reader := range readers {
+			sessions.Go(func() {
+				for rows := int64(0); reader.QueryRow(ctx(t), "select count(*) from "+table).Scan(&rows) == nil; {
+					reads.Add(1)
+					rowsRead.Add(rows)
+				}
+			})
+		}
+		require.Eventually(t, func() bool { return reads.Load() > 100 }, 10*time.Second, time.Millisecond)
+		// At the lowest priority, the postmaster loses the CPU to the sessions that it wakes.
+		require.NoError(t, unix.SchedSetAttr(postmaster, &unix.SchedAttr{Policy: unix.SCHED_IDLE}, 0))
+		require.NoError(t, g.Stop(ctx(t), fence.ModeFast))
+		sessions.Wait()
+		require.Zero(t, rowsRead.Load(), "reads that saw a row that no standby has")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/lease"
@@ -93,7 +94,7 @@ func parseRequest(b []byte) (request, error) {
 			return r, errors.New("start request has no path to the postgres executable")
 		}
 	case opStop:
-		if _, ok := signalForStopMode(r.Mode); !ok {
+		if !slices.Contains([]Mode{ModeFast, ModeImmediate, ModeKill}, r.Mode) {
 			return r, fmt.Errorf("unknown PostgreSQL stop mode %q", r.Mode)
 		}
 	case opOpen, opExtend:
