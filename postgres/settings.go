@@ -26,9 +26,10 @@ type Settings struct {
 	// DiscardWAL makes PostgreSQL discard the WAL that it would archive, unless some configuration file names an archiver.
 	// After backups are disabled, archive_mode stays on until the next restart, and PostgreSQL would keep all WAL until then.
 	DiscardWAL bool
-	// Trusted names the cluster's protected settings, which a writer of the DCS cannot have made: parameters in lower case, pg_hba
-	// and pg_ident. They are unrelated to [ProtectedParameters]. A Controller that rejects settings should reject these last, and
-	// must keep the values with which the server last ran.
+	// Trusted names the settings that come from "pgregent edit-config --protected": parameters in lower case, pg_hba and pg_ident.
+	// Anyone who can write to the DCS can change the other settings, and so can make a start fail. That must not let them disable
+	// a trusted one. A Controller that drops settings to make the server start should therefore suspect these last, and must
+	// fall back to the value with which the server last ran, never to PostgreSQL's default.
 	Trusted []string
 	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with ForRole before
 	// it passes Settings to a Controller.

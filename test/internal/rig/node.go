@@ -220,7 +220,16 @@ func (d *Node) LogTail() string {
 // Kill sends SIGKILL to the daemon only and waits for it to exit.
 func (d *Node) Kill() {
 	_ = d.Cmd.Process.Kill()
-	<-d.Done
+	d.awaitKilled()
+}
+
+// awaitKilled waits for the daemon to exit after SIGKILL, which cannot end a thread that is blocked on a disk.
+func (d *Node) awaitKilled() {
+	select {
+	case <-d.Done:
+	case <-time.After(30 * time.Second):
+		d.Cluster.T.Errorf("the agent of %s has not exited 30 s after SIGKILL", d.Name)
+	}
 }
 
 // KillMachine simulates a machine failure by killing the agent, the guard, PostgreSQL and the embedded etcd.
@@ -238,7 +247,7 @@ func (d *Node) KillMachine() {
 		}
 		reap(pids)
 	}
-	<-d.Done
+	d.awaitKilled()
 	reap(all)
 }
 

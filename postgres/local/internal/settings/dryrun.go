@@ -247,7 +247,7 @@ func (r *dryRun) runPostgres(ctx context.Context, parameters map[string]string, 
 	case errors.As(err, &exit):
 		return out, serverlog.StartupError(out.Stderr), nil
 	case errors.Is(err, syscall.E2BIG): // The settings on the command line exceed a limit of the kernel.
-		return out, "the value is too long", nil
+		return out, "the value is too long; Linux limits a command-line argument to 32 pages, usually 128 kB", nil
 	}
 	return out, "", err
 }
