@@ -9,6 +9,7 @@
 //	ha/fence               the guard process, which stops a primary at its lease deadline
 //	ha/fence/guardapi      the values that an agent and its guard exchange
 //	ha/metrics             a Prometheus collector (separate module)
+//	ha/proxy               a TCP forwarder and a dialer that follow the primary
 //	ha/rest                the options and the server of the REST API
 //
 //	ha/admin               Client: check, watch and change a cluster from any process

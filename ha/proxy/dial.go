@@ -1,0 +1,65 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+)
+
+// sessionNetwork is the network of a dialed connection's remote address. pgx sends a cancel request by passing that
+// network and address to its dial function, which tells the request apart from a new session.
+const sessionNetwork = "pgregent-session"
+
+// DialContext connects to the primary. It can be used as the DialFunc of pgx. It waits up to Config.Hold for a primary
+// and then returns an error that wraps ErrNoServer. The connection is closed when its server is no longer the leader.
+//
+// The network and the address are ignored, unless they are those of the RemoteAddr of a connection that the Proxy has
+// dialed. DialContext then connects to the same server at once, as a cancel request requires.
+func (p *Proxy) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return p.routers[Primary].dial(ctx, network, address)
+}
+
+// DialReadContext is like DialContext for the route Read. It balances every connection, whether encrypted or not.
+func (p *Proxy) DialReadContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return p.routers[Read].dial(ctx, network, address)
+}
+
+func (r *router) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if network == sessionNetwork {
+		conn, err := dialTCP(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return conn, nil
+	}
+	req := request{deadline: time.Now().Add(r.config.Hold)}
+	for {
+		s, conn, err := r.connect(ctx, req)
+		if err != nil {
+			return nil, fmt.Errorf("wait for a server of the %v route: %w", r.route, err)
+		}
+		if r.establish(s, false) {
+			context.AfterFunc(s.ctx, func() { reset(conn) })
+			return &dialedConn{TCPConn: conn, release: func() { r.release(s) }}, nil
+		}
+		_ = conn.Close()
+		r.release(s)
+	}
+}
+
+type dialedConn struct {
+	*net.TCPConn
+	release func()
+}
+
+func (c *dialedConn) RemoteAddr() net.Addr { return sessionAddr{c.TCPConn.RemoteAddr()} }
+
+func (c *dialedConn) Close() error {
+	defer c.release()
+	return c.TCPConn.Close()
+}
+
+type sessionAddr struct{ net.Addr }
+
+func (sessionAddr) Network() string { return sessionNetwork }

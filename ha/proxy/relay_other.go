@@ -1,0 +1,10 @@
+//go:build !linux
+
+package proxy
+
+import (
+	"context"
+	"sync"
+)
+
+func newRelay(context.Context, *sync.WaitGroup) (relay, error) { return portableRelay{}, nil }

@@ -1,0 +1,157 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"time"
+)
+
+// startupTimeout bounds the wait for a client's packet and for the server's response to it. It is the default of
+// PostgreSQL's authentication_timeout.
+const startupTimeout = time.Minute
+
+var (
+	// errTurnedAway means that the server did not take a connection, and that the client has seen nothing of it.
+	errTurnedAway = errors.New("the server turned the connection away")
+	// errAnswered means that the client has its answer and gets no session.
+	errAnswered = errors.New("the client has been answered")
+	errLoop     = errors.New("the address is the proxy's own")
+)
+
+// A startup takes a client's connection from its first packet to the first response of a server. Until then the packet
+// can be repeated to another server, so a client does not notice a server that stops before the topology says so.
+type startup struct {
+	router *router
+	client *net.TCPConn
+	packet packet // the client's latest packet, which no server has answered
+}
+
+// serve connects client to a server and hands both connections to the relay.
+func (r *router) serve(client *net.TCPConn, relay relay) {
+	stop := context.AfterFunc(r.ctx, func() { reset(client) })
+	defer stop()
+	s, server, err := (&startup{router: r, client: client}).run()
+	switch {
+	case err == nil:
+		relay.forward(s.ctx, client, server, func() { r.release(s) })
+	case errors.Is(err, errAnswered):
+		_ = client.Close()
+	default:
+		reset(client)
+	}
+}
+
+// run returns an established session and its connection to the server.
+func (u *startup) run() (*session, *net.TCPConn, error) {
+	r := u.router
+	if err := u.readPacket(); err != nil {
+		return nil, nil, err
+	}
+	req := request{deadline: time.Now().Add(r.config.Hold)}
+	needsAffinity := r.route == Read && !r.config.SpreadSessions
+	if needsAffinity && u.packet.startsEncryption() {
+		req.client = addrPort(u.client.RemoteAddr()).Addr()
+	}
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		_, changed := r.available()
+		s, server, err := r.connect(r.ctx, req)
+		if err != nil {
+			return nil, nil, err
+		}
+		if err = u.negotiate(s, server); err == nil {
+			return s, server, nil
+		}
+		_ = server.Close()
+		r.release(s)
+		if !errors.Is(err, errTurnedAway) {
+			return nil, nil, err
+		}
+		req.avoid = s.backend
+		select {
+		case <-changed:
+		case <-time.After(backoff):
+		}
+	}
+}
+
+// readPacket reads the client's next packet. If that is a cancel request, it delivers it and returns errAnswered.
+func (u *startup) readPacket() error {
+	_ = u.client.SetReadDeadline(time.Now().Add(startupTimeout))
+	p, err := readPacket(u.client)
+	if err != nil {
+		return err
+	}
+	_ = u.client.SetReadDeadline(time.Time{})
+	if p.isCancel() {
+		u.router.forwardCancel(p)
+		return errAnswered
+	}
+	u.packet = p
+	return nil
+}
+
+// negotiate relays packets and responses until the server has taken the connection, and then establishes s.
+func (u *startup) negotiate(s *session, server *net.TCPConn) error {
+	if err := u.admit(s, server); err != nil {
+		return err
+	}
+	stop := context.AfterFunc(s.ctx, func() { reset(server) })
+	defer stop()
+	for {
+		response, err := exchange(server, u.packet)
+		if err != nil || cannotConnectNow(response) {
+			return errTurnedAway
+		}
+		declined := u.packet.isEncryptionRequest() && string(response) == "N"
+		if !declined && !u.router.establish(s, u.packet.startsEncryption()) {
+			return errTurnedAway
+		}
+		if _, err := u.client.Write(response); err != nil || !declined {
+			return err
+		}
+		if err := u.readPacket(); err != nil {
+			return err
+		}
+	}
+}
+
+// admit checks a new connection to a server before anything is sent on it.
+func (u *startup) admit(s *session, server *net.TCPConn) error {
+	r := u.router
+	if addrPort(server.RemoteAddr()) == addrPort(u.client.LocalAddr()) {
+		// The proxy would connect to itself until it has no file descriptors left.
+		r.markUnreachable(s, errLoop)
+		return errLoop
+	}
+	if r.config.Admit == nil {
+		return nil
+	}
+	if r.config.Admit(addrPort(u.client.RemoteAddr()).Addr(), addrPort(server.LocalAddr()).Addr(), s.server) == nil {
+		return nil
+	}
+	r.mu.Lock()
+	r.stats.Refused++
+	r.mu.Unlock()
+	_, _ = u.client.Write(fatalResponse("28000", "the pgregent proxy does not forward connections from this address"))
+	return errAnswered
+}
+
+// exchange sends p and returns the first bytes of the response. The start of a direct TLS handshake has no response.
+func exchange(server *net.TCPConn, p packet) ([]byte, error) {
+	if _, err := server.Write(p); err != nil || p.isDirectTLS() {
+		return nil, err
+	}
+	_ = server.SetReadDeadline(time.Now().Add(startupTimeout))
+	response := make([]byte, 512)
+	n, err := server.Read(response)
+	_ = server.SetReadDeadline(time.Time{})
+	return response[:n], err
+}
+
+// addrPort converts the address of a TCP connection. An IPv4 client of a dual-stack listener gets its IPv4 address.
+func addrPort(addr net.Addr) netip.AddrPort {
+	a := addr.(*net.TCPAddr).AddrPort()
+	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
+}
