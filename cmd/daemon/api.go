@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -104,6 +105,11 @@ func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context)
 		}
 	}
 	o := r.ServerOptions()
+	if r.CertFile != "" && r.CAFile != "" {
+		if o.CACertificates, err = readCertificatesOnly(r.CAFile); err != nil {
+			return nil, fmt.Errorf("restapi.cafile: %w", err)
+		}
+	}
 	o.Log = a.log
 	o.Verify = a.postgres.Verify
 	o.Inspect = a.postgres.Inspect
@@ -115,6 +121,17 @@ func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context)
 		a.tlsConfig.Store(certificates)
 		a.api.Configure(ctx, o)
 	}, nil
+}
+
+// readCertificatesOnly returns the certificates in a PEM file, without a private key that the file may also contain.
+func readCertificatesOnly(name string) (certificates []byte, err error) {
+	data, err := os.ReadFile(name)
+	for block, remainder := pem.Decode(data); block != nil; block, remainder = pem.Decode(remainder) {
+		if block.Type == "CERTIFICATE" {
+			certificates = append(certificates, pem.EncodeToMemory(block)...)
+		}
+	}
+	return certificates, err
 }
 
 func (a *apiServer) stop() {

@@ -5,20 +5,23 @@ import (
 	"errors"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/clustertoken"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
-// Token describes a join token, without its secret. Creating one needs the CA's key, which only the machines of the data
+// Token describes a join token or a proxy token, without its secret. Creating one needs the CA's key, which only the machines of the data
 // members have; see package embeddeddcs.
 type Token struct {
 	ID      string
-	Expires time.Time
+	Expires time.Time // zero if the token does not expire
 	// WitnessOnly reports whether the token admits only witnesses.
 	WitnessOnly bool
+	// Proxy reports whether the token is for a proxy. It admits no member.
+	Proxy bool
 }
 
-// Tokens returns the join tokens that have not expired, oldest first.
+// Tokens returns the tokens that have not expired, oldest first.
 func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	s, err := c.readStateUnlessMoved(ctx) // A DCS that the cluster has left would list tokens that were revoked since.
 	if err != nil {
@@ -26,7 +29,7 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	}
 	var tokens []Token
 	for _, t := range join.Tokens(s.Snapshot) {
-		tokens = append(tokens, Token{ID: t.ID, Expires: t.Expires, WitnessOnly: t.WitnessOnly})
+		tokens = append(tokens, Token{ID: t.ID, Expires: t.Expires, WitnessOnly: t.WitnessOnly, Proxy: t.Proxy})
 	}
 	return tokens, nil
 }
@@ -47,8 +50,9 @@ func (c *Client) PlanRevokeToken(ctx context.Context, token string) (Plan, error
 	return Plan{Steps: []string{"revoke token " + id}}, nil
 }
 
-// RevokeToken makes a join token invalid and returns its ID. token is the ID or the whole token. Members that have joined
-// with it are not affected. It needs [Config.OpenDCS], and the error wraps [ErrRejected] if there is no such token.
+// RevokeToken makes a token invalid and returns its ID. token is the ID or the whole token. Members that have joined
+// with it are not affected. Proxies that use it stop learning of changes. It needs [Config.OpenDCS], and the error wraps
+// [ErrRejected] if there is no such token.
 func (c *Client) RevokeToken(ctx context.Context, token string) (id string, err error) {
 	if _, err := c.PlanRevokeToken(ctx, token); err != nil {
 		return "", err
@@ -75,7 +79,7 @@ func revocationError(class, cause error) error {
 
 // tokenID returns the ID of a whole token, and any other text unchanged.
 func tokenID(text string) string {
-	if token, err := join.ParseToken(text); err == nil {
+	if token, err := clustertoken.Parse(clustertoken.KindOf(text), text); err == nil {
 		return token.ID
 	}
 	return text

@@ -20,7 +20,8 @@ type Server struct {
 	Name    string // the member's name
 	Address string // host:port
 	Site    string // empty if the member has none
-	// Lag is how many bytes of the primary's WAL a standby has not yet replayed. It is 0 for the primary.
+	// Lag is how many bytes of the primary's WAL a standby has not yet replayed. It is 0 for the primary, and
+	// math.MaxInt64 for a standby that can reach neither the primary nor the DCS.
 	Lag int64
 }
 

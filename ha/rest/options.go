@@ -23,6 +23,9 @@ type Options struct {
 	ProtectReads bool
 	// ClientCert requires a verified client certificate for state-changing requests (restapi.verify_client).
 	ClientCert bool
+	// CACertificates holds the certificate authorities that the member trusts, in PEM format. Proxies that have a token
+	// receive them, and can therefore reconnect after the cluster's CA has been replaced.
+	CACertificates []byte
 	// Allow lists the networks, addresses and host names that may send state-changing requests. AllowMembers adds the
 	// members' addresses. If neither is set, all addresses are allowed.
 	Allow        []string

@@ -16,8 +16,8 @@ type Handler interface {
 	// options. It may block for up to 5 s while it resolves the host names in Options.Allow. A name that cannot be
 	// resolved is logged and matches no client.
 	Configure(ctx context.Context, o Options)
-	// CloseStreams ends the streams of heartbeats and of the status page, which would otherwise delay the Shutdown of
-	// an http.Server by a minute. Call it only when the server shuts down.
+	// CloseStreams ends the streams of heartbeats, of the topology and of the status page, which would otherwise delay
+	// the Shutdown of an http.Server. Call it only when the server shuts down.
 	CloseStreams()
 }
 

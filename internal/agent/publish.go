@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/callbackrunner"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -176,6 +177,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		settings := n.config.Settings.ForRole(n.settingsRoleName(role))
 		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
 		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
+			n.report.update(func(r *api.Report) { r.RejectsClients = settings.RejectClients })
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
 				epoch, _ = n.lease.LatestEpoch()

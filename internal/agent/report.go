@@ -29,8 +29,9 @@ type report struct {
 	problems *component.Problems
 	counters component.Counters
 
-	atomic.Pointer[api.Report]
-	task atomic.Pointer[task] // the task that the published status names, or nil
+	current  atomic.Pointer[api.Report]
+	replaced chan struct{}        // the channel Replaced of current
+	task     atomic.Pointer[task] // the task that the published status names, or nil
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblemReporter
@@ -43,6 +44,20 @@ func newReport(env component.Env) *report {
 		log:      env.Log,
 		problems: env.Problems,
 		counters: env.Counters,
+	}
+}
+
+// Load returns the published status.
+func (r *report) Load() *api.Report { return r.current.Load() }
+
+// Store publishes next, and wakes the readers that wait for a change.
+func (r *report) Store(next *api.Report) {
+	previous := r.replaced
+	r.replaced = make(chan struct{})
+	next.Replaced = r.replaced
+	r.current.Store(next)
+	if previous != nil {
+		close(previous)
 	}
 }
 
@@ -102,6 +117,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Site: n.cfg.Site, Tags: n.config.Tags(),
+		APIURL: n.cfg.APIURL, ConnURL: n.cfg.ConnURL,
 		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.StatusAge()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snapshot, ClusterAt: n.store.ReadWallTime,
@@ -128,6 +144,13 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.Warmth = n.pageLoader.LatestResidency()
 	r.ConsumerDelays = n.slots.UpdateConsumerBacklogAges()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()
+	r.Lease = n.store.Tracker.Lease
+	if record, _, ok, _ := n.lease.Record(); ok {
+		r.Lease = record // The tracker learns of this node's release only with the next read.
+	}
+	// Clients are admitted only once PostgreSQL has reloaded pg_hba.conf.
+	isAdmissionPending := n.report.Load().RejectsClients && !n.postgres.HadAppliedSettings(n.host.Now())
+	r.RejectsClients = n.lineage.RejectClients || isAdmissionPending
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -19,9 +20,14 @@ type Report struct {
 	// PgregentStatus is the part of the status that does not depend on the time of the request. The ages and the
 	// history are unset, and Writable does not yet account for LeaderUntil.
 	PgregentStatus
+	// Replaced is closed when the node has published a newer report.
+	Replaced <-chan struct{}
+
 	Name, Scope string
-	Site        string
-	Tags        cluster.Tags
+	// APIURL and ConnURL are the addresses that the member advertises.
+	APIURL, ConnURL string
+	Site            string
+	Tags            cluster.Tags
 	// Verdict is the member's latest evaluation of the cluster's health, or nil if it has none yet.
 	Verdict *health.Verdict
 	// Backups returns the current state of the backups, which changes between HA cycles, without blocking. It is nil unless
@@ -58,6 +64,10 @@ type Report struct {
 	// LeaderUntil, so that a hung HA loop cannot keep reporting leadership.
 	IsLeader    bool
 	LeaderUntil time.Time
+	// Lease is the newest lease record that the node knows, or zero.
+	Lease lease.Record
+	// RejectsClients reports whether the primary rejects clients until its synchronous standbys have caught up.
+	RejectsClients bool
 
 	// Disqualified reports whether the last decision found that this node cannot be promoted, possibly only for now.
 	Disqualified bool

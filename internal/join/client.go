@@ -60,27 +60,10 @@ func Connect(ctx context.Context, token Token) (*Client, error) {
 			return errors.New("its certificate authority does not match the token, which is for another cluster or " +
 				"for an authority that was replaced")
 		}
-		c.http = newHTTPClient(tlsConfigTrustingDataMembers(cas[0]))
+		c.http = newHTTPClient(pki.TLSConfigTrustingDataMembers(cas[0]))
 		return nil
 	})
 	return c, err
-}
-
-// tlsConfigTrustingDataMembers returns a TLS configuration that accepts any data member as the server, under any
-// address. It does not accept a witness, which could otherwise collect a token and exchange it for the cluster's
-// secrets.
-func tlsConfigTrustingDataMembers(cas ...*x509.Certificate) *tls.Config {
-	return &tls.Config{
-		MinVersion:         tls.VersionTLS13,
-		InsecureSkipVerify: true, //nolint:gosec // replaced by VerifyConnection
-		VerifyConnection: func(state tls.ConnectionState) error {
-			id, err := verifyMemberCertificate(state.PeerCertificates[0], cas...)
-			if err == nil && id.Witness {
-				err = fmt.Errorf("the server is the witness %s", id.Name)
-			}
-			return err
-		},
-	}
 }
 
 // Check presents the token and the candidate, and checks that this machine can reach the members. It changes nothing.
@@ -117,7 +100,7 @@ func (c *Client) RequestAdmission(ctx context.Context, candidate Candidate, clus
 }
 
 func (c *Client) newRequest(candidate Candidate) request {
-	return request{TokenID: c.token.ID, TokenSecret: c.token.secret[:], Candidate: candidate}
+	return request{TokenID: c.token.ID, TokenSecret: c.token.Secret(), Candidate: candidate}
 }
 
 // RenewWitnessCertificate obtains a new certificate in PEM format for the witness whose files are in dir, from any data
@@ -139,7 +122,7 @@ func RenewWitnessCertificate(ctx context.Context, dir pki.Dir, store dcs.Store) 
 	if len(servers) == 0 {
 		return nil, errors.New("no data member is running")
 	}
-	config := tlsConfigTrustingDataMembers(cas...)
+	config := pki.TLSConfigTrustingDataMembers(cas...)
 	config.Certificates = []tls.Certificate{pair}
 	var credentials Credentials
 	err = post(ctx, newHTTPClient(config), servers, renewPath, nil, &credentials)

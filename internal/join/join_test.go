@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/clustertoken"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -136,7 +137,7 @@ func TestTokenEncoding(t *testing.T) {
 	}
 	require.Equal(t, token.ID, fmt.Sprintf("%+v", token))
 	stored := decodeRegistry(c.snapshot()).Tokens[0]
-	require.False(t, bytes.Contains(stored.Digest, token.secret[:]))
+	require.False(t, bytes.Contains(stored.Digest, token.Secret()))
 }
 
 func TestOnlyDataMembersGetSecrets(t *testing.T) {
@@ -163,7 +164,7 @@ func TestInvalidTokens(t *testing.T) {
 	candidate := newCandidate(t, "pg2")
 
 	wrong := c.token(time.Hour)
-	wrong.secret[0]++
+	wrong.ID = c.token(time.Hour).ID
 	c.requireRefused(wrong, candidate, "wrong or was revoked")
 
 	revoked := c.token(time.Hour)
@@ -173,7 +174,7 @@ func TestInvalidTokens(t *testing.T) {
 
 	expired := c.token(-time.Minute)
 	c.requireRefused(expired, candidate, "expired")
-	require.Len(t, Tokens(c.snapshot()), 1)
+	require.Len(t, Tokens(c.snapshot()), 2)
 
 	foreign := newTestCluster(t).token(time.Hour)
 	foreign.Servers = []string{c.address}
@@ -190,10 +191,39 @@ func TestWriteAccessToTheDCSYieldsNoToken(t *testing.T) {
 	}))
 	c.requireRefused(expired, newCandidate(t, "pg2"), "wrong or was revoked")
 
-	forged, err := CreateToken(t.Context(), c.store, newTestCluster(t).ca, c.address, time.Hour, false)
+	forged := clustertoken.New(clustertoken.Join, c.ca.Certificate())
+	record := TokenRecord{ID: forged.ID, Expires: expiryAfter(time.Hour)}
+	var err error
+	record.Digest, err = record.digest(newTestCluster(t).ca, forged.Secret())
 	require.NoError(t, err)
-	forged.caHash = expired.caHash
+	forged, err = storeToken(t.Context(), c.store, forged, record, c.address)
+	require.NoError(t, err)
 	c.requireRefused(forged, newCandidate(t, "pg2"), "wrong or was revoked")
+}
+
+func TestProxyToken(t *testing.T) {
+	c := newTestCluster(t)
+	create := func(ttl time.Duration) Token {
+		token, err := CreateProxyToken(t.Context(), c.store, c.ca.Certificate(), c.address, ttl)
+		require.NoError(t, err)
+		return token
+	}
+	verify := func(token Token) error { return VerifyProxyToken(c.snapshot(), token.ID, token.Secret()) }
+
+	token, expired := create(0), create(-time.Minute)
+	require.NoError(t, verify(token))
+	require.ErrorContains(t, verify(expired), "expired")
+	require.Len(t, Tokens(c.snapshot()), 1)
+	require.Error(t, VerifyProxyToken(c.snapshot(), token.ID, expired.Secret()))
+	require.Error(t, VerifyProxyToken(c.snapshot(), "", nil))
+	require.Error(t, verify(c.token(time.Hour)), "a join token")
+
+	_, err := ParseToken(token.Encode())
+	require.ErrorContains(t, err, "not a join token")
+	c.requireRefused(token, newCandidate(t, "pg2"), "wrong or was revoked")
+
+	require.NoError(t, RevokeToken(t.Context(), c.store, token.ID))
+	require.Error(t, verify(token))
 }
 
 func TestWitnessToken(t *testing.T) {

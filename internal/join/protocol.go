@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/clustertoken"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -16,7 +17,7 @@ import (
 const PathPrefix = "/join/"
 
 const (
-	caPath    = PathPrefix + "ca"
+	caPath    = clustertoken.CAPath
 	checkPath = PathPrefix + "check"
 	admitPath = PathPrefix + "admit"
 	renewPath = PathPrefix + "renew"

@@ -3,9 +3,7 @@ package join
 import (
 	"context"
 	"crypto/hmac"
-	"crypto/rand"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/url"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/clustertoken"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/versioned"
 )
@@ -37,12 +36,15 @@ type tokenRegistry struct {
 
 // TokenRecord is the stored form of a token.
 type TokenRecord struct {
-	ID      string    `json:"id"`
-	Expires time.Time `json:"expires"`
+	ID string `json:"id"`
+	// Expires is zero for a proxy token that does not expire.
+	Expires time.Time `json:"expires,omitzero"`
+	// Proxy is set for a token that admits no member and grants GET /topology.
+	Proxy bool `json:"proxy,omitempty"`
 	// WitnessOnly is set for a token that admits no data member.
 	WitnessOnly bool `json:"witness_only,omitempty"`
 	// Digest is an HMAC of the other fields and the secret, with a key derived from the CA's. Write access to the DCS
-	// is therefore not enough to create a token or to change one.
+	// is therefore not enough to create a join token or to change one. For a proxy token, see proxyTokenDigest.
 	Digest []byte `json:"digest"`
 }
 
@@ -63,12 +65,21 @@ func (t TokenRecord) digest(ca *pki.Authority, secret []byte) ([]byte, error) {
 	return mac.Sum(nil), nil
 }
 
+func (t TokenRecord) isExpiredAt(now time.Time) bool {
+	return !t.Expires.IsZero() && !now.Before(t.Expires)
+}
+
+// find returns the token with the given ID, or a zero record, which matches no secret.
+func (r *tokenRegistry) find(id string) TokenRecord {
+	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == id }); i >= 0 {
+		return r.Tokens[i]
+	}
+	return TokenRecord{}
+}
+
 // authenticate returns a refusal unless the request has a valid token for its kind of member.
 func (r *tokenRegistry) authenticate(ca *pki.Authority, req request) error {
-	var record TokenRecord
-	if i := slices.IndexFunc(r.Tokens, func(t TokenRecord) bool { return t.ID == req.TokenID }); i >= 0 {
-		record = r.Tokens[i]
-	}
+	record := r.find(req.TokenID)
 	want, err := record.digest(ca, req.TokenSecret)
 	switch {
 	case err != nil:
@@ -107,7 +118,7 @@ func updateRegistry(ctx context.Context, store dcs.Store, change func(*tokenRegi
 			return err
 		}
 		r, now := decodeRegistry(snap), time.Now()
-		r.Tokens = slices.DeleteFunc(r.Tokens, func(t TokenRecord) bool { return now.Sub(t.Expires) > expiredTokenRetention })
+		r.Tokens = slices.DeleteFunc(r.Tokens, func(t TokenRecord) bool { return t.isExpiredAt(now.Add(-expiredTokenRetention)) })
 		r.Reservations = slices.DeleteFunc(r.Reservations, func(r nameReservation) bool { return now.After(r.Expires) })
 		if err := change(r, snap); err != nil {
 			return err
@@ -126,20 +137,24 @@ func updateRegistry(ctx context.Context, store dcs.Store, change func(*tokenRegi
 	}
 }
 
-// CreateToken creates a token that is valid for ttl. It names the REST API at the host:port address self first, and then
+// CreateToken creates a join token that is valid for ttl. It names the REST API at the host:port address self first, and then
 // those of the other members.
 func CreateToken(ctx context.Context, store dcs.Store, ca *pki.Authority, self string, ttl time.Duration,
 	witnessOnly bool) (Token, error) {
-	var id [4]byte
-	_, _ = rand.Read(id[:]) // never fails
-	t := Token{ID: hex.EncodeToString(id[:]), caHash: sha256.Sum256(ca.Certificate().Raw)}
-	_, _ = rand.Read(t.secret[:])
-	record := TokenRecord{ID: t.ID, Expires: time.Now().Add(ttl).UTC().Truncate(time.Second), WitnessOnly: witnessOnly}
+	t := clustertoken.New(clustertoken.Join, ca.Certificate())
+	record := TokenRecord{ID: t.ID, Expires: expiryAfter(ttl), WitnessOnly: witnessOnly}
 	var err error
-	if record.Digest, err = record.digest(ca, t.secret[:]); err != nil {
+	if record.Digest, err = record.digest(ca, t.Secret()); err != nil {
 		return Token{}, err
 	}
-	err = updateRegistry(ctx, store, func(r *tokenRegistry, snap dcs.Snapshot) error {
+	return storeToken(ctx, store, t, record, self)
+}
+
+func expiryAfter(ttl time.Duration) time.Time { return time.Now().Add(ttl).UTC().Truncate(time.Second) }
+
+// storeToken adds record to the registry, and returns t with its servers.
+func storeToken(ctx context.Context, store dcs.Store, t Token, record TokenRecord, self string) (Token, error) {
+	err := updateRegistry(ctx, store, func(r *tokenRegistry, snap dcs.Snapshot) error {
 		others := slices.DeleteFunc(apiAddresses(snap), func(address string) bool { return address == self })
 		t.Servers = append([]string{self}, others...)
 		r.Tokens = append(r.Tokens, record)
@@ -163,7 +178,7 @@ func apiAddresses(snap dcs.Snapshot) (addresses []string) {
 
 // Tokens returns the tokens in snap that have not expired, oldest first.
 func Tokens(snap dcs.Snapshot) []TokenRecord {
-	return slices.DeleteFunc(decodeRegistry(snap).Tokens, func(t TokenRecord) bool { return !time.Now().Before(t.Expires) })
+	return slices.DeleteFunc(decodeRegistry(snap).Tokens, func(t TokenRecord) bool { return t.isExpiredAt(time.Now()) })
 }
 
 // ErrUnknownToken is the error of RevokeToken if the registry has no such token.

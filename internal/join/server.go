@@ -304,7 +304,7 @@ func (s *server) handleRenew(ctx context.Context, r *http.Request, ca *pki.Autho
 	// The listener's verification is not enough. It also accepts a CA that is being replaced, whose certificates must not
 	// be exchanged for new ones.
 	current := r.TLS.PeerCertificates[0]
-	id, err := verifyMemberCertificate(current, ca.Certificate())
+	id, err := pki.VerifyMemberCertificate(current, ca.Certificate())
 	if err != nil {
 		return nil, &RefusedError{err.Error()}
 	}
@@ -317,12 +317,4 @@ func (s *server) handleRenew(ctx context.Context, r *http.Request, ca *pki.Autho
 	}
 	cert, err := ca.Issue(id, current.PublicKey, c.CertificateLifetime)
 	return Credentials{Certificate: string(cert)}, err
-}
-
-// verifyMemberCertificate checks that cert is valid and was issued by one of the CAs, and returns its subject.
-func verifyMemberCertificate(cert *x509.Certificate, cas ...*x509.Certificate) (pki.Identity, error) {
-	if _, err := cert.Verify(x509.VerifyOptions{Roots: pki.NewCertPool(cas...)}); err != nil {
-		return pki.Identity{}, fmt.Errorf("invalid member certificate: %w", err)
-	}
-	return pki.IdentityOf(cert)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/topology"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -155,6 +156,13 @@ func readEndpoints() []Endpoint {
 		Description: "Cluster summary: health, members, failover forecast and outage history.",
 		Result:      Overview{},
 		Codes:       StatusCodeDescriptions{200: "The summary, which is computed at most once per second.", 502: "The summary could not be computed."},
+	}, {
+		Method: "GET", Path: topology.Path, ID: "getTopology", Extension: true, serve: (*API).getTopology,
+		Description: "The leader, and the members' addresses and roles, for proxies. With Accept: " + eventStreamContentType +
+			", a stream with an event for each change. A proxy token replaces the role read.",
+		Result: topology.Snapshot{},
+		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",
+			403: "The proxy token is invalid.", 503: "The member is starting, or too many streams are open."},
 	}, {
 		Method: "GET", Path: "/store", ID: "getDCSSnapshot", Extension: true, serve: serveSnapshot,
 		Description: "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",

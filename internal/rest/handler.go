@@ -48,6 +48,7 @@ type API struct {
 	loginThrottle    loginThrottle
 	uiStreams        uiStreams
 	heartbeatStreams atomic.Int32 // number of open streams
+	topologyStreams  atomic.Int32 // number of open streams
 	startedAt        time.Time
 	inspectionCache  inspectionCache
 	probes           probeRunner
@@ -150,6 +151,10 @@ func (a *API) serveRead(x *exchange) {
 	if x.endpoint == nil {
 		x.endpoint = &a.healthEndpoint
 		a.awaitDeterminedReport(x)
+	}
+	if x.hasProxyToken() {
+		x.writeText(a.getTopology(x))
+		return
 	}
 	login := loginAccepted
 	if x.settings.ProtectReads || !x.endpoint.IsHealthCheck { // public health checks never look at credentials

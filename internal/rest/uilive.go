@@ -18,8 +18,6 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-const eventStreamContentType = "text/event-stream"
-
 // Limits for the event streams of the web UI.
 const (
 	maxViewers          = 100
@@ -171,12 +169,7 @@ func (a *API) streamUIEvents(x *exchange) *textResponse {
 	if a.uiStreams.viewerCount.Add(1) > maxViewers {
 		return &textResponse{http.StatusServiceUnavailable, "too many status page viewers; open the page of another member"}
 	}
-	c := http.NewResponseController(x.w)
-	h := x.w.Header()
-	h.Set("Content-Type", eventStreamContentType)
-	h.Set("Cache-Control", "no-store")
-	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
-	x.statusCode = http.StatusOK
+	c := x.beginEventStream()
 	tick, lifetime := time.NewTicker(uiPollInterval), time.NewTimer(uiStreamMaxLifetime)
 	defer tick.Stop()
 	defer lifetime.Stop()

@@ -161,6 +161,7 @@ func callAsMember(c *client) {
 		`"disconnected_from": {"epoch": 1, "counter": 1}}`)
 	c.expect(200, "pg2", "POST /upgrade_stream", `{"id": ""}`)
 	c.expect(404, "pg2", "POST /upgrade_stream", `{"id": "unknown"}`)
+	c.expect(200, "pg2", "GET /topology", "")
 	for _, line := range []string{"GET /heartbeat", "GET /ui"} {
 		req := c.newRequest(line, "")
 		req.Header.Set("Accept", "text/event-stream")

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/clustertoken"
 )
 
 // The output of init has a join token, which the scrubber cannot know by value: only its hash is stored.
 func TestJoinTokenIsRemoved(t *testing.T) {
-	token := join.Token{ID: "abc123", Servers: []string{"10.0.0.1:8008"}}.Encode()
+	token := clustertoken.Token{Kind: clustertoken.Join, ID: "abc123", Servers: []string{"10.0.0.1:8008"}}.Encode()
 	secret := token[strings.LastIndexByte(token, '.')+1:]
 	for _, line := range []string{
 		"    pgregent join " + token + "\n",

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,24 +14,38 @@ import (
 // tokenResult is the JSON form of a token. Only token create knows the token itself.
 type tokenResult struct {
 	ID      string    `json:"id"`
+	Kind    string    `json:"kind,omitempty"` // join, witness or proxy
 	Token   string    `json:"token,omitempty"`
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// tokenCommand returns the command that groups the operations on join tokens. patronictl has no equivalent.
+// tokenCommand returns the command that groups the operations on tokens. patronictl has no equivalent.
 func (a *app) tokenCommand() *cobra.Command {
 	subcommand := func(use, short string, args int, f func(context.Context, []string) error) *cobra.Command {
 		return a.withJSONFormatFlag(&cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(args),
 			RunE: func(c *cobra.Command, args []string) error { return f(c.Context(), args) }})
 	}
 	var o embeddeddcs.TokenOptions
-	create := subcommand("create", "Print a new token for pgregent join", 0,
-		func(ctx context.Context, _ []string) error { return a.createToken(ctx, o) })
+	create := subcommand("create", "Print a new token for pgregent join or pgregent proxy", 0, nil)
+	create.RunE = func(c *cobra.Command, _ []string) error {
+		switch {
+		case o.TTL < time.Second && c.Flags().Changed("ttl"):
+			return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", o.TTL)}
+		case o.Proxy && o.WitnessOnly:
+			return usageError{errors.New("--proxy and --witness exclude each other")}
+		}
+		return a.createToken(c.Context(), o)
+	}
 	create.Long = `Print a new token for pgregent join. Run this command on a data member.
 
 Any number of machines can join with the token until it expires or is revoked. Whoever joins gets full access to the
-cluster and its data, so keep the token secret. It cannot be shown again.`
-	create.Flags().DurationVar(&o.TTL, "ttl", embeddeddcs.DefaultTokenTTL, "time until the token expires, such as 10m or 24h")
+cluster and its data, so keep the token secret. It cannot be shown again.
+
+With --proxy, the token is for pgregent proxy. It reveals the members' addresses and roles, and grants nothing else. Any
+number of proxies can share it.`
+	create.Flags().DurationVar(&o.TTL, "ttl", 0,
+		"time until the token expires, such as 10m or 24h (default 1h, or no expiry with --proxy)")
+	create.Flags().BoolVar(&o.Proxy, "proxy", false, "create a token for pgregent proxy, which admits no member")
 	create.Flags().BoolVar(&o.WitnessOnly, "witness", false, "admit only witnesses, which get neither the data nor any password")
 	list := subcommand("list", "List the tokens that are valid", 0, func(ctx context.Context, _ []string) error {
 		return a.forEachCluster(ctx, nil, func(s *session) error { return s.listTokens(ctx) })
@@ -39,16 +54,13 @@ cluster and its data, so keep the token secret. It cannot be shown again.`
 		func(ctx context.Context, args []string) error {
 			return a.forEachCluster(ctx, nil, func(s *session) error { return s.revokeToken(ctx, args[0]) })
 		})
-	c := commandGroup("token", "Create, list and revoke join tokens", create, list, revoke)
+	c := commandGroup("token", "Create, list and revoke join tokens and proxy tokens", create, list, revoke)
 	c.SetFlagErrorFunc(FlagError)
 	markUsageErrors([]*cobra.Command{c})
 	return c
 }
 
 func (a *app) createToken(ctx context.Context, o embeddeddcs.TokenOptions) error {
-	if o.TTL < time.Second {
-		return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", o.TTL)}
-	}
 	m, err := a.openConfiguredMember()
 	if err != nil {
 		return err
@@ -68,10 +80,20 @@ func (s *session) listTokens(ctx context.Context) error {
 		return err
 	}
 	results := []tokenResult{}
-	t := table{columns: []string{"ID", "Expires"}}
+	t := table{columns: []string{"ID", "Kind", "Expires"}}
 	for _, token := range tokens {
-		results = append(results, tokenResult{ID: token.ID, Expires: token.Expires})
-		t.rows = append(t.rows, []any{token.ID, token.Expires.Format(time.RFC3339)})
+		kind, expires := "join", "never"
+		switch {
+		case token.Proxy:
+			kind = "proxy"
+		case token.WitnessOnly:
+			kind = "witness"
+		}
+		if !token.Expires.IsZero() {
+			expires = token.Expires.Format(time.RFC3339)
+		}
+		results = append(results, tokenResult{ID: token.ID, Kind: kind, Expires: token.Expires})
+		t.rows = append(t.rows, []any{token.ID, kind, expires})
 	}
 	s.app.jsonResult = results
 	return t.print(s.app.Out, "pretty", "")

@@ -21,10 +21,13 @@ const DefaultTokenTTL time.Duration = join.DefaultTokenTTL
 
 // TokenOptions holds the options of [Member.CreateToken].
 type TokenOptions struct {
-	// TTL is the time until the token expires, at least a second. Zero means [DefaultTokenTTL].
+	// TTL is the time until the token expires, at least a second. Zero means [DefaultTokenTTL] for a join token, and
+	// no expiry for a proxy token.
 	TTL time.Duration
 	// WitnessOnly admits only witnesses, which get neither the data nor any password.
 	WitnessOnly bool
+	// Proxy creates a token for package proxy instead of a join token. It grants only the topology of the cluster.
+	Proxy bool
 }
 
 // PlanCreateToken returns the plan of [Member.CreateToken].
@@ -34,6 +37,13 @@ func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Pla
 		return admin.Plan{}, err
 	}
 	c.close()
+	if o.Proxy {
+		step := "create a proxy token that does not expire"
+		if o.TTL != 0 {
+			step = fmt.Sprintf("create a proxy token that is valid for %v", o.TTL)
+		}
+		return admin.Plan{Steps: []string{step}}, nil
+	}
 	admitted := "members"
 	if o.WitnessOnly {
 		admitted = "witnesses"
@@ -42,9 +52,9 @@ func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Pla
 	return admin.Plan{Steps: []string{step}}, nil
 }
 
-// CreateToken creates a token for pgregent join, and returns it with its ID. The member must be a data member.
+// CreateToken creates a token for pgregent join or for proxies, and returns it with its ID. The member must be a data member.
 //
-// Any number of machines can join with the token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
+// Any number of machines can join with a join token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
 // gets full access to the cluster, so the token is a secret. It cannot be retrieved again.
 func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token string, err error) {
 	ca, c, err := m.prepareTokenCreation(ctx, o)
@@ -54,7 +64,12 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 	defer c.close()
 	ctx, cancel := context.WithTimeout(ctx, ops.DCSTimeout)
 	defer cancel()
-	created, err := join.CreateToken(ctx, c.store, ca, m.file.APIAddress, cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
+	var created join.Token
+	if o.Proxy {
+		created, err = join.CreateProxyToken(ctx, c.store, ca.Certificate(), m.file.APIAddress, o.TTL)
+	} else {
+		created, err = join.CreateToken(ctx, c.store, ca, m.file.APIAddress, cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
+	}
 	if err != nil {
 		return "", "", withErrorClass(ops.ClassifyWriteError(err), err)
 	}
@@ -66,6 +81,8 @@ func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki
 	switch {
 	case o.TTL != 0 && o.TTL < time.Second:
 		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)
+	case o.Proxy && o.WitnessOnly:
+		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.Proxy and WitnessOnly exclude each other")
 	case m.file.PKI.Dir == "":
 		return nil, nil, ErrNoPKI
 	}

@@ -1,0 +1,220 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/clustertoken"
+	"github.com/pgregent/pgregent/internal/topology"
+)
+
+// unlistedRetention is how long a Watcher keeps trying an address that the cluster no longer lists. The cluster lists only
+// running members, and one that has stopped may be the only one to return.
+const unlistedRetention = time.Hour
+
+// WatchConfig configures [Watch]. Set either Token or URLs.
+type WatchConfig struct {
+	// Token is the output of pgregent token create --proxy. It holds the members' addresses and identifies the cluster's CA.
+	Token string
+
+	// URLs are the REST APIs of one or more data members, such as https://10.0.0.1:8008. Their paths are ignored. The other
+	// members are discovered. If all URLs use https, members that advertise http are not contacted.
+	URLs []string
+	// Username and Password are sent with requests to URLs and to the discovered members. They need the role read.
+	Username, Password string
+	// Client sends those requests. Its Timeout and CheckRedirect are ignored. If it is nil, servers are verified against the
+	// system's roots.
+	Client *http.Client
+
+	// StateFile, if not empty, is where the Watcher saves the members' addresses, the trusted CAs and the latest term. With it,
+	// a restarted program finds a cluster whose members or CA have been replaced since the token was created. It holds no
+	// secrets. Its contents are ignored if they were saved with another token or other URLs.
+	StateFile string
+	// Log receives changes of the streams. Nil discards them.
+	Log *slog.Logger
+}
+
+// Watcher is a [Source] that follows a cluster through GET /topology of all its data members. It needs no access to the DCS, and
+// works while any member responds. If none does, it keeps the last topology. Its methods are safe for concurrent use.
+type Watcher struct {
+	client *memberClient
+	seeds  []string // the addresses from the configuration, which are never forgotten
+	log    *slog.Logger
+
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	unsaved chan struct{} // signals a change of state
+
+	mu       sync.Mutex
+	view     *topology.View
+	listedAt map[string]time.Time // when each URL that has a stream was last listed
+	state    savedState
+	current  Topology
+	changed  chan struct{}
+}
+
+// Watch starts to follow a cluster until ctx is done or [Watcher.Close] is called. It does not wait for the members: the
+// topology is empty until one responds. It fails if the configuration is invalid or the state file cannot be used. Later
+// errors, such as a revoked token, are logged, and the Watcher keeps trying.
+func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
+	w := &Watcher{
+		log:      c.Log,
+		unsaved:  make(chan struct{}, 1),
+		listedAt: map[string]time.Time{},
+		changed:  make(chan struct{}),
+	}
+	if w.log == nil {
+		w.log = slog.New(slog.DiscardHandler)
+	}
+	origin, err := w.configure(c)
+	if err != nil {
+		return nil, fmt.Errorf("proxy: %w", err)
+	}
+	w.state = savedState{Origin: origin}
+	if c.StateFile != "" {
+		if err := w.loadState(c.StateFile); err != nil {
+			return nil, fmt.Errorf("proxy: %w", err)
+		}
+	}
+	w.client.trust(w.state.CACertificates)
+	w.view = topology.NewView(w.state.Term)
+
+	ctx, w.cancel = context.WithCancel(ctx)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.update(ctx)
+	if c.StateFile != "" {
+		w.running.Go(func() { w.keepStateSaved(ctx, c.StateFile) })
+	}
+	return w, nil
+}
+
+// configure sets the client and the seeds. origin identifies the token or the URLs.
+func (w *Watcher) configure(c WatchConfig) (origin string, err error) {
+	switch {
+	case (c.Token == "") == (len(c.URLs) == 0):
+		return "", errors.New("set either WatchConfig.Token or WatchConfig.URLs")
+	case c.Token != "" && (c.Client != nil || c.Username != ""):
+		return "", errors.New("WatchConfig.Client and Username apply only to URLs, not to a token")
+	case c.Token != "":
+		token, err := clustertoken.Parse(clustertoken.Proxy, c.Token)
+		if err != nil {
+			return "", err
+		}
+		for _, server := range token.Servers {
+			w.seeds = append(w.seeds, "https://"+server)
+		}
+		w.client = newTokenClient(token)
+		return "token " + token.ID, nil
+	}
+	requireTLS := true
+	for i, text := range c.URLs {
+		u, err := url.Parse(text)
+		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+		switch { // The errors omit the URL, which may contain a password.
+		case !isHTTP || u.Host == "":
+			return "", fmt.Errorf("URL %d is invalid, expected a form such as https://10.0.0.1:8008", i+1)
+		case u.User != nil:
+			return "", fmt.Errorf("URL %d contains a user name; set the user name and the password separately", i+1)
+		}
+		requireTLS = requireTLS && u.Scheme == "https"
+		w.seeds = append(w.seeds, u.Scheme+"://"+u.Host)
+	}
+	w.client = newUserClient(c, requireTLS)
+	return strings.Join(slices.Sorted(slices.Values(w.seeds)), ","), nil
+}
+
+// Topology implements [Source].
+func (w *Watcher) Topology() (Topology, <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.current, w.changed
+}
+
+// Close ends the streams and returns when the state file is up to date. The topology no longer changes afterward.
+func (w *Watcher) Close() {
+	w.cancel()
+	w.running.Wait()
+}
+
+// receive records a snapshot from the member at url.
+func (w *Watcher) receive(ctx context.Context, url string, s topology.Snapshot) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// The address of a former member may have been given to another cluster that accepts the same credentials.
+	if w.state.Scope != "" && s.Scope != w.state.Scope {
+		return fmt.Errorf("the member belongs to cluster %q, not %q", s.Scope, w.state.Scope)
+	}
+	w.view.Receive(url, s)
+	w.update(ctx)
+	return nil
+}
+
+// lose records that the member at url does not respond. It reports whether the cluster still lists the member, and whether
+// to try again.
+func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if ctx.Err() != nil {
+		return false, false
+	}
+	w.view.Lose(url)
+	isListed = len(w.state.URLs) == 0 || slices.Contains(w.state.URLs, url)
+	retry = isListed || slices.Contains(w.seeds, url) || time.Since(w.listedAt[url]) < unlistedRetention
+	if !retry {
+		delete(w.listedAt, url)
+		w.view.Forget(url)
+	}
+	w.update(ctx)
+	return isListed, retry
+}
+
+// update derives everything else from the view. The caller holds w.mu.
+func (w *Watcher) update(ctx context.Context) {
+	routes := w.view.Routes()
+	w.publish(routes)
+
+	state := w.state.updatedFrom(w.view, routes.Term)
+	if !slices.EqualFunc(state.CACertificates, w.state.CACertificates, bytes.Equal) {
+		w.client.trust(state.CACertificates)
+	}
+	if !reflect.DeepEqual(state, w.state) {
+		w.state = state
+		select {
+		case w.unsaved <- struct{}{}:
+		default:
+		}
+	}
+	for _, url := range slices.Concat(w.seeds, state.URLs) {
+		if _, isFollowed := w.listedAt[url]; !isFollowed {
+			w.running.Go(func() { w.follow(ctx, url) })
+		}
+		w.listedAt[url] = time.Now()
+	}
+}
+
+func (w *Watcher) publish(routes topology.Routes) {
+	server := func(m topology.Member) Server {
+		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag}
+	}
+	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader}
+	for _, m := range routes.Standbys {
+		next.Standbys = append(next.Standbys, server(m))
+	}
+	if reflect.DeepEqual(next, w.current) {
+		return
+	}
+	w.current = next
+	close(w.changed)
+	w.changed = make(chan struct{})
+}

@@ -1,0 +1,158 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/pgregent/pgregent/internal/clustertoken"
+	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/topology"
+)
+
+const (
+	maxErrorSize          = 1 << 10
+	maxCACertificatesSize = 64 << 10
+)
+
+// memberClient sends authenticated requests to the members' REST APIs. It is safe for concurrent use.
+type memberClient struct {
+	http *http.Client
+	// requireTLS withholds the credentials from http URLs, which a writer of the DCS could advertise.
+	requireTLS bool
+
+	username, password string
+	token              *clustertoken.Token
+	cas                atomic.Pointer[[]*x509.Certificate] // with a token; nil until the CA has been fetched
+}
+
+func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+// newTransport returns a transport whose connection attempts end with the stall timeout. They would otherwise outlive their
+// requests, and accumulate while a member is unreachable.
+func newTransport(config *tls.Config) *http.Transport {
+	return &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: topology.StallTimeout, KeepAlive: -1}).DialContext,
+		TLSClientConfig:     config,
+		TLSHandshakeTimeout: topology.StallTimeout,
+		DisableKeepAlives:   true,
+	}
+}
+
+func newUserClient(c WatchConfig, requireTLS bool) *memberClient {
+	m := &memberClient{http: &http.Client{CheckRedirect: refuseRedirect}, requireTLS: requireTLS}
+	m.username = c.Username
+	m.password = c.Password
+	if c.Client != nil {
+		m.http.Transport = c.Client.Transport
+	} else {
+		m.http.Transport = newTransport(nil)
+	}
+	return m
+}
+
+func newTokenClient(token clustertoken.Token) *memberClient {
+	m := &memberClient{requireTLS: true, token: &token}
+	config := pki.TLSConfigTrustingDataMembers()
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		return pki.TLSConfigTrustingDataMembers(*m.cas.Load()...).VerifyConnection(state)
+	}
+	m.http = &http.Client{Transport: newTransport(config), CheckRedirect: refuseRedirect}
+	return m
+}
+
+// trust replaces the trusted CAs with the given certificates in DER format, unless none of them is valid.
+func (m *memberClient) trust(certificates [][]byte) {
+	var cas []*x509.Certificate
+	for _, der := range certificates {
+		if ca, err := x509.ParseCertificate(der); err == nil {
+			cas = append(cas, ca)
+		}
+	}
+	if len(cas) > 0 {
+		m.cas.Store(&cas)
+	}
+}
+
+// fetchCA obtains the certificate of the token's CA from the member at url.
+func (m *memberClient) fetchCA(ctx context.Context, url string) error {
+	unverified := newTransport(&tls.Config{InsecureSkipVerify: true}) //nolint:gosec // The token authenticates the response.
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+clustertoken.CAPath, nil)
+	if err != nil {
+		return err
+	}
+	body, err := send(&http.Client{Transport: unverified, CheckRedirect: refuseRedirect}, req)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = body.Close() }()
+	text, err := io.ReadAll(io.LimitReader(body, maxCACertificatesSize))
+	if err != nil {
+		return err
+	}
+	offered, _ := pki.ParseCertificates(text)
+	i := slices.IndexFunc(offered, m.token.MatchesCA)
+	if i < 0 {
+		return refusedError("the member's certificate authority does not match the token, which is for another cluster or for an " +
+			"authority that was replaced; run pgregent token create --proxy on a member")
+	}
+	m.cas.CompareAndSwap(nil, &[]*x509.Certificate{offered[i]})
+	return nil
+}
+
+// get requests the topology from the member at url. The caller closes the body.
+func (m *memberClient) get(ctx context.Context, url string, header http.Header) (io.ReadCloser, error) {
+	if m.requireTLS && !strings.HasPrefix(url, "https://") {
+		return nil, refusedError("the member advertises a URL without TLS; set restapi.certfile on it")
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+topology.Path, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header = header
+	switch {
+	case m.token != nil:
+		if m.cas.Load() == nil {
+			if err := m.fetchCA(ctx, url); err != nil {
+				return nil, err
+			}
+		}
+		req.Header.Set("Authorization", topology.Authorization(*m.token))
+	case m.username != "":
+		req.SetBasicAuth(m.username, m.password)
+	}
+	return send(m.http, req)
+}
+
+// send returns the body of a successful response.
+func send(client *http.Client, req *http.Request) (io.ReadCloser, error) {
+	res, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	if res.StatusCode == http.StatusOK {
+		return res.Body, nil
+	}
+	defer func() { _ = res.Body.Close() }()
+	text, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorSize))
+	message := fmt.Sprintf("%s: %s", res.Status, strings.TrimSpace(string(text)))
+	if res.StatusCode < http.StatusInternalServerError {
+		return nil, refusedError(message)
+	}
+	return nil, errors.New(message)
+}
+
+// refusedError is an error that will recur until an operator acts.
+type refusedError string
+
+func (r refusedError) Error() string { return string(r) }
+
+func isRefusal(err error) bool { return errors.As(err, new(refusedError)) }

@@ -1,0 +1,94 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/topology"
+)
+
+// Waits between attempts to connect to a member.
+const (
+	minReconnectBackoff = 20 * time.Millisecond
+	maxReconnectBackoff = 400 * time.Millisecond
+	// slowReconnectBackoff replaces the maximum for a member that refuses the proxy or is no longer listed.
+	slowReconnectBackoff = 5 * time.Second
+)
+
+// streamWarningDelay is how long a stream must have been lost to be logged. An agent that restarts or reloads is back sooner.
+const streamWarningDelay = 2 * time.Second
+
+var errStreamStalled = fmt.Errorf("the member sent nothing for %v", topology.StallTimeout)
+
+// follow keeps a stream open to the member at url, until ctx is done or the member is forgotten.
+func (w *Watcher) follow(ctx context.Context, url string) {
+	backoff, respondedAt := minReconnectBackoff, time.Now()
+	var logged error
+	for {
+		hasResponded := false
+		err := w.stream(ctx, url, func(s topology.Snapshot) error {
+			if err := w.receive(ctx, url, s); err != nil {
+				return err
+			}
+			if logged != nil {
+				w.log.Info("receiving the topology from a member again", "member", s.Self.Name, "url", url)
+			}
+			logged, hasResponded = nil, true
+			return nil
+		})
+		if hasResponded {
+			backoff, respondedAt = minReconnectBackoff, time.Now()
+		}
+		isListed, retry := w.lose(ctx, url)
+		if !retry {
+			return
+		}
+		isNews := logged == nil || isRefusal(err) && !isRefusal(logged)
+		if isNews && isListed && time.Since(respondedAt) >= streamWarningDelay {
+			w.log.Warn("cannot receive the topology from a member", "url", url, "error", err)
+			logged = err
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(backoff):
+		}
+		limit := maxReconnectBackoff
+		if !isListed || isRefusal(err) {
+			limit = slowReconnectBackoff
+		}
+		backoff = min(2*backoff, limit)
+	}
+}
+
+// stream passes the snapshots of one stream to receive, and returns the error that ends it.
+func (w *Watcher) stream(ctx context.Context, url string, receive func(topology.Snapshot) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := time.AfterFunc(topology.StallTimeout, func() { cancel(errStreamStalled) })
+	defer stall.Stop()
+	body, err := w.client.get(ctx, url, http.Header{"Accept": {topology.ContentType}})
+	if err == nil {
+		defer func() { _ = body.Close() }()
+		err = topology.ReadStream(stallResettingReader{body, stall}, receive)
+	}
+	if cause := context.Cause(ctx); errors.Is(cause, errStreamStalled) {
+		return cause
+	}
+	return err
+}
+
+// stallResettingReader restarts a timer before each read.
+type stallResettingReader struct {
+	io.Reader
+	stall *time.Timer
+}
+
+func (r stallResettingReader) Read(p []byte) (int, error) {
+	r.stall.Reset(topology.StallTimeout)
+	return r.Reader.Read(p)
+}

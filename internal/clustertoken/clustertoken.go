@@ -1,0 +1,104 @@
+// Package clustertoken implements the text form of the tokens that pgregent token create prints. A token tells its holder where
+// the members are and which certificate authority (CA) to trust, and holds a secret with which the holder authenticates.
+// Package join stores and verifies tokens.
+package clustertoken
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"hash/crc32"
+	"slices"
+	"strings"
+)
+
+// CAPath is the path at which every data member serves its CA certificates without authentication.
+const CAPath = "/join/ca"
+
+const secretSize = 16
+
+// Kind says what a token is for. Its value is the prefix of the token's text.
+type Kind string
+
+// Kinds of tokens.
+const (
+	Join  Kind = "pgr1"  // admits new members
+	Proxy Kind = "pgrp1" // grants GET /topology
+)
+
+// Token is a secret. Formatting a Token prints only its ID.
+type Token struct {
+	Kind Kind
+	ID   string
+	// Servers are the host:port addresses of the REST APIs of the data members at the time the token was created.
+	Servers []string
+
+	secret [secretSize]byte
+	caHash [sha256.Size]byte // of the CA's certificate in DER format
+}
+
+// New returns a token with a random ID and secret, and without servers.
+func New(kind Kind, ca *x509.Certificate) Token {
+	var id [4]byte
+	_, _ = rand.Read(id[:]) // never fails
+	t := Token{Kind: kind, ID: hex.EncodeToString(id[:]), caHash: sha256.Sum256(ca.Raw)}
+	_, _ = rand.Read(t.secret[:])
+	return t
+}
+
+// String returns the token's ID.
+func (t Token) String() string { return t.ID }
+
+// Secret returns a copy of the token's secret.
+func (t Token) Secret() []byte { return t.secret[:] }
+
+// MatchesCA reports whether ca is the certificate authority of the cluster that issued the token.
+func (t Token) MatchesCA(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
+
+// Encode returns the token in the form that the operator handles.
+func (t Token) Encode() string {
+	body := slices.Concat(t.secret[:], t.caHash[:], []byte(strings.Join(t.Servers, ",")))
+	body = binary.BigEndian.AppendUint32(body, crc32.ChecksumIEEE(body))
+	return string(t.Kind) + "." + t.ID + "." + base64.RawURLEncoding.EncodeToString(body)
+}
+
+// KindOf returns the kind that text claims to be. The result is meaningless if text is not a token.
+func KindOf(text string) Kind {
+	prefix, _, _ := strings.Cut(strings.TrimSpace(text), ".")
+	return Kind(prefix)
+}
+
+// Parse is the inverse of Encode for a token of the given kind. Its error does not contain text.
+func Parse(kind Kind, text string) (Token, error) {
+	name, remedy := "join token", "run pgregent token create on a member"
+	if kind == Proxy {
+		name, remedy = "proxy token", "run pgregent token create --proxy on a member"
+	}
+	if actual := KindOf(text); actual != kind && (actual == Join || actual == Proxy) {
+		return Token{}, errors.New("the token is not a " + name + "; " + remedy)
+	}
+	errMalformed := errors.New("the " + name + " is malformed or incomplete; copy all of it, or " + remedy)
+	parts := strings.Split(strings.TrimSpace(text), ".")
+	if len(parts) != 3 || Kind(parts[0]) != kind {
+		return Token{}, errMalformed
+	}
+	body, err := base64.RawURLEncoding.DecodeString(parts[2])
+	if err != nil || len(body) <= secretSize+sha256.Size+crc32.Size {
+		return Token{}, errMalformed
+	}
+	body, checksum := body[:len(body)-crc32.Size], body[len(body)-crc32.Size:]
+	if crc32.ChecksumIEEE(body) != binary.BigEndian.Uint32(checksum) {
+		return Token{}, errMalformed
+	}
+	return Token{
+		Kind:    kind,
+		ID:      parts[1],
+		Servers: strings.Split(string(body[secretSize+sha256.Size:]), ","),
+		secret:  [secretSize]byte(body),
+		caHash:  [sha256.Size]byte(body[secretSize:]),
+	}, nil
+}
