@@ -89,6 +89,11 @@ bench: bench-build ## benchmark a production-sized database against Patroni and 
 bench-empty: bench-build ## benchmark an empty database, phase by phase
 	@eval "$$(.ci/env)"; bin/pgregent-bench -empty $(BENCH)
 
+.PHONY: bench-clients
+bench-clients: ## as root, compare pgregent proxy with HAProxy: recovery of real drivers, throughput and memory
+	@.ci/deps drivers
+	@eval "$$(.ci/env)"; PGREGENT_REQUIRE=1 go test ./test/bench/clients -v -timeout 0 -benchtime 1x -bench . $(BENCH)
+
 .PHONY: bench-build
 bench-build: build
 	@.ci/deps all

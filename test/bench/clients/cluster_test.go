@@ -1,0 +1,140 @@
+package clients
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// lowestTolerance holds the options of init that make a cluster replace a silent leader as early as possible.
+var lowestTolerance = []string{"--set", "leader_silence_tolerance=200ms"}
+
+// The application's account. Its database is postgres.
+const (
+	appUser     = "app"
+	appPassword = "secret"
+)
+
+// cluster is a cluster that init has created. The benchmark's own network namespace is the application's machine: it runs
+// the clients, the proxy and HAProxy.
+type cluster struct {
+	*initrig.Cluster
+	b *testing.B
+}
+
+// newCluster starts a member on each machine. programDir holds the build to run; empty selects the current one. options
+// are passed to pgregent init.
+func newCluster(b *testing.B, machines []*rig.Namespace, programDir string, options ...string) *cluster {
+	b.ReportMetric(0, "ns/op")
+	c := &cluster{initrig.New(b), b}
+	c.ProgramDir = programDir
+	for i, machine := range machines {
+		m := c.NewMember(fmt.Sprintf("pg%d", i+1))
+		m.Namespace = machine
+		m.Host = machine.Address(1)
+		if i == 0 {
+			m.Init(options...)
+			continue
+		}
+		m.StartJoin()
+		m.AwaitReady()
+	}
+	c.AwaitHealthy()
+	c.Exec(fmt.Sprintf(`CREATE USER %[1]s PASSWORD '%[2]s';
+		CREATE SCHEMA AUTHORIZATION %[1]s;
+		CREATE TABLE %[1]s.commits (at timestamptz DEFAULT now());
+		ALTER TABLE %[1]s.commits OWNER TO %[1]s`, appUser, appPassword))
+	return c
+}
+
+// route is a local port that leads to the primary.
+type route struct {
+	name    string
+	port    int
+	process *os.Process
+}
+
+// startProxy starts pgregent proxy with its default settings.
+func (c *cluster) startProxy() route {
+	tokenFile := c.writeFile("proxy.token", c.Members[0].Run("token", "create", "--proxy"))
+	port := postgrestest.FreePort(c.b)
+	return c.startRoute("proxy", port,
+		exec.Command(rig.ProgramPath("pgregent"), "proxy", "--token-file", tokenFile, "--listen", loopback(port)))
+}
+
+// startHAProxy starts HAProxy with the configuration that the cluster's build generates.
+func (c *cluster) startHAProxy() route {
+	program, err := exec.LookPath("haproxy")
+	if err != nil {
+		program = "/usr/sbin/haproxy" // not always in PATH
+	}
+	port := postgrestest.FreePort(c.b)
+	config := c.Members[0].Run("config", "haproxy", "--primary", loopback(port), "--replicas", "")
+	return c.startRoute("HAProxy", port, exec.Command(program, "-db", "-f", c.writeFile("haproxy.cfg", config)))
+}
+
+// startRoute starts a forwarder and waits until a client can commit through it.
+func (c *cluster) startRoute(name string, port int, cmd *exec.Cmd) route {
+	c.start(name, cmd)
+	r := route{name, port, cmd.Process}
+	var out []byte
+	var err error
+	initrig.Await(func() bool {
+		out, err = c.command(r, filepath.Join(c.BinDir, "psql"), "-X", "-c", insert).CombinedOutput()
+		return err == nil
+	})
+	require.NoError(c.b, err, "connect through %s: %s", name, out)
+	return r
+}
+
+func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+
+func (c *cluster) caFile() string { return c.Members[0].PKIFile("ca.crt") }
+
+// connInfo returns the application's connection string for an address.
+func (c *cluster) connInfo(host string, port int) string {
+	return fmt.Sprintf("host=%s port=%d dbname=postgres user=%s password=%s sslmode=verify-full sslrootcert=%s",
+		host, port, appUser, appPassword, c.caFile())
+}
+
+// command returns a command whose libpq environment variables select the route. They set no timeout.
+func (c *cluster) command(r route, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(c.b.Context(), args[0], args[1:]...)
+	cmd.Dir = c.RootDir
+	cmd.Env = append(os.Environ(), "PGHOST=localhost", "PGPORT="+strconv.Itoa(r.port), "PGDATABASE=postgres",
+		"PGUSER="+appUser, "PGPASSWORD="+appPassword, "PGSSLMODE=verify-full", "PGSSLROOTCERT="+c.caFile())
+	return cmd
+}
+
+// start runs a process until the benchmark ends. If the benchmark fails, it logs the end of the process's standard error.
+func (c *cluster) start(name string, cmd *exec.Cmd) {
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	require.NoError(c.b, cmd.Start(), name)
+	c.b.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		if c.b.Failed() {
+			lines := strings.Split(stderr.String(), "\n")
+			c.b.Logf("%s:\n%s", name, strings.Join(lines[max(0, len(lines)-20):], "\n"))
+		}
+	})
+}
+
+// writeFile creates a file in the cluster's directory and returns its path.
+func (c *cluster) writeFile(name, text string) string {
+	path := filepath.Join(c.RootDir, name)
+	require.NoError(c.b, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}

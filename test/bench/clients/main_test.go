@@ -1,0 +1,38 @@
+package clients
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+var (
+	repetitions = flag.Int("repetitions", 10, "the number of faults, or of pgbench runs for each workload and route")
+	baselineDir = flag.String("baseline", "", "the `directory` with the programs of an earlier build, for LowestTolerance")
+	soakFor     = flag.Duration("soak", 30*time.Minute, "the duration of Soak")
+	connections = flag.Int("connections", 5000, "the number of connections in IdleConnections")
+	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput")
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(pgxpoolEnv) != "" {
+		fmt.Fprintln(os.Stderr, runPgxpoolClient())
+		os.Exit(1)
+	}
+	flag.Parse()
+	switch {
+	case flag.Lookup("test.bench").Value.String() == "":
+		os.Exit(m.Run())
+	case postgrestest.IsPrivilegedRun():
+		os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
+	case os.Geteuid() != 0:
+		fmt.Fprintln(os.Stderr, "these benchmarks create network namespaces; run them as root")
+		os.Exit(2)
+	}
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return rig.MainWithMachines(m) }))
+}

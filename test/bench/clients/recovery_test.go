@@ -1,0 +1,127 @@
+package clients
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+// BenchmarkRecovery measures how long each driver cannot commit after the leader's machine has stopped responding. All
+// drivers run at once through both routes, so they are compared on the same faults.
+func BenchmarkRecovery(b *testing.B) {
+	c := newCluster(b, rig.NewSwitch(b, 3), "")
+	proxy, haproxy := c.startProxy(), c.startHAProxy()
+	servers := c.startServerWriter()
+	writers := []*writer{servers}
+	var pairs [][2]*writer
+	for _, d := range c.allDrivers() {
+		pair := [2]*writer{c.startClient(d, proxy), c.startClient(d, haproxy)}
+		pairs = append(pairs, pair)
+		writers = append(writers, pair[:]...)
+	}
+	f := newFaultInjector(c, "default", writers...)
+	for range *repetitions {
+		f.disconnectLeader()
+	}
+
+	f.printOutages()
+	for _, pair := range pairs {
+		proxied, other := pair[0], pair[1]
+		outage := median(proxied.outages)
+		atMost(b, proxied.name+", seconds longer than at the servers", outage-median(servers.outages), 0.3)
+		atMost(b, proxied.name+", relative to HAProxy", outage/median(other.outages), 1)
+	}
+}
+
+// BenchmarkLowestTolerance compares libpq through the proxy at the lowest leader_silence_tolerance with libpq through
+// HAProxy on an earlier build with its defaults. Both clusters run at once, and lose their leaders in turns.
+func BenchmarkLowestTolerance(b *testing.B) {
+	if *baselineDir == "" {
+		b.Skip("-baseline is not set")
+	}
+	machines := rig.NewSwitch(b, 6)
+	current := newCluster(b, machines[:3], "", lowestTolerance...)
+	baseline := newCluster(b, machines[3:], *baselineDir)
+	libpq := current.libpqDriver()
+	proxied := current.startClient(libpq, current.startProxy())
+	other := baseline.startClient(libpq, baseline.startHAProxy())
+	injectors := []*faultInjector{
+		newFaultInjector(current, "lowest tolerance", current.startServerWriter(), proxied),
+		newFaultInjector(baseline, "baseline", baseline.startServerWriter(), other),
+	}
+	for range *repetitions {
+		for _, f := range injectors {
+			f.disconnectLeader()
+		}
+	}
+
+	for _, f := range injectors {
+		f.printOutages()
+	}
+	atMost(b, "outage of libpq relative to the baseline", median(proxied.outages)/median(other.outages), 0.5)
+}
+
+// restTime is how long a cluster is healthy before a fault. Standbys are more tolerant of a leader that they have only
+// just begun to monitor, and the raft leader needs a few seconds to move off the primary's machine.
+const restTime = 9 * time.Second
+
+// faultInjector makes a cluster lose its leader, and records each writer's outage.
+type faultInjector struct {
+	*cluster
+	name         string
+	writers      []*writer
+	healthySince time.Time
+}
+
+func newFaultInjector(c *cluster, name string, writers ...*writer) *faultInjector {
+	f := &faultInjector{cluster: c, name: name, writers: writers}
+	f.awaitCommits(time.Now())
+	f.healthySince = time.Now()
+	return f
+}
+
+// disconnectLeader drops all packets to and from the leader's machine until every writer has recovered. It returns when
+// the former leader streams again.
+func (f *faultInjector) disconnectLeader() {
+	leader := f.AwaitHealthy()
+	// The random part keeps the fault from having a fixed phase relative to heartbeats and health checks.
+	rig.Sleep(f.b.Context(), max(0, time.Until(f.healthySince.Add(restTime)))+rand.N(600*time.Millisecond))
+	began := time.Now()
+	leader.Namespace.SetPlugged(f.b, false)
+	f.awaitCommits(time.Now())
+	fmt.Printf("%s, lost %s:", f.name, leader.Name)
+	for _, w := range f.writers {
+		outage, _ := w.outageSince(began)
+		w.outages = append(w.outages, outage.Seconds())
+		fmt.Printf(" %.2f", outage.Seconds())
+	}
+	fmt.Println()
+
+	leader.Namespace.SetPlugged(f.b, true)
+	// Until the former leader is a standby, it may still report the state from before the fault.
+	leader.AwaitValue("SELECT pg_is_in_recovery()", "t")
+	require.NotSame(f.b, leader, f.AwaitHealthy())
+	f.healthySince = time.Now()
+}
+
+// awaitCommits waits until every writer has committed steadily after since.
+func (f *faultInjector) awaitCommits(since time.Time) {
+	for _, w := range f.writers {
+		rig.Eventually(f.b, initrig.Timeout, "commits "+w.name, func() bool {
+			_, ok := w.outageSince(since)
+			return ok
+		})
+	}
+}
+
+func (f *faultInjector) printOutages() {
+	for _, w := range f.writers {
+		printFigure(f.name+": outage, "+w.name, "s", w.outages)
+	}
+}
