@@ -2,5 +2,5 @@
 // creates, with each member in its own network namespace, and therefore need root.
 //
 // Run them with "make bench-clients"; docs/performance.md describes the options. Each benchmark prints its figures, and
-// fails if one of them misses its target.
+// the run fails if one of them misses its target.
 package clients

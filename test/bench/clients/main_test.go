@@ -29,7 +29,11 @@ func TestMain(m *testing.M) {
 	case flag.Lookup("test.bench").Value.String() == "":
 		os.Exit(m.Run())
 	case postgrestest.IsPrivilegedRun():
-		os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
+		code := rig.WithPrograms(func() int { return postgrestest.Main(m) })
+		if missedTarget {
+			code = 1
+		}
+		os.Exit(code)
 	case os.Geteuid() != 0:
 		fmt.Fprintln(os.Stderr, "these benchmarks create network namespaces; run them as root")
 		os.Exit(2)

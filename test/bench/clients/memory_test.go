@@ -37,7 +37,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 	for _, session := range sessions {
 		require.NoError(b, session.Exec(ctx, "SELECT repeat('x', 100000)").Close())
 	}
-	atMost(b, fmt.Sprintf("resident memory with %d connections, MB", *connections), residentMB(b, proxy.process), 100)
+	atMost(fmt.Sprintf("resident memory with %d connections, MB", *connections), residentMB(b, proxy.process), 100)
 }
 
 var residentPattern = regexp.MustCompile(`VmRSS:\s*(\d+) kB`)

@@ -47,7 +47,7 @@ func BenchmarkThroughput(b *testing.B) {
 		}
 		printFigure(workload.name+": throughput, proxy / HAProxy", "", ratios)
 		// Each client sends its next query as soon as it has a result, so the ratio of the latencies is the inverse.
-		atLeast(b, workload.name+": throughput relative to HAProxy", median(ratios), 0.95)
+		atLeast(workload.name+": throughput relative to HAProxy", median(ratios), 0.95)
 	}
 }
 
@@ -73,8 +73,8 @@ func BenchmarkSoak(b *testing.B) {
 		fmt.Printf("%v: %.0f tps\n", elapsed, parseNumber(b, tpsPattern, out))
 	}
 	// A new cluster is on timeline 1, and each promotion starts the next.
-	atMost(b, "failovers", float64(timeline(b, c.AwaitHealthy())-1), 0)
-	atMost(b, "aborted runs of pgbench", float64(aborted), 0)
+	atMost("failovers", float64(timeline(b, c.AwaitHealthy())-1), 0)
+	atMost("aborted runs of pgbench", float64(aborted), 0)
 }
 
 func timeline(b *testing.B, primary *initrig.Member) int64 {

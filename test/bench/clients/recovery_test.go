@@ -34,8 +34,8 @@ func BenchmarkRecovery(b *testing.B) {
 	for _, pair := range pairs {
 		proxied, other := pair[0], pair[1]
 		outage := median(proxied.outages)
-		atMost(b, proxied.name+", seconds longer than at the servers", outage-median(servers.outages), 0.3)
-		atMost(b, proxied.name+", relative to HAProxy", outage/median(other.outages), 1)
+		atMost(proxied.name+", seconds longer than at the servers", outage-median(servers.outages), 0.3)
+		atMost(proxied.name+", relative to HAProxy", outage/median(other.outages), 1)
 	}
 }
 
@@ -64,7 +64,7 @@ func BenchmarkLowestTolerance(b *testing.B) {
 	for _, f := range injectors {
 		f.printOutages()
 	}
-	atMost(b, "outage of libpq relative to the baseline", median(proxied.outages)/median(other.outages), 0.5)
+	atMost("outage of libpq relative to the baseline", median(proxied.outages)/median(other.outages), 0.5)
 }
 
 // restTime is how long a cluster is healthy before a fault. Standbys are more tolerant of a leader that they have only
@@ -101,7 +101,7 @@ func (f *faultInjector) disconnectLeader() {
 		w.outages = append(w.outages, outage.Seconds())
 		fmt.Printf(" %.2f", outage.Seconds())
 	}
-	fmt.Println()
+	fmt.Println(" s")
 
 	leader.Namespace.SetPlugged(f.b, true)
 	// Until the former leader is a standby, it may still report the state from before the fault.

@@ -29,19 +29,23 @@ func printFigure(name, unit string, values []float64) {
 	fmt.Printf("%-66s %9.3f %-3s (%.3f to %.3f)\n", name, median(values), unit, slices.Min(values), slices.Max(values))
 }
 
-func atMost(b *testing.B, name string, value, target float64) {
-	printVerdict(b, name, value, value <= target, fmt.Sprint("at most ", target))
+func atMost(name string, value, target float64) {
+	printVerdict(name, value, value <= target, fmt.Sprint("at most ", target))
 }
 
-func atLeast(b *testing.B, name string, value, target float64) {
-	printVerdict(b, name, value, value >= target, fmt.Sprint("at least ", target))
+func atLeast(name string, value, target float64) {
+	printVerdict(name, value, value >= target, fmt.Sprint("at least ", target))
 }
 
-func printVerdict(b *testing.B, name string, value float64, met bool, target string) {
+// missedTarget makes the process exit with an error. Failing the benchmark instead would bury its figures under the logs of
+// every member and client.
+var missedTarget bool
+
+func printVerdict(name string, value float64, met bool, target string) {
 	verdict := "ok"
 	if !met {
 		verdict = "MISSED"
-		b.Fail()
+		missedTarget = true
 	}
 	fmt.Printf("%-66s %9.3f     %s: %s\n", name, value, target, verdict)
 }
