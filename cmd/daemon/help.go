@@ -220,6 +220,12 @@ pgregent edit-config --protected --pg shared_preload_libraries=pg_stat_statement
 	"pgregent config diff": `
 pgregent config diff --pg max_connections=200`,
 
+	"pgregent config client": `
+# For an application that has "pgregent proxy" on its machine.
+pgregent config client --driver jdbc --proxy 127.0.0.1:5432
+# For one that connects to the members directly.
+pgregent config client --driver pgx --ca-file /etc/shop/ca.crt`,
+
 	"pgregent config dsn": `
 pgregent config dsn
 pgregent config dsn --replicas`,

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// This file generates proxy and client configuration from the member keys. The timeouts are tuned for a leader change
+// This file generates the configuration of HAProxy and PgBouncer. The timeouts are tuned for a leader change
 // that takes less than a second; docs/tasks/clients.md gives the resulting client wait times.
 
 func (a *app) configHAProxyCommand() *cobra.Command {
@@ -107,42 +107,6 @@ func haproxyConfig(scope string, members []admin.Member, primary, replicas, caFi
 }
 
 func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
-
-func (a *app) configDSNCommand() *cobra.Command {
-	var replicas bool
-	c := a.newReadOnlyCommand("dsn", "Generate a multi-host connection string that finds the primary",
-		func(_ context.Context, s *session) error {
-			text, err := multiHostDSN(s.status.Members, replicas)
-			if err == nil {
-				a.jsonResult = map[string]string{"dsn": text}
-				a.printLine("%s", text)
-			}
-			return err
-		})
-	c.Flags().BoolVar(&replicas, "replicas", false, "connect to a replica if one is available")
-	return a.withJSONFormatFlag(c)
-}
-
-// multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
-// connect_timeout.
-func multiHostDSN(members []admin.Member, replicas bool) (string, error) {
-	var hosts, ports []string
-	for _, m := range members {
-		if m.Host != "" {
-			hosts = append(hosts, m.Host)
-			ports = append(ports, strconv.Itoa(m.Port))
-		}
-	}
-	if len(hosts) == 0 {
-		return "", errors.New("no member has a conn_url in the DCS")
-	}
-	kind := "read-write"
-	if replicas {
-		kind = "prefer-standby"
-	}
-	return fmt.Sprintf("host=%s port=%s target_session_attrs=%s connect_timeout=2", strings.Join(hosts, ","),
-		strings.Join(ports, ","), kind), nil
-}
 
 func (a *app) configPgBouncerCommand() *cobra.Command {
 	var server string

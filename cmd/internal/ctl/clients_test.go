@@ -27,10 +27,6 @@ func TestConfigurationsForClients(t *testing.T) {
 	require.Contains(t, text, "OPTIONS /replica\n")
 	require.Contains(t, text, `check-ssl verify required ca-file "/etc/ca.crt"`)
 
-	text, err = multiHostDSN(members, true)
-	require.NoError(t, err)
-	require.Equal(t, "host=10.0.0.1,fd00::2 port=5432,5433 target_session_attrs=prefer-standby connect_timeout=2", text)
-
 	forged := members[0]
 	forged.Name = "pg1\n# another line"
 	_, err = haproxyConfig("demo", []admin.Member{forged}, "*:5000", "", "")
@@ -41,6 +37,4 @@ func TestConfigurationsForClients(t *testing.T) {
 	require.ErrorContains(t, err, "member pg2 has no usable addresses")
 	_, err = haproxyConfig("demo", nil, "*:5000", "", "")
 	require.ErrorContains(t, err, "no members")
-	_, err = multiHostDSN(nil, false)
-	require.Error(t, err)
 }

@@ -17,7 +17,8 @@ import (
 // client configuration. patronictl has no equivalent.
 func (a *app) configCommand() *cobra.Command {
 	c := commandGroup("config", "Preview a configuration change, or generate client and proxy configuration",
-		a.configDiffCommand(), a.configHAProxyCommand(), a.configPgBouncerCommand(), a.configDSNCommand())
+		a.configDiffCommand(), a.configClientCommand(), a.configDSNCommand(), a.configHAProxyCommand(),
+		a.configPgBouncerCommand())
 	c.Hidden = a.patronictlMode
 	return c
 }

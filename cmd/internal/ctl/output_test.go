@@ -161,6 +161,7 @@ func TestJSONOutput(t *testing.T) {
 		"backup set":         {"--retention 30 --force", `"ok": true`},
 		"backup test":        {"", `"label": "tested"`},
 		"restore":            {"--list", `"conn_string": "port=5433"`},
+		"config client":      {"--driver jdbc", `"dsn": "jdbc:postgresql://`},
 		"config diff":        {"-s ttl=9", `"new_value": "9"`},
 		"config dsn":         {"", `"dsn": "host=`},
 		"config haproxy":     {"", "server pg2"},

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/atomicfile"
 )
@@ -99,8 +100,8 @@ func (s *session) printLoadCommands(file, database string) {
 		args = append(args, "--database", database)
 	}
 	a.printLine("Loading it creates the tables, so rename any that exist first. To load it on a member:\n  %s", a.restoreCommandLine(args...))
-	if dsn, err := multiHostDSN(s.status.Members, false); err == nil {
-		dsn += " dbname=" + quoteConnValue(cmp.Or(database, "postgres"))
+	if members := s.memberServers(); len(members) > 0 {
+		dsn := clientconfig.Target{Servers: members}.ConnString() + " dbname=" + quoteConnValue(cmp.Or(database, "postgres"))
 		a.printLine("Or from anywhere, with a superuser's password:\n  psql -X -U %s -d %s -f %s",
 			quoteForShell(cmp.Or(s.config.PostgreSQL.Superuser.Username, "postgres")), quoteForShell(dsn), quoteForShell(file))
 	}

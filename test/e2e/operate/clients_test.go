@@ -2,6 +2,7 @@ package operate
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
@@ -125,9 +126,11 @@ func TestClientsWait(t *testing.T) {
 	b := startBalancer(t, c)
 	const login = " user=postgres password=super-secret dbname=postgres sslmode=disable"
 	hosts := strings.TrimSpace(generatedConfig(t, c, "dsn")) + login
+	var forPgx struct{ DSN string }
+	require.NoError(t, json.Unmarshal([]byte(generatedConfig(t, c, "client", "--driver", "pgx", "--format", "json")), &forPgx))
 	at := func(port int) string { return fmt.Sprintf("host=127.0.0.1 port=%d", port) + login }
 	clients := []*writer{
-		pgxWriter("pgx, all hosts", hosts),
+		pgxWriter("pgx, all hosts", forPgx.DSN+login),
 		libpqWriter("libpq, all hosts", filepath.Join(c.PGBinDir, "psql"), hosts),
 		pgxWriter("pgx, HAProxy", at(b.primary)),
 		pgxWriter("pgx, PgBouncer, HAProxy", at(startPooler(t, c, b.primary))),

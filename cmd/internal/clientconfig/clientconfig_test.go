@@ -1,0 +1,80 @@
+package clientconfig
+
+import (
+	"go/parser"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	members     = Target{Servers: []Server{{"10.0.0.1", 5432}, {"fd00::2", 5433}}, CAFile: "ca.crt"}
+	localProxy  = Target{Servers: []Server{{"localhost", 5432}}, Proxied: true, CAFile: "ca.crt"}
+	remoteProxy = Target{Servers: []Server{{"10.0.0.9", 6432}}, Proxied: true, CAFile: `C:\my app\ca.crt`}
+)
+
+func generate(t *testing.T, driver string, target Target) Settings {
+	t.Helper()
+	settings, err := Generate(driver, target)
+	require.NoError(t, err)
+	return settings
+}
+
+func TestLibpq(t *testing.T) {
+	const timeouts = " tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1 keepalives_count=3"
+	require.Equal(t, "host=10.0.0.1,fd00::2 port=5432,5433 target_session_attrs=read-write sslmode=verify-full "+
+		"sslrootcert=ca.crt connect_timeout=2"+timeouts, generate(t, Libpq, members).DSN)
+	require.Equal(t, "host=localhost port=5432 sslmode=verify-full sslrootcert=ca.crt connect_timeout=35",
+		generate(t, Libpq, localProxy).DSN)
+	require.Equal(t, `host=10.0.0.9 port=6432 sslmode=verify-full sslrootcert='C:\\my app\\ca.crt' connect_timeout=35`+timeouts,
+		generate(t, Libpq, remoteProxy).DSN)
+	require.Equal(t, "host=localhost port=5432 target_session_attrs=prefer-standby connect_timeout=2"+timeouts,
+		generate(t, Libpq, Target{Servers: localProxy.Servers, PreferStandby: true}).DSN)
+}
+
+func TestPgx(t *testing.T) {
+	for _, target := range []Target{members, localProxy, remoteProxy} {
+		_, err := parser.ParseExpr("func() {\n" + generate(t, Pgx, target).Text + "}")
+		require.NoError(t, err)
+
+		target.CAFile = "" // ParseConfig would read it
+		config, err := pgconn.ParseConfig(generate(t, Pgx, target).DSN)
+		require.NoError(t, err)
+		require.Empty(t, config.RuntimeParams, "pgx would send these settings to the server")
+	}
+	require.Contains(t, generate(t, Pgx, members).Text, "unix.TCP_USER_TIMEOUT, 5000")
+	require.NotContains(t, generate(t, Pgx, localProxy).Text, "DialFunc")
+}
+
+func TestJDBC(t *testing.T) {
+	require.Equal(t, "jdbc:postgresql://10.0.0.1:5432,[fd00::2]:5433/DATABASE?connectTimeout=2&hostRecheckSeconds=1&"+
+		"socketTimeout=30&sslResponseTimeout=2000&sslmode=verify-full&sslrootcert=ca.crt&targetServerType=primary&"+
+		"tcpKeepAlive=true", generate(t, JDBC, members).DSN)
+	require.Equal(t, "jdbc:postgresql://localhost:5432/DATABASE?connectTimeout=2&sslResponseTimeout=35000&"+
+		"sslmode=verify-full&sslrootcert=ca.crt", generate(t, JDBC, localProxy).DSN)
+	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "socketTimeout=35&")
+	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "sslrootcert=C%3A%5Cmy+app%5Cca.crt&")
+}
+
+func TestNodePostgres(t *testing.T) {
+	text := generate(t, NodePostgres, remoteProxy).Text
+	require.Contains(t, text, `ssl: { ca: fs.readFileSync('C:\\my app\\ca.crt'), host: '10.0.0.9' }`)
+	require.Contains(t, text, "query_timeout: 30000")
+	require.NotContains(t, generate(t, NodePostgres, localProxy).Text, "query_timeout")
+
+	_, err := Generate(NodePostgres, members)
+	require.ErrorContains(t, err, "only one host")
+}
+
+func TestInvalidInput(t *testing.T) {
+	_, err := Generate("odbc", members)
+	require.ErrorContains(t, err, "jdbc, libpq, node-postgres, pgx")
+
+	for _, host := range []string{"db sslmode=disable", "db/?socketFactory=Evil", "db'", "db\n", "db,other", ""} {
+		for _, driver := range Drivers() {
+			_, err := Generate(driver, Target{Servers: []Server{{host, 5432}}, Proxied: true})
+			require.Error(t, err, "%s accepts the host %q", driver, host)
+		}
+	}
+}

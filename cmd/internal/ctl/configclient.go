@@ -1,0 +1,133 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
+	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+)
+
+// defaultClientCAFile is the name under which the documentation copies the CA certificate to a client.
+const defaultClientCAFile = "ca.crt"
+
+// clientFlags are the options that config client and config dsn share.
+type clientFlags struct {
+	proxies  []string
+	caFile   string
+	replicas bool
+}
+
+func (f *clientFlags) addTo(c *cobra.Command) {
+	c.Flags().StringSliceVar(&f.proxies, "proxy", nil,
+		"connect through the proxy at `host:port`, or through the first of several that responds")
+	c.Flags().StringVar(&f.caFile, "ca-file", "",
+		"`path` of the CA certificate on the client's machine (default: ca.crt if the cluster uses TLS)")
+	c.Flags().BoolVar(&f.replicas, "replicas", false, "connect to a replica if one is available")
+}
+
+func (a *app) configClientCommand() *cobra.Command {
+	var flags clientFlags
+	var driver string
+	drivers := strings.Join(clientconfig.Drivers(), ", ")
+	c := a.newReadOnlyCommand("client", "Generate the settings with which a driver survives a failover",
+		func(_ context.Context, s *session) error {
+			settings, err := s.clientSettings(driver, flags)
+			if err != nil {
+				return err
+			}
+			a.jsonResult = settings
+			fmt.Fprint(a.Out, settings.Text)
+			return nil
+		})
+	c.Long = `Generate the settings with which a driver finds the primary, verifies its certificate, and notices that its machine
+has failed. Add the user, the password and the database.
+
+Without --proxy, the settings list all members. Generate them again after you add or remove one.`
+	c.Flags().StringVar(&driver, "driver", clientconfig.Libpq, "`name` of the driver: "+drivers)
+	flags.addTo(c)
+	return a.withJSONFormatFlag(c)
+}
+
+func (a *app) configDSNCommand() *cobra.Command {
+	var flags clientFlags
+	c := a.newReadOnlyCommand("dsn", "Generate a connection string with which libpq finds the primary",
+		func(_ context.Context, s *session) error {
+			settings, err := s.clientSettings(clientconfig.Libpq, flags)
+			if err != nil {
+				return err
+			}
+			a.jsonResult = map[string]string{"dsn": settings.DSN}
+			a.printLine("%s", settings.DSN)
+			return nil
+		})
+	flags.addTo(c)
+	return a.withJSONFormatFlag(c)
+}
+
+// clientSettings returns a driver's settings for the session's cluster.
+func (s *session) clientSettings(driver string, f clientFlags) (clientconfig.Settings, error) {
+	target, err := s.clientTarget(f)
+	if err != nil {
+		return clientconfig.Settings{}, err
+	}
+	settings, err := clientconfig.Generate(driver, target)
+	if err == nil && target.CAFile == "" {
+		fmt.Fprintln(s.app.Err, "warning: these settings do not verify the server, because the parameter ssl is not on in the "+
+			"configuration; if the cluster uses TLS, pass --ca-file")
+	}
+	return settings, err
+}
+
+func (s *session) clientTarget(f clientFlags) (clientconfig.Target, error) {
+	target := clientconfig.Target{Proxied: len(f.proxies) > 0, PreferStandby: f.replicas, CAFile: f.caFile}
+	if s.serversUseTLS() {
+		target.CAFile = cmp.Or(f.caFile, defaultClientCAFile)
+	}
+	if target.Proxied && f.replicas {
+		return target, usageError{errors.New("--replicas cannot be combined with --proxy; pass the proxy's read port instead")}
+	}
+	for _, address := range f.proxies {
+		host, portText, _ := net.SplitHostPort(address)
+		port, err := strconv.ParseUint(portText, 10, 16)
+		if err != nil || host == "" {
+			return target, usageError{fmt.Errorf("--proxy is %q, expected host:port, such as 127.0.0.1:5432", address)}
+		}
+		target.Servers = append(target.Servers, clientconfig.Server{Host: host, Port: int(port)})
+	}
+	if target.Proxied {
+		return target, nil
+	}
+	target.Servers = s.memberServers()
+	if len(target.Servers) == 0 {
+		return target, errors.New("no member has a conn_url in the DCS")
+	}
+	return target, nil
+}
+
+// memberServers returns the addresses of the members' PostgreSQL servers.
+func (s *session) memberServers() (servers []clientconfig.Server) {
+	for _, m := range s.status.Members {
+		if m.Host != "" {
+			servers = append(servers, clientconfig.Server{Host: m.Host, Port: m.Port})
+		}
+	}
+	return servers
+}
+
+// serversUseTLS reports whether the member's file or the dynamic configuration turns on PostgreSQL's parameter ssl.
+func (s *session) serversUseTLS() bool {
+	const path = "postgresql.parameters.ssl"
+	if local := s.config.Settings.Value(path); local != nil {
+		return pyvalue.ParseBool(local)
+	}
+	return pyvalue.ParseBool(configfile.Section(s.status.DynamicConfig().Values).Value(path))
+}
