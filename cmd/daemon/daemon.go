@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -15,7 +14,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -26,6 +24,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/spans"
+	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
@@ -207,7 +206,7 @@ func (d *daemon) run(ctx context.Context) error {
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		ClusterKeys:         c.ClusterKeys(),
 		OnReload:            d.reload,
-		Ready:               func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
+		Ready:               func() { systemd.Notify("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
 	})
@@ -227,7 +226,7 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	go d.detachOnSignal(ctx, node)
 	go d.runPeriodicDeepChecks(ctx, node)
-	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
+	context.AfterFunc(ctx, func() { systemd.Notify("STOPPING=1") })
 	defer d.startSpanExport(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
@@ -321,27 +320,13 @@ func (d *daemon) reloadOnSIGHUP(ctx context.Context, node *ha.Node) {
 		case <-ctx.Done():
 			return
 		case <-d.reloadSignals:
-			notifySystemd("RELOADING=1\n" + monotonicUsec())
+			systemd.Notify("RELOADING=1\n" + monotonicUsec())
 			if _, err := node.Reload(ctx); err != nil {
 				d.log.Error("failed to reload the configuration", "error", err)
 			}
-			notifySystemd("READY=1")
+			systemd.Notify("READY=1")
 		}
 	}
-}
-
-// notifySystemd sends state to systemd, as sd_notify does. It does nothing if NOTIFY_SOCKET is unset.
-func notifySystemd(state string) {
-	socket := os.Getenv("NOTIFY_SOCKET")
-	if socket == "" {
-		return
-	}
-	conn, err := net.DialTimeout("unixgram", socket, time.Second)
-	if err != nil {
-		return
-	}
-	defer func() { _ = conn.Close() }()
-	_, _ = conn.Write([]byte(state))
 }
 
 func monotonicUsec() string {

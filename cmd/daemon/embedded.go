@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/detach"
@@ -95,10 +96,10 @@ func (d *daemon) idleAsWitness(ctx context.Context) {
 		embedded.AwaitServing(wait, *d.config.Embedded)
 		cancel()
 	}
-	notifySystemd("READY=1")
+	systemd.Notify("READY=1")
 	go d.runCertificateRenewal(ctx, nil)
 	<-ctx.Done()
-	notifySystemd("STOPPING=1")
+	systemd.Notify("STOPPING=1")
 }
 
 // embeddedMemberLister returns the function for ha.Config.Roster, which lists the data members. The list

@@ -19,7 +19,7 @@ var helpGroups = []struct {
 	{"Change the leader:", []string{"switchover", "failover"}},
 	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
 	{"Configure:", []string{"show-config", "edit-config", "config"}},
-	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
+	{"Connect to PostgreSQL:", []string{"proxy", "dsn", "query"}},
 	{"Back up and restore:", []string{"backup", "restore"}},
 	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "ca", "demo", "remove"}},
 }
@@ -235,6 +235,13 @@ pgregent config haproxy > /etc/haproxy/haproxy.cfg`,
 
 	"pgregent config pgbouncer": `
 pgregent config pgbouncer --server 10.0.0.100:5432 > /etc/pgbouncer/pgbouncer.ini`,
+
+	"pgregent proxy": `
+pgregent proxy --token-file proxy.token
+# Also serve reads, from standbys that are at most 1MB behind.
+pgregent proxy --token-file proxy.token --read-listen 127.0.0.1:5433 --max-lag 1MB --read-fallback
+# For a cluster with a hand-written configuration.
+pgregent proxy --url https://pg1:8008,https://pg2:8008 --ca-file ca.crt`,
 
 	"pgregent dsn": `
 pgregent dsn

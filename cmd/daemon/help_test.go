@@ -52,7 +52,8 @@ func TestHelp(t *testing.T) {
 func TestEveryCommandHasJSONFormat(t *testing.T) {
 	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 	for _, c := range visibleCommands(root) {
-		if noResult := slices.Contains([]string{"run", "init", "join", "demo", "report"}, c.Name()); !noResult && !c.HasSubCommands() {
+		noResult := slices.Contains([]string{"run", "proxy", "init", "join", "demo", "report"}, c.Name())
+		if !noResult && !c.HasSubCommands() {
 			assert.NoError(t, c.ParseFlags([]string{"--format", "json"}), c.CommandPath())
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/demo"
+	"github.com/pgregent/pgregent/cmd/internal/proxycmd"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha/fence"
 )
@@ -85,8 +86,11 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			Long: "pgregent manages one member of a highly available PostgreSQL cluster.\n" +
 				"\nIt reads Patroni's configuration files; PATRONI_* environment variables override them.",
 		}
+		proxy := proxycmd.Command(o.version())
+		proxy.SetFlagErrorFunc(ctl.FlagError)
 		root.AddCommand(
 			o.runCommand(),
+			proxy,
 			o.initCommand(),
 			o.joinCommand(),
 			o.setupStepCommand(),

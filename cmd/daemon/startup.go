@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 
+	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/ha"
 )
 
@@ -42,7 +43,7 @@ func (d *daemon) awaitDCSAndCheckName(ctx context.Context, node *ha.Node) error 
 				return abort(err)
 			}
 			// Without this, systemd stops a unit of Type=notify after TimeoutStartSec.
-			notifySystemd("READY=1")
+			systemd.Notify("READY=1")
 		}
 	}
 }

@@ -1,0 +1,172 @@
+// Package proxycmd implements the command "pgregent proxy", which is also the program pgregent-proxy. It must compile on
+// macOS and Windows.
+package proxycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/cmd/internal/logging"
+	"github.com/pgregent/pgregent/cmd/internal/systemd"
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/pyvalue"
+)
+
+const description = `Forward connections to the cluster's current primary. Run this command on the application's machine.
+
+When the leader changes, the proxy resets the connections to the former one at once, and holds new connections until
+the next one accepts writes. It does not terminate TLS or authenticate clients.
+
+It needs a token from "pgregent token create --proxy", in a file or in the variable ` + tokenVariable + `.
+For a cluster that "pgregent init" did not create, pass --url instead.`
+
+// options holds the command's flags.
+type options struct {
+	cluster clusterOptions
+
+	listen         string
+	readListen     string
+	hold           time.Duration
+	maxLag         string
+	site           string
+	readFallback   bool
+	spreadSessions bool
+
+	logJSON bool
+}
+
+// readFlags are the flags that affect only the read port.
+var readFlags = []string{"max-lag", "site", "read-fallback", "spread-sessions"}
+
+// Command returns the command, which runs until its context is done. version is logged at startup.
+func Command(version string) *cobra.Command {
+	var o options
+	c := &cobra.Command{
+		Use:   "proxy",
+		Short: "Give an application one address that follows the primary",
+		Long:  description,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 { // cobra's own message would repeat the argument, which is probably the token
+				return errors.New("the proxy takes no arguments; pass the token with --token-file or in " + tokenVariable)
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, _ []string) error {
+			for _, name := range readFlags {
+				if c.Flags().Changed(name) && o.readListen == "" {
+					return fmt.Errorf("--%s requires --read-listen", name)
+				}
+			}
+			log, err := logging.Open(logging.Config{JSON: o.logJSON}, c.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			defer log.Flush()
+			return o.run(c.Context(), log.Logger, version)
+		},
+	}
+	f := c.Flags()
+	f.SortFlags = false
+	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token")
+	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
+	f.DurationVar(&o.hold, "hold", proxy.DefaultHold, "how long a new connection waits for a server")
+	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
+	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
+	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", proxy.DefaultMaxLag>>20),
+		"highest replay lag of a standby that serves reads, as a `size`")
+	f.StringVar(&o.site, "site", "", "prefer the standbys in the site with this `name`")
+	f.BoolVar(&o.readFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")
+	f.BoolVar(&o.spreadSessions, "spread-sessions", false,
+		"balance one client's TLS sessions too; its encrypted cancel requests may be lost")
+	f.StringSliceVar(&o.cluster.urls, "url", nil, "`URL` of a member's REST API, instead of a token; may be repeated")
+	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read")
+	f.StringVar(&o.cluster.passwordFile, "password-file", "", "with --url, the `file` that contains that user's password")
+	f.StringVar(&o.cluster.caFile, "ca-file", "", "with --url, the `file` of the CAs to trust (default: the system's)")
+	f.StringVar(&o.cluster.certFile, "cert-file", "", "with --url, the `file` of a client certificate")
+	f.StringVar(&o.cluster.keyFile, "key-file", "", "with --url, the `file` of that certificate's key")
+	f.BoolVar(&o.logJSON, "log-json", false, "write the log as JSON")
+	return c
+}
+
+// run serves clients until ctx is done, and then resets their connections.
+func (o options) run(ctx context.Context, log *slog.Logger, version string) error {
+	config, err := o.proxyConfig()
+	if err != nil {
+		return err
+	}
+	watchConfig, err := o.cluster.watchConfig()
+	if err != nil {
+		return err
+	}
+	watchConfig.Log = log
+	watcher, err := proxy.Watch(ctx, watchConfig)
+	if err != nil {
+		return err
+	}
+	defer watcher.Close()
+
+	config.Source = watcher
+	config.Log = log
+	p, err := proxy.New(config)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = p.Close() }()
+	if err := listen(p, proxy.Primary, o.listen, log); err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	if err := listen(p, proxy.Read, o.readListen, log); err != nil {
+		return fmt.Errorf("--read-listen: %w", err)
+	}
+	// The proxy is ready without a primary, because it holds connections. An outage of the cluster must not block the units
+	// that are ordered after it.
+	log.Info("proxy started", "version", version)
+	systemd.Notify("READY=1")
+
+	<-ctx.Done()
+	systemd.Notify("STOPPING=1")
+	log.Info("proxy is stopping", "sessions", p.Stats(proxy.Primary).Sessions+p.Stats(proxy.Read).Sessions)
+	return nil
+}
+
+func (o options) proxyConfig() (proxy.Config, error) {
+	maxLag, ok := pyvalue.ParseBytes(o.maxLag)
+	switch {
+	case !ok || maxLag <= 0:
+		return proxy.Config{}, fmt.Errorf("--max-lag is %q, expected a positive size such as 512kB or 16MB", o.maxLag)
+	case o.hold <= 0:
+		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.hold)
+	case o.listen == "" && o.readListen == "":
+		return proxy.Config{}, errors.New("--listen is empty; set it or --read-listen")
+	}
+	return proxy.Config{
+		Hold:           o.hold,
+		MaxLag:         maxLag,
+		Site:           o.site,
+		ReadFallback:   o.readFallback,
+		SpreadSessions: o.spreadSessions,
+	}, nil
+}
+
+// listen serves route on address, unless that is empty.
+func listen(p *proxy.Proxy, route proxy.Route, address string, log *slog.Logger) error {
+	if address == "" {
+		return nil
+	}
+	bound, err := p.Listen(route, address)
+	if err != nil {
+		return err
+	}
+	log.Info("listening", "route", route.String(), "address", bound.String())
+	if tcp, ok := bound.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {
+		log.Warn("other machines can connect to the proxy, and pg_hba.conf will see them at this machine's address",
+			"address", bound.String())
+	}
+	return nil
+}

@@ -1,0 +1,36 @@
+// Command pgregent-proxy is "pgregent proxy" as a program of its own, for an application's machine. Unlike pgregent, it also
+// runs on macOS and Windows.
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+
+	"github.com/pgregent/pgregent/cmd/internal/proxycmd"
+)
+
+// version is set at link time with -X main.version.
+var version string
+
+func main() {
+	if info, ok := debug.ReadBuildInfo(); ok && version == "" {
+		version = info.Main.Version
+	}
+	c := proxycmd.Command(version)
+	c.Use = "pgregent-proxy"
+	c.Version = version
+	c.SilenceUsage = true
+	c.SilenceErrors = true
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := c.ExecuteContext(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "pgregent-proxy:", err)
+		os.Exit(1)
+	}
+}
