@@ -52,9 +52,9 @@ func (p *peerClient) ObservedDiagnostics(ctx context.Context, apiURL string) (re
 }
 
 // WatchHeartbeats receives a member's heartbeats until ctx is done or the stream ends.
-func (p *peerClient) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+func (p *peerClient) WatchHeartbeats(ctx context.Context, apiURL string, interval, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
-	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+	return p.credentials.Load().client.WatchHeartbeats(ctx, apiURL, interval, overdueAfter, notify)
 }
 
 // Comparison fetches the profile of a member's server and how it differs from the leader's.

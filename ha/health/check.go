@@ -30,6 +30,8 @@ type CheckResult struct {
 	Members []string `json:"members"`
 	// Failover is nil if the facts do not allow a forecast.
 	Failover *Failover `json:"failover"`
+	// LeaderSilence is nil if no standby remembers an overdue heartbeat.
+	LeaderSilence *LeaderSilence `json:"leader_silence,omitempty"`
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
@@ -64,6 +66,16 @@ type Failover struct {
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
+// LeaderSilence is the longest time in the last seven days for which a leader did not respond to a synchronous standby, and
+// then responded again. A standby forgets it when its agent restarts.
+type LeaderSilence struct {
+	Seconds float64   `json:"seconds"`
+	SeenBy  string    `json:"seen_by"` // the standby
+	At      time.Time `json:"at"`      // when the leader responded again
+	// ToleranceSeconds is the current leader_silence_tolerance. A longer silence can cause a failover.
+	ToleranceSeconds float64 `json:"tolerance_seconds"`
+}
+
 // Text formats the result for people. The first line is the verdict, which monitoring systems show as the status.
 func (r CheckResult) Text() string {
 	var b strings.Builder
@@ -74,6 +86,10 @@ func (r CheckResult) Text() string {
 	groups := groupFindings(r.Findings)
 	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.Summary())
 	line("Failover: %s", r.describeFailover())
+	if s := r.LeaderSilence; s != nil {
+		line("Silence:  the leader's longest was %.2f s, seen by %s at %s; leader_silence_tolerance is %g s",
+			s.Seconds, s.SeenBy, s.At.UTC().Format("2006-01-02 15:04:05 MST"), s.ToleranceSeconds)
+	}
 	if r.Survival != "" {
 		line("Survival: %s", r.Survival)
 	}

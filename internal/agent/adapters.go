@@ -134,14 +134,14 @@ func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time
 	})
 }
 
-func (p peersAdapter) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+func (p peersAdapter) WatchHeartbeats(ctx context.Context, apiURL string, interval, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	watcher, ok := p.peers.(peers.HeartbeatWatcher)
 	if !ok {
 		return errors.ErrUnsupported
 	}
 	_, err := callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (struct{}, error) {
-		return struct{}{}, watcher.WatchHeartbeats(ctx, apiURL, overdueAfter, notify)
+		return struct{}{}, watcher.WatchHeartbeats(ctx, apiURL, interval, overdueAfter, notify)
 	})
 	return err
 }

@@ -135,6 +135,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.monitor.fillReport(r)
 	n.probeMonitor.fillReport(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastLeaderContact(n.store.Leader.Name)
+	silence, silenceEndedAt := n.revocation.LongestSilence()
+	r.LongestLeaderSilence, r.LongestLeaderSilenceAt = silence.Seconds(), silenceEndedAt
 	r.Disqualified = d.Obstacle.Disqualifies()
 	r.HasForeignData = d.Finding == policy.FindingForeign
 	r.RolledBack = policy.IsRolledBack(v)

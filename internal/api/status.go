@@ -103,6 +103,11 @@ type PgregentStatus struct {
 	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
 	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`
+	// LongestLeaderSilence is the longest time, in seconds, for which a leader did not respond to this standby and then
+	// responded again, at LongestLeaderSilenceAt. It covers the last seven days of this run of the agent, and is 0 if no
+	// heartbeat was overdue.
+	LongestLeaderSilence   float64   `json:"longest_leader_silence,omitempty"`
+	LongestLeaderSilenceAt time.Time `json:"longest_leader_silence_at,omitzero"`
 
 	// DCSReadError is why the last read of the DCS failed. DCSWriteError is why writes fail although reads succeed,
 	// and DCSFailingFor for how many seconds they have. A member with either error cannot renew or acquire the lease.
@@ -247,8 +252,11 @@ func EndpointURL(apiURL, path string) (string, error) {
 	return (&url.URL{Scheme: u.Scheme, User: u.User, Host: u.Host, Path: path}).String(), nil
 }
 
-// HeartbeatInterval is the time between two heartbeats of the leader, whether it sends them or a standby requests them.
-const HeartbeatInterval = 200 * time.Millisecond
+// HeartbeatInterval returns the time between two heartbeats of the leader for a value of leader_silence_tolerance, whether
+// the leader sends them or a standby requests them. After one that is overdue, the standby has time to poll the leader.
+func HeartbeatInterval(tolerance time.Duration) time.Duration {
+	return min(tolerance/3, time.Second).Truncate(time.Millisecond)
+}
 
 // PeerTimeout limits one request of a member to another.
 const PeerTimeout = 700 * time.Millisecond

@@ -21,6 +21,7 @@ type Dynamic struct {
 	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited
 	FailsafeMode                bool
 	EarlyFailover               bool
+	LeaderSilenceTolerance      time.Duration
 	ManualFailover              bool // failover is manual: the leader changes only on request
 	PreferredSite               string
 	PreferredSiteDelay          time.Duration // 0 without PreferredSite

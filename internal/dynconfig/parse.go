@@ -65,6 +65,7 @@ func Parse(raw map[string]any) Dynamic {
 	if d.PreferredSite, _ = parseSiteName(raw["preferred_site"]); d.PreferredSite != "" {
 		d.PreferredSiteDelay = p.timeoutSetting(60, "preferred_site_delay")
 	}
+	d.LeaderSilenceTolerance, _ = parseLeaderSilenceTolerance(raw[keyLeaderSilenceTolerance])
 	d.Prewarm, _ = parsePrewarmMode(raw["prewarm"])
 	section, _ := raw["standby_cluster"].(map[string]any)
 	if d.Remote, d.StandbyCluster = parseStandbyCluster(section); d.StandbyCluster {

@@ -192,6 +192,9 @@ func (t SettingType) describeExpectedIfInvalid(name string, v any) string {
 	case TypeSeconds, TypeBytes, TypeNumber:
 		return t.describeExpectedNumberIfInvalid(name, v)
 	case TypeDuration:
+		if _, ok := parseLeaderSilenceTolerance(v); name == keyLeaderSilenceTolerance && !ok {
+			return fmt.Sprintf("a duration from %v to %v", MinLeaderSilenceTolerance, MaxLeaderSilenceTolerance)
+		}
 		if s, ok := pyvalue.ParseSeconds(v); !ok || s > math.MaxInt32 {
 			return "seconds, or a duration such as 30min"
 		}

@@ -4,7 +4,7 @@ import "time"
 
 // nextExpiry returns the first time after at when a lease, a key or a grant expires, or end if that is earlier.
 func (w *simulation) nextExpiry(at, end time.Duration) time.Duration {
-	deadlines := []time.Duration{revocationTime, w.policyConfig.Dynamic.TTL} // Keys expire after a ttl.
+	deadlines := []time.Duration{w.revocationTime(), w.policyConfig.Dynamic.TTL} // Keys expire after a ttl.
 	for _, s := range w.survivors {
 		deadlines = append(deadlines, at+s.lastLease.AcquirableIn, s.grantRemaining(0))
 	}

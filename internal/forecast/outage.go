@@ -16,14 +16,19 @@ import (
 // remedyRestoreDCS is the remedy for a DCS outage.
 const remedyRestoreDCS = "restore the DCS"
 
-// revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
-const revocationTime = time.Second
+// disconnectTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
+const disconnectTime = 400 * time.Millisecond
+
+// revocationTime returns the time from the leader's failure until the standbys have disconnected from it.
+func (w *simulation) revocationTime() time.Duration {
+	return w.policyConfig.Dynamic.LeaderSilenceTolerance + disconnectTime
+}
 
 // revokeLeaseEarly simulates an early failover: enough synchronous standbys disconnect from the failed leader that its
 // lease can be acquired before it expires (rule R15).
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.SetHolderRevoked(false); v.Now < revocationTime || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
+	if s.lease.SetHolderRevoked(false); v.Now < w.revocationTime() || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
 		slices.ContainsFunc(w.survivors, lost) {
 		return
 	}

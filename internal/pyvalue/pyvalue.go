@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Str returns Python's str(v) for a scalar, which is what Patroni compares and parses.
@@ -144,6 +145,19 @@ func ParseSeconds(v any) (int64, bool) {
 		return roundInt(f / 1e6), true
 	}
 	return 0, false
+}
+
+// ParseDuration is like ParseSeconds, but rounds to milliseconds.
+func ParseDuration(v any) (time.Duration, bool) {
+	number, unit := cutLeadingNumber(strings.TrimSpace(Str(v)))
+	f, isNumber := parseFloatLiteral(number)
+	perUnit, isUnit := map[string]float64{"us": 1e-3, "ms": 1, "": 1e3, "s": 1e3, "min": 60e3, "h": 3600e3, "d": 86400e3}[unit]
+	milliseconds := math.Round(f * perUnit)
+	isInRange := math.Abs(milliseconds) < float64(math.MaxInt64/time.Millisecond)
+	if !isNumber || !isUnit || !isInRange {
+		return 0, false
+	}
+	return time.Duration(milliseconds) * time.Millisecond, true
 }
 
 // ParseBytes parses a number of bytes, or a size with a PostgreSQL unit. A fractional value is first rounded to the

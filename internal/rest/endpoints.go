@@ -226,9 +226,11 @@ func readEndpoints() []Endpoint {
 		Codes:       StatusCodeDescriptions{200: "The page or the stream.", 503: "Too many streams are open."},
 	}, {
 		Method: "GET", Path: heartbeatPath, ID: "getHeartbeat", Extension: true, MemberToMember: true, serve: (*API).getHeartbeat,
-		Description: "With Accept: " + eventStreamContentType + ", five heartbeats per second for a minute. Used by synchronous standbys.",
+		Description: "With Accept: " + eventStreamContentType + ", heartbeats for a minute. Used by synchronous standbys.",
+		Query:       []Parameter{{"interval", "", "The time between two heartbeats, from 66ms to 1s. The default is 200ms."}},
 		Result:      MediaTypes{eventStreamContentType},
-		Codes:       StatusCodeDescriptions{200: "The stream, or no body without that header.", 503: "Too many streams are open."},
+		Codes: StatusCodeDescriptions{200: "The stream, or no body without that header.", 400: "The interval is invalid.",
+			503: "Too many streams are open."},
 	}}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 )
 
 // A synchronous standby must notice within a fraction of a second that the leader has failed (lease rule R15). A stream
@@ -28,6 +29,10 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 	if !strings.Contains(x.req.Header.Get("Accept"), eventStreamContentType) {
 		return x.writeStatusCode(http.StatusOK)
 	}
+	interval, err := parseHeartbeatInterval(x.req.URL.Query().Get("interval"))
+	if err != nil {
+		return &textResponse{http.StatusBadRequest, err.Error()}
+	}
 	defer a.heartbeatStreams.Add(-1)
 	if a.heartbeatStreams.Add(1) > maxHeartbeatStreams {
 		return &textResponse{http.StatusServiceUnavailable, "too many heartbeat streams"}
@@ -39,14 +44,14 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 	x.statusCode = http.StatusOK
 	c, end := http.NewResponseController(x.w), time.Now().Add(heartbeatStreamLifetime)
 	_ = c.SetWriteDeadline(end.Add(responseTimeout))
-	event, timer := []byte(heartbeatEvent), time.NewTimer(api.HeartbeatInterval)
+	event, timer := []byte(heartbeatEvent), time.NewTimer(interval)
 	defer timer.Stop()
 	for now := time.Now(); now.Before(end) && a.settings.Load() == x.settings; now = time.Now() {
 		if _, err := x.w.Write(event); err != nil || c.Flush() != nil {
 			return nil
 		}
 		// All streams use the same instants, so that the process wakes up once for all of them.
-		timer.Reset(api.HeartbeatInterval - now.Sub(a.startedAt)%api.HeartbeatInterval)
+		timer.Reset(interval - now.Sub(a.startedAt)%interval)
 		select {
 		case <-timer.C:
 		case <-x.req.Context().Done():
@@ -58,13 +63,28 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 	return nil
 }
 
-// WatchHeartbeats receives a member's heartbeats until ctx is done or the stream ends, and returns the cause. That wraps
-// errors.ErrUnsupported if the member sends none, or if ClientOptions.Transport is set, which may not support streams.
+// parseHeartbeatInterval parses the parameter interval. The lower limit bounds the work that an anonymous client can cause.
+func parseHeartbeatInterval(text string) (time.Duration, error) {
+	if text == "" {
+		return api.HeartbeatInterval(dynconfig.DefaultLeaderSilenceTolerance), nil
+	}
+	shortest := api.HeartbeatInterval(dynconfig.MinLeaderSilenceTolerance)
+	longest := api.HeartbeatInterval(dynconfig.MaxLeaderSilenceTolerance)
+	interval, err := time.ParseDuration(text)
+	if err != nil || interval < shortest || interval > longest {
+		return 0, fmt.Errorf("interval must be a duration from %v to %v", shortest, longest)
+	}
+	return interval, nil
+}
+
+// WatchHeartbeats receives a member's heartbeats, one per interval, until ctx is done or the stream ends, and returns the
+// cause. That wraps errors.ErrUnsupported if the member sends none, or if ClientOptions.Transport is set, which may not
+// support streams.
 //
 // It calls notify, one call at a time, only when the state changes: with onTime set when heartbeats begin or resume,
 // and without it when none has arrived for overdueAfter or the stream has ended. silentFor is the time since the last
 // heartbeat.
-func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, interval, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	if c.options.Transport != nil {
 		return errors.ErrUnsupported
@@ -77,6 +97,7 @@ func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, overdueAfte
 	if err != nil {
 		return err
 	}
+	req.URL.RawQuery = "interval=" + interval.String()
 	req.Header.Set("Accept", eventStreamContentType)
 	res, err := c.http.Do(req)
 	if err != nil {

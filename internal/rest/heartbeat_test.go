@@ -21,7 +21,7 @@ func watchHeartbeats(t *testing.T, url string, overdueAfter time.Duration) (onTi
 	go func() {
 		defer cancel()
 		defer close(changes)
-		done <- NewClient(ClientOptions{}).WatchHeartbeats(ctx, url, overdueAfter, func(onTime bool, _ time.Duration) {
+		done <- NewClient(ClientOptions{}).WatchHeartbeats(ctx, url, 100*time.Millisecond, overdueAfter, func(onTime bool, _ time.Duration) {
 			changes <- onTime
 		})
 	}()
@@ -65,6 +65,18 @@ func TestOverdueHeartbeat(t *testing.T) {
 		require.False(t, <-onTime)
 		require.Empty(t, result)
 		resume <- struct{}{}
+	}
+}
+
+func TestHeartbeatIntervalIsBounded(t *testing.T) {
+	for interval, want := range map[string]int{"66ms": 200, "1s": 200, "": 200, "1ms": 400, "0": 400, "1h": 400, "often": 400} {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // The stream ends after its first heartbeat.
+		req := httptest.NewRequestWithContext(ctx, http.MethodGet, heartbeatPath+"?interval="+interval, nil)
+		req.Header.Set("Accept", eventStreamContentType)
+		res := httptest.NewRecorder()
+		Handler(primaryNode()).ServeHTTP(res, req)
+		require.Equal(t, want, res.Code, interval)
 	}
 }
 

@@ -30,6 +30,13 @@ func pgregentMetrics() []Metric {
 			}),
 		gauge("pgregent_ttl_seconds", "Lease duration (the ttl setting). Absent until the configuration is known.",
 			func(r *Report) float64 { return r.TTL.Seconds() }).onlyWhen(func(r *Report) bool { return r.TTL > 0 }),
+		gauge("pgregent_leader_silence_tolerance_seconds",
+			"How long the leader may be silent before an early failover (the leader_silence_tolerance setting). Absent until the configuration is known.",
+			func(r *Report) float64 { return r.Cluster.Config.LeaderSilenceTolerance.Seconds() }).
+			onlyWhen(func(r *Report) bool { return r.Cluster.Config.Present }),
+		gauge("pgregent_leader_silence_longest_seconds",
+			"Longest time in the last seven days after which a silent leader responded to this standby again; 0 if no heartbeat was overdue.",
+			func(r *Report) float64 { return r.LongestLeaderSilence }),
 		boolGauge("pgregent_ineligible",
 			"Whether this member is ineligible as leader, or eligible only as a last resort. GET /patroni gives the reason.",
 			func(r *Report) bool { return r.Ineligible != "" }),

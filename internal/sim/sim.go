@@ -56,6 +56,12 @@ type Result struct {
 // scheduleStream separates the schedule's random stream from the model's.
 const scheduleStream = 0x7363686564
 
+// drawSilenceTolerance returns the value of leader_silence_tolerance, or "" for the default, which most seeds keep.
+func drawSilenceTolerance(seed uint64) string {
+	const toleranceStream = 0x73696c656e74
+	return pickRandom(rand.New(rand.NewPCG(seed, toleranceStream)), "", "", "", "", "", "200ms", "200ms", "2s", "10s")
+}
+
 // baseRecoveryTimeout, plus three times the ttl, is how long the cluster may take to become healthy after the last fault (invariant
 // L1). It allows for two elections, a crash recovery, and a base backup that fails once.
 const baseRecoveryTimeout = 60 * time.Second
@@ -67,6 +73,9 @@ func Run(seed uint64, o Options) Result {
 	g := &generator{rng: r, profile: p, scenarioRunner: newScenarioRunner()}
 	g.runCommand("%s", p.modelCommand)
 	g.runCommand("%s", strings.TrimSpace(p.clusterCommand+" "+o.Synchronous))
+	if tolerance := drawSilenceTolerance(seed); tolerance != "" {
+		g.runCommand("set leader_silence_tolerance=%s", tolerance)
+	}
 	if o.Prewarm {
 		g.runCommand("set prewarm=%s", pickRandom(r, "switchover", "continuous"))
 		for _, name := range p.nodeNames {

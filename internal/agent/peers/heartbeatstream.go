@@ -16,9 +16,9 @@ import (
 
 // HeartbeatWatcher is an optional part of a Client. *rest.Client implements it.
 type HeartbeatWatcher interface {
-	// WatchHeartbeats receives the heartbeats of the member at apiURL until ctx is done or the stream ends. It calls
-	// notify when they begin or resume, and when they are overdue or have ended.
-	WatchHeartbeats(ctx context.Context, apiURL string, overdueAfter time.Duration,
+	// WatchHeartbeats receives the heartbeats of the member at apiURL until ctx is done or the stream ends. It asks for
+	// one per interval, and calls notify when they begin or resume, and when they are overdue or have ended.
+	WatchHeartbeats(ctx context.Context, apiURL string, interval, overdueAfter time.Duration,
 		notify func(onTime bool, silentFor time.Duration)) error
 }
 
@@ -37,7 +37,7 @@ type heartbeatStream struct {
 // too long.
 func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader cluster.Member) {
 	now := r.host.Now()
-	if r.stream.cancel != nil && now-r.stream.changedAt > heartbeatTimeout {
+	if r.stream.cancel != nil && now-r.stream.changedAt > r.timing.timeout() {
 		r.closeHeartbeatStream()
 	}
 	watcher, ok := r.peers.Client.(HeartbeatWatcher)
@@ -46,8 +46,9 @@ func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader clus
 	}
 	open, cancel := r.host.WithTimeout(ctx, sched.NoTimeout)
 	r.stream = heartbeatStream{cancel: cancel, changedAt: now, nextAttemptAt: now + streamRetryInterval}
+	interval, overdueAfter := r.timing.interval(), r.timing.overdueAfter()
 	r.host.Go(func() {
-		err := watcher.WatchHeartbeats(open, leader.APIURL, heartbeatOverdueAfter, func(onTime bool, silentFor time.Duration) {
+		err := watcher.WatchHeartbeats(open, leader.APIURL, interval, overdueAfter, func(onTime bool, silentFor time.Duration) {
 			r.host.Do(func() {
 				if open.Err() == nil {
 					r.recordHeartbeatStreamState(onTime, silentFor)
@@ -71,13 +72,14 @@ func (r *LeaseRevoker) closeHeartbeatStream() {
 func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Duration) {
 	now := r.host.Now()
 	if r.stream.onTime { // Each heartbeat that was on time counts like a prompt response.
-		heartbeats := float64(now-r.stream.changedAt) / float64(heartbeatPollInterval)
+		heartbeats := float64(now-r.stream.changedAt) / float64(r.timing.interval())
 		r.slowestResponse = time.Duration(float64(r.slowestResponse) * math.Pow(slowestResponseDecay, heartbeats))
 	}
 	r.stream.onTime, r.stream.changedAt = onTime, now
 	r.agentHeartbeat.connectionRefused = false
 	r.agentHeartbeat.lastAnsweredSentAt = max(r.agentHeartbeat.lastAnsweredSentAt, now-silentFor)
 	if onTime {
+		r.endSilence(r.monitoredLeader)
 		r.publishLeaderReachability()
 	}
 }
@@ -85,6 +87,6 @@ func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Du
 // awaitMissedHeartbeat waits for as long as the monitored leader's heartbeats are on time.
 func (r *LeaseRevoker) awaitMissedHeartbeat(ctx context.Context) {
 	r.host.Await(ctx, sched.NoTimeout, func() bool {
-		return !r.stream.onTime || !r.monitoring || r.monitoredLeader != r.store.Leader.Name
+		return !r.stream.onTime || !r.monitoring || r.monitoringIsOutdated()
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
@@ -36,11 +37,15 @@ type LeaseRevoker struct {
 	reportUnreachable func(bool) (changed bool) // publishes whether the leader's host is unreachable
 
 	monitoring        bool
-	monitoredLeader   string        // the leader being monitored
+	monitoredLeader   string // the leader being monitored
+	timing            heartbeatTiming
+	hasResponded      bool          // the monitored leader has responded at least once
 	slowestResponse   time.Duration // the longest recent response time
 	agentHeartbeat    heartbeatState
 	postgresHeartbeat heartbeatState
 	stream            heartbeatStream
+	silence           silence // the latest one
+	pastSilences      silenceHistory
 	nextEarlyCycleAt  time.Duration // limits how often an overdue heartbeat starts an HA cycle
 
 	DisconnectedFrom lease.Stamp   // the lease record whose holder this standby no longer streams from
@@ -61,27 +66,9 @@ func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.
 		lease:             lease,
 		peers:             peers,
 		reportUnreachable: reportUnreachable,
+		timing:            heartbeatTiming{dynconfig.DefaultLeaderSilenceTolerance},
 	}
 }
-
-// Heartbeat timing.
-const (
-	heartbeatPollInterval = api.HeartbeatInterval         // between two heartbeats
-	heartbeatOverdueAfter = heartbeatPollInterval * 3 / 2 // time since the last heartbeat at which the next is overdue
-	overdueCheckInterval  = 50 * time.Millisecond         // between two checks while a response is overdue
-	heartbeatTimeout      = time.Second
-	// minUnreachableTime is the least time without a response after which the leader's machine counts as failed. It
-	// tolerates stalls of a few hundred milliseconds. A slow machine gets responseTimeMultiplier times its recent response
-	// time. If connections are refused, slowness is ruled out and minRefusedTime applies.
-	minUnreachableTime     = 600 * time.Millisecond
-	responseTimeMultiplier = 3
-	minRefusedTime         = 300 * time.Millisecond
-	slowestResponseDecay   = 0.99 // factor applied to slowestResponse with each response
-	// An agent that has not responded for agentDownAfter is down or serves no REST API. Its PostgreSQL is then polled only
-	// every postgresPollInterval, because each poll costs it a process.
-	agentDownAfter       = 3 * time.Second
-	postgresPollInterval = time.Second
-)
 
 // errLeaderUnreachable is the error recorded for an unreachable leader, which is not polled because that would delay
 // the failover.
@@ -97,8 +84,8 @@ type heartbeatState struct {
 // MonitorLeader sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if
 // that does not respond, PostgreSQL, which keeps running under the guard.
 func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
-	for pause := heartbeatPollInterval; sched.Sleep(ctx, r.host, pause); {
-		pause = heartbeatPollInterval
+	for pause := r.timing.interval(); sched.Sleep(ctx, r.host, pause); {
+		pause = r.timing.interval()
 		streamed := r.stream.onTime
 		if r.awaitMissedHeartbeat(ctx); ctx.Err() != nil {
 			return
@@ -111,27 +98,27 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 			continue
 		}
 		now := r.host.Now()
-		if r.monitoredLeader != leader.Name {
-			r.monitoredLeader, r.slowestResponse, r.agentHeartbeat, r.postgresHeartbeat = leader.Name,
-				minUnreachableTime/2, heartbeatState{lastAnsweredSentAt: now}, heartbeatState{}
-			r.closeHeartbeatStream()
+		if r.monitoringIsOutdated() {
+			r.startMonitoring(leader.Name)
+			pause = r.timing.interval()
 		}
 		r.reconcileHeartbeatStream(ctx, leader)
-		if now-r.agentHeartbeat.lastSentAt >= heartbeatPollInterval {
+		if now-r.agentHeartbeat.lastSentAt >= r.timing.interval() {
 			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
 				_, err := r.peers.Status(ctx, leader.APIURL)
 				return err
 			})
 		}
-		if untilOverdue := r.agentHeartbeat.lastAnsweredSentAt + heartbeatOverdueAfter - now; untilOverdue > 0 {
+		if untilOverdue := r.agentHeartbeat.lastAnsweredSentAt + r.timing.overdueAfter() - now; untilOverdue > 0 {
 			if streamed { // The stream has ended between two heartbeats.
 				pause = min(pause, untilOverdue)
 			}
 			continue
 		}
+		r.noticeSilence()
 		r.wakeOnOverdueHeartbeat()
-		if r.postgresHeartbeatInterval() == heartbeatPollInterval {
-			pause = overdueCheckInterval
+		if !r.leaderAgentIsDown() {
+			pause = r.timing.checkInterval()
 		}
 		if from, err := r.config.SourceFor(leader.Name); err == nil && now-r.postgresHeartbeat.lastSentAt >= r.postgresHeartbeatInterval() {
 			r.sendHeartbeat(ctx, leader.Name, &r.postgresHeartbeat, func(ctx context.Context) error {
@@ -143,6 +130,25 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 			r.peers.pollLeaderSite(ctx, leader) // The loop may be waiting for the DCS.
 		}
 	}
+}
+
+// monitoringIsOutdated reports whether the leader or the tolerance has changed since startMonitoring.
+func (r *LeaseRevoker) monitoringIsOutdated() bool {
+	return r.monitoredLeader != r.store.Leader.Name || r.timing.tolerance != r.config.LeaderSilenceTolerance
+}
+
+// startMonitoring discards what is known about the leader's heartbeats.
+func (r *LeaseRevoker) startMonitoring(leader string) {
+	r.monitoredLeader = leader
+	r.timing = heartbeatTiming{r.config.LeaderSilenceTolerance}
+	r.hasResponded = false
+	r.slowestResponse = min(assumedResponseTime, r.timing.tolerance/2)
+	r.agentHeartbeat = heartbeatState{lastAnsweredSentAt: r.host.Now()}
+	r.postgresHeartbeat = heartbeatState{}
+	if r.silence.leader == leader {
+		r.silence = silence{} // Its end may have been missed.
+	}
+	r.closeHeartbeatStream()
 }
 
 // wakeOnOverdueHeartbeat starts an HA cycle when a heartbeat is overdue. The preferred DCS endpoint may have been lost
@@ -160,15 +166,21 @@ func (r *LeaseRevoker) sendHeartbeat(ctx context.Context, leader string, of *hea
 	sent := r.host.Now()
 	of.lastSentAt = sent
 	r.host.Go(func() {
-		call, cancel := r.host.WithTimeout(ctx, heartbeatTimeout)
+		call, cancel := r.host.WithTimeout(ctx, r.timing.timeout())
 		defer cancel()
 		err := check(call)
 		of.connectionRefused = errors.Is(err, syscall.ECONNREFUSED)
-		if r.monitoredLeader != leader || !errorProvesReachable(err) {
+		if !errorProvesReachable(err) {
 			return
 		}
+		r.endSilence(leader)
+		if r.monitoredLeader != leader {
+			return
+		}
+		r.hasResponded = true
 		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
-		r.slowestResponse = max(time.Duration(float64(r.slowestResponse)*slowestResponseDecay), r.host.Now()-sent)
+		responseTime := min(r.host.Now()-sent, maxResponseTime)
+		r.slowestResponse = max(time.Duration(float64(r.slowestResponse)*slowestResponseDecay), responseTime)
 		r.publishLeaderReachability()
 	})
 }
@@ -183,10 +195,14 @@ func errorProvesReachable(err error) bool {
 
 // postgresHeartbeatInterval returns the time between two polls of the leader's PostgreSQL.
 func (r *LeaseRevoker) postgresHeartbeatInterval() time.Duration {
-	if r.host.Now()-r.agentHeartbeat.lastAnsweredSentAt > agentDownAfter {
+	if r.leaderAgentIsDown() {
 		return postgresPollInterval
 	}
-	return heartbeatPollInterval
+	return r.timing.interval()
+}
+
+func (r *LeaseRevoker) leaderAgentIsDown() bool {
+	return r.host.Now()-r.agentHeartbeat.lastAnsweredSentAt > r.timing.agentDownAfter()
 }
 
 // publishLeaderReachability updates the report as soon as the leader's reachability changes, because the other members
@@ -205,17 +221,28 @@ func (r *LeaseRevoker) LeaderUnreachable() bool { return r.monitoring && r.leade
 // leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is too short to count
 // as a failure.
 func (r *LeaseRevoker) leaderUnreachableFor() time.Duration {
-	if r.monitoredLeader == "" || r.monitoredLeader != r.store.Leader.Name || r.stream.onTime {
+	isMonitored := r.monitoredLeader != "" && r.monitoredLeader == r.store.Leader.Name
+	if !isMonitored || r.stream.onTime || !r.hasNoticedSilence() {
 		return 0
 	}
-	limit := max(minUnreachableTime, responseTimeMultiplier*r.slowestResponse, r.postgresHeartbeatInterval()*5/2)
-	if r.agentHeartbeat.connectionRefused && r.postgresHeartbeat.connectionRefused {
-		limit = minRefusedTime
-	}
-	if d := r.host.Now() - max(r.agentHeartbeat.lastAnsweredSentAt, r.postgresHeartbeat.lastAnsweredSentAt); d > limit {
+	if d := r.host.Now() - max(r.silence.since, r.postgresHeartbeat.lastAnsweredSentAt); d > r.effectiveTolerance() {
 		return d
 	}
 	return 0
+}
+
+// effectiveTolerance returns the time without a response after which the leader's machine now counts as failed.
+func (r *LeaseRevoker) effectiveTolerance() time.Duration {
+	tolerance := r.timing.tolerance
+	switch agentRefuses := r.agentHeartbeat.connectionRefused; {
+	case agentRefuses && r.postgresHeartbeat.connectionRefused:
+		return min(tolerance, refusedTolerance)
+	case agentRefuses, !r.hasResponded:
+		// The response needs a new connection, and from PostgreSQL a process and a login. A low tolerance would turn
+		// every restart of a busy leader's agent into a failover, and replace a distant leader before its first response.
+		tolerance = max(tolerance, dynconfig.DefaultLeaderSilenceTolerance)
+	}
+	return max(tolerance, responseTimeMultiplier*r.slowestResponse, r.postgresHeartbeatInterval()*5/2)
 }
 
 // ApplyRevocationToView adds the inputs for early revocation to a view, and marks the lease as revoked if the policy

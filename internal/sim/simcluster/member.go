@@ -285,7 +285,7 @@ func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error
 }
 
 // WatchHeartbeats implements peers.HeartbeatWatcher. A heartbeat is modeled as a round trip.
-func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter time.Duration,
+func (p peers) WatchHeartbeats(ctx context.Context, url string, interval, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
 	if !p.a.w.opt.HeartbeatStream {
 		return errors.ErrUnsupported
@@ -294,7 +294,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 	host := p.a.host
 	onTime, receivedAt := false, time.Duration(0)
 	for ctx.Err() == nil {
-		call, cancel := host.WithTimeout(ctx, overdueAfter-api.HeartbeatInterval)
+		call, cancel := host.WithTimeout(ctx, overdueAfter-interval)
 		received := p.call(call, url, func(*Node) {}) == nil
 		cancel()
 		if received {
@@ -304,7 +304,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, overdueAfter tim
 			onTime = received
 			notify(onTime, host.Now()-receivedAt)
 		}
-		_ = host.sleep(ctx, api.HeartbeatInterval)
+		_ = host.sleep(ctx, interval)
 	}
 	return ctx.Err()
 }
