@@ -155,7 +155,8 @@ const (
 	maxRevokeInterval = time.Second
 )
 
-// minQuorumPollInterval applies right after this node has disconnected, because the others do so at about the same time.
+// minQuorumPollInterval applies right after this node has found the leader unreachable, and right after it has disconnected,
+// because the others do so at about the same time.
 const minQuorumPollInterval = 10 * time.Millisecond
 
 // earlyFailoverBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
@@ -189,6 +190,7 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		hasResponded := p.Reachable && p.Age <= maxAge
 		if hasResponded && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s can still reach it", p.Name)
+			d.Wake = min(d.Wake, max(minQuorumPollInterval, (unreachable-c.Dynamic.LeaderSilenceTolerance)/4))
 			return d, true
 		}
 	}
