@@ -88,12 +88,18 @@ func (d *Node) Machine() *Namespace { return d.netns }
 // HealPartitions undoes Partition for all machines of the cluster.
 func (c *Cluster) HealPartitions() {
 	c.T.Helper()
-	for _, from := range c.options.Machines {
-		for _, to := range from.cutFrom {
-			require.NoError(c.T, from.Do(func() error { return runIP("neighbor delete " + to.Address(1) + " dev eth0") }))
-		}
-		from.cutFrom = nil
+	for _, machine := range c.options.Machines {
+		machine.HealPartitions(c.T)
 	}
+}
+
+// HealPartitions undoes Partition for the packets that the machine sends.
+func (p *Namespace) HealPartitions(t testing.TB) {
+	t.Helper()
+	for _, to := range p.cutFrom {
+		require.NoError(t, p.IP("neighbor delete "+to.Address(1)+" dev eth0"))
+	}
+	p.cutFrom = nil
 }
 
 // MainWithMachines runs the tests named TestPrivileged*, which may call NewSwitch and mount file systems. It does
