@@ -57,6 +57,13 @@ explore: ## run new seeds of the simulation and write each failure to bin/explor
 build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
 	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./cmd/pgregent-etcd
 
+PROXY_PLATFORMS ?= linux-amd64 linux-arm64 darwin-amd64 darwin-arm64 windows-amd64
+
+.PHONY: proxy
+proxy: ## bin/proxy/OS-ARCH/pgregent-proxy, for applications on Linux, macOS and Windows
+	@set -e; for p in $(PROXY_PLATFORMS); do \
+		GOOS=$${p%-*} GOARCH=$${p#*-} $(GOBUILD) -o bin/proxy/$$p/ ./cmd/pgregent-proxy; echo bin/proxy/$$p/*; done
+
 .PHONY: man
 man: ## generate man pages in bin/man; for shell completion, see "pgregent completion"
 	@CGO_ENABLED=0 go run -tags man,grpcnotrace -trimpath -ldflags '$(LDFLAGS)' ./cmd/pgregent man bin/man

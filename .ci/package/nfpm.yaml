@@ -37,6 +37,7 @@ contents:
 - {src: bin/pgregent-etcd, dst: /usr/bin/pgregent-etcd, file_info: {mode: 0755}}
 - {src: docs/systemd/pgregent@.service, dst: /usr/lib/systemd/system/pgregent@.service, file_info: {mode: 0644}}
 - {src: docs/systemd/pgregent-dcs@.service, dst: /usr/lib/systemd/system/pgregent-dcs@.service, file_info: {mode: 0644}}
+- {src: docs/systemd/pgregent-proxy@.service, dst: /usr/lib/systemd/system/pgregent-proxy@.service, file_info: {mode: 0644}}
 # Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
 - {src: docs/systemd/example.yml, dst: /etc/pgregent/example.yml, type: config, file_info: {mode: 0644}}
