@@ -51,7 +51,7 @@ func (a *app) configClientCommand() *cobra.Command {
 	c.Long = `Generate the settings with which a driver finds the primary, verifies its certificate, and notices that its machine
 has failed. Add the user, the password and the database.
 
-Without --proxy, the settings list all members. Generate them again after you add or remove one.`
+Without --proxy, the settings list the running members. Generate them again after you add or remove one.`
 	c.Flags().StringVar(&driver, "driver", clientconfig.Libpq, "`name` of the driver: "+drivers)
 	flags.addTo(c)
 	return a.withJSONFormatFlag(c)
