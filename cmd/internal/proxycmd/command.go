@@ -129,10 +129,31 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 	log.Info("proxy started", "version", version)
 	systemd.Notify("READY=1")
 
-	<-ctx.Done()
+	logPrimaryUntilDone(ctx, watcher, log)
 	systemd.Notify("STOPPING=1")
 	log.Info("proxy is stopping", "sessions", p.Stats(proxy.Primary).Sessions+p.Stats(proxy.Read).Sessions)
 	return nil
+}
+
+// logPrimaryUntilDone logs each change of the primary, and returns when ctx is done.
+func logPrimaryUntilDone(ctx context.Context, source proxy.Source, log *slog.Logger) {
+	var logged proxy.Server
+	for {
+		current, outdated := source.Topology()
+		switch current.Primary {
+		case logged:
+		case proxy.Server{}:
+			log.Info("no primary: holding new connections")
+		default:
+			log.Info("forwarding to the primary", "member", current.Primary.Name, "address", current.Primary.Address)
+		}
+		logged = current.Primary
+		select {
+		case <-outdated:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 func (o options) proxyConfig() (proxy.Config, error) {

@@ -62,7 +62,8 @@ func TestQuickStart(t *testing.T) {
 		var text []byte
 		written := initrig.Await(func() bool {
 			text, _ = os.ReadFile(out.Name())
-			return strings.Contains(string(text), fmt.Sprintf("|%d\n", m.PGPort))
+			isLogged := strings.Contains(string(text), "forwarding to the primary member="+m.Name)
+			return isLogged && strings.Contains(string(text), fmt.Sprintf("|%d\n", m.PGPort))
 		})
 		require.True(t, written, "no write on %s:\n%s", m.Name, text)
 	}
