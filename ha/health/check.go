@@ -36,6 +36,8 @@ type CheckResult struct {
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
 	Sites []SiteOverview `json:"sites,omitempty"`
+	// Proxies lists the proxies that are connected to a member that responded, sorted by name.
+	Proxies []Proxy `json:"proxies,omitempty"`
 	// Backups is nil unless backups are known to be enabled.
 	Backups  *Backups  `json:"backups,omitempty"`
 	Findings []Finding `json:"findings"` // by descending severity
@@ -102,6 +104,9 @@ func (r CheckResult) Text() string {
 			members[i] += " (leader)"
 		}
 		line("Members:  %s", strings.Join(members, ", "))
+	}
+	if len(r.Proxies) > 0 {
+		line("Proxies:  %s", describeProxies(r.Proxies))
 	}
 	if b := r.Backups; b != nil {
 		line("Backups:  %s", b.Restorable)

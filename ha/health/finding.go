@@ -41,4 +41,6 @@ type Verdict struct {
 	FailoverPossible *bool `json:"failover_possible,omitempty"`
 	// Backups is nil unless backups are known to be enabled.
 	Backups *Backups `json:"backups,omitempty"`
+	// Proxies lists the proxies that are connected to a member that responded, sorted by name.
+	Proxies []Proxy `json:"proxies,omitempty"`
 }

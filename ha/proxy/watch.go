@@ -3,11 +3,13 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -36,6 +38,8 @@ type WatchConfig struct {
 	// system's roots.
 	Client *http.Client
 
+	// Name identifies this program in pgregent check and on the status page. It defaults to the host name.
+	Name string
 	// StateFile, if not empty, is where the Watcher saves the members' addresses, the trusted CAs and the latest term. With it,
 	// a restarted program finds a cluster whose members or CA have been replaced since the token was created. It holds no
 	// secrets. Its contents are ignored if they were saved with another token or other URLs.
@@ -47,9 +51,10 @@ type WatchConfig struct {
 // Watcher is a [Source] that follows a cluster through GET /topology of all its data members. It needs no access to the DCS, and
 // works while any member responds. If none does, it keeps the last topology. Its methods are safe for concurrent use.
 type Watcher struct {
-	client *memberClient
-	seeds  []string // the addresses from the configuration, which are never forgotten
-	log    *slog.Logger
+	id, name string
+	client   *memberClient
+	seeds    []string // the addresses from the configuration, which are never forgotten
+	log      *slog.Logger
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -68,10 +73,15 @@ type Watcher struct {
 // errors, such as a revoked token, are logged, and the Watcher keeps trying.
 func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 	w := &Watcher{
+		id:       rand.Text()[:12],
+		name:     c.Name,
 		log:      c.Log,
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
 		changed:  make(chan struct{}),
+	}
+	if w.name == "" {
+		w.name, _ = os.Hostname() // The members also show the address.
 	}
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	neturl "net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -109,15 +110,15 @@ func (m *memberClient) fetchCA(ctx context.Context, url string) error {
 }
 
 // get requests the topology from the member at url. The caller closes the body.
-func (m *memberClient) get(ctx context.Context, url string, header http.Header) (io.ReadCloser, error) {
+func (m *memberClient) get(ctx context.Context, url string, query neturl.Values, accept string) (io.ReadCloser, error) {
 	if m.requireTLS && !strings.HasPrefix(url, "https://") {
 		return nil, refusedError("the member advertises a URL without TLS; set restapi.certfile on it")
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+topology.Path, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+topology.Path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
-	req.Header = header
+	req.Header.Set("Accept", accept)
 	switch {
 	case m.token != nil:
 		if m.cas.Load() == nil {
@@ -136,7 +137,7 @@ func (m *memberClient) get(ctx context.Context, url string, header http.Header) 
 func send(client *http.Client, req *http.Request) (io.ReadCloser, error) {
 	res, err := client.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, errors.Unwrap(err) // The *url.Error only adds the URL, which the caller logs.
 	}
 	if res.StatusCode == http.StatusOK {
 		return res.Body, nil

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
+	neturl "net/url"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/topology"
@@ -21,6 +21,9 @@ const (
 
 // streamWarningDelay is how long a stream must have been lost to be logged. An agent that restarts or reloads is back sooner.
 const streamWarningDelay = 2 * time.Second
+
+// checkInDelay is how long a new primary goes unreported, so that the TLS handshakes do not compete with the reconnecting clients.
+const checkInDelay = 500 * time.Millisecond
 
 var errStreamStalled = fmt.Errorf("the member sent nothing for %v", topology.StallTimeout)
 
@@ -71,8 +74,10 @@ func (w *Watcher) stream(ctx context.Context, url string, receive func(topology.
 	defer cancel(nil)
 	stall := time.AfterFunc(topology.StallTimeout, func() { cancel(errStreamStalled) })
 	defer stall.Stop()
-	body, err := w.client.get(ctx, url, http.Header{"Accept": {topology.ContentType}})
+	current, _ := w.Topology()
+	body, err := w.client.get(ctx, url, w.describeSelf(current.Primary.Name), topology.ContentType)
 	if err == nil {
+		w.running.Go(func() { w.keepCheckingIn(ctx, url, current.Primary.Name) })
 		defer func() { _ = body.Close() }()
 		err = topology.ReadStream(stallResettingReader{body, stall}, receive)
 	}
@@ -80,6 +85,39 @@ func (w *Watcher) stream(ctx context.Context, url string, receive func(topology.
 		return cause
 	}
 	return err
+}
+
+// keepCheckingIn tells the member at url where this proxy points, until ctx is done. reported is the primary that the member
+// has been told. No route depends on it.
+func (w *Watcher) keepCheckingIn(ctx context.Context, url, reported string) {
+	due := time.NewTimer(topology.CheckInInterval)
+	defer due.Stop()
+	isHastened := false
+	for {
+		current, changed := w.Topology()
+		if current.Primary.Name != reported && !isHastened {
+			due.Reset(checkInDelay)
+			isHastened = true
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-due.C:
+			request, cancel := context.WithTimeout(ctx, topology.StallTimeout)
+			if body, err := w.client.get(request, url, w.describeSelf(current.Primary.Name), "application/json"); err == nil {
+				_ = body.Close()
+				reported = current.Primary.Name
+			}
+			cancel()
+			due.Reset(topology.CheckInInterval)
+			isHastened = false
+		}
+	}
+}
+
+func (w *Watcher) describeSelf(primary string) neturl.Values {
+	return neturl.Values{topology.ParamID: {w.id}, topology.ParamName: {w.name}, topology.ParamPrimary: {primary}}
 }
 
 // stallResettingReader restarts a timer before each read.

@@ -32,6 +32,7 @@ type report struct {
 	current  atomic.Pointer[api.Report]
 	replaced chan struct{}        // the channel Replaced of current
 	task     atomic.Pointer[task] // the task that the published status names, or nil
+	proxies  api.ProxyRegistry
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblemReporter
@@ -55,6 +56,7 @@ func (r *report) Store(next *api.Report) {
 	previous := r.replaced
 	r.replaced = make(chan struct{})
 	next.Replaced = r.replaced
+	next.Proxies = &r.proxies
 	r.current.Store(next)
 	if previous != nil {
 		close(previous)

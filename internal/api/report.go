@@ -30,6 +30,8 @@ type Report struct {
 	Tags            cluster.Tags
 	// Verdict is the member's latest evaluation of the cluster's health, or nil if it has none yet.
 	Verdict *health.Verdict
+	// Proxies lists the connected proxies, which change between HA cycles. All reports of a node have the same registry.
+	Proxies *ProxyRegistry
 	// Backups returns the current state of the backups, which changes between HA cycles, without blocking. It is nil unless
 	// the member is the leader and has a backup tool.
 	Backups func() backup.Status

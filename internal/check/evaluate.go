@@ -43,7 +43,7 @@ type evaluation struct {
 func Evaluate(facts Facts, options Options) Result {
 	e := &evaluation{Facts: facts, options: options, clusterState: cluster.FromSnapshot(facts.Snapshot)}
 	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
-		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications}
+		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications, Proxies: e.connectedProxies()}
 
 	e.checkDCS()
 	for _, m := range facts.Members {

@@ -32,7 +32,8 @@ func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.Cl
 
 func verdictOf(r Result) health.Verdict {
 	isNote := func(f Finding) bool { return f.Severity == OK }
-	v := health.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups}
+	v := health.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups,
+		Proxies: r.Proxies}
 	if r.Failover != nil {
 		v.FailoverPossible = &r.Failover.Possible
 	}

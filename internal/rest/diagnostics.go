@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -32,6 +33,8 @@ type Diagnostics struct {
 	WALSegmentSize uint64 `json:"wal_segment_size,omitempty"`
 	// Backups is the state of the backups. It is nil unless the member is the leader and has a backup tool.
 	Backups *backup.Status `json:"backups,omitempty"`
+	// Proxies lists the proxies that are connected to this member.
+	Proxies []health.Proxy `json:"proxies,omitempty"`
 	// FailedProbes is Report.FailedProbes.
 	FailedProbes []postgres.ProbeResult `json:"failed_probes,omitempty"`
 	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
@@ -108,6 +111,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	d := Diagnostics{Member: r.Name, Disks: server.Disks, FailedProbes: r.FailedProbes, CertificateExpiry: map[string]time.Time{}}
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
+	d.Proxies = r.Proxies.List()
 	if r.Backups != nil {
 		d.Backups = new(r.Backups())
 		d.Backups.Policy.TestQuery = backup.Query{} // Only administrators may read it.

@@ -160,6 +160,12 @@ func readEndpoints() []Endpoint {
 		Method: "GET", Path: topology.Path, ID: "getTopology", Extension: true, serve: (*API).getTopology,
 		Description: "The leader, and the members' addresses and roles, for proxies. With Accept: " + eventStreamContentType +
 			", a stream with an event for each change. A proxy token replaces the role read.",
+		Query: []Parameter{
+			{topology.ParamID, "", "A random ID. The member lists the caller as a proxy while it has a stream with this ID, and " +
+				"ends the stream unless the caller repeats the ID in another request at least once a minute."},
+			{topology.ParamName, "", "The proxy's name."},
+			{topology.ParamPrimary, "", "The member to which the proxy sends clients."},
+		},
 		Result: topology.Snapshot{},
 		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",
 			403: "The proxy token is invalid.", 503: "The member is starting, or too many streams are open."},

@@ -48,7 +48,7 @@ func pgregentMetrics() []Metric {
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
 	}, verdictMetrics(), fenceMetrics(), durabilityMetrics(), diskMetrics(), certificateMetrics(),
-		backupMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
+		backupMetrics(), proxyMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
 func fenceMetrics() []Metric {

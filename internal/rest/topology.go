@@ -2,7 +2,6 @@ package rest
 
 import (
 	"bytes"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/join"
@@ -18,7 +18,10 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-const maxTopologyStreams = 2000
+const (
+	maxTopologyStreams  = 2000
+	maxProxyFieldLength = 128 // of what a proxy says about itself
+)
 
 // getTopology handles GET /topology.
 func (a *API) getTopology(x *exchange) *textResponse {
@@ -28,10 +31,26 @@ func (a *API) getTopology(x *exchange) *textResponse {
 	if rejection := x.verifyProxyToken(); rejection != nil {
 		return rejection
 	}
+	proxy := x.callingProxy()
 	if strings.Contains(x.req.Header.Get("Accept"), topology.ContentType) {
-		return a.streamTopology(x)
+		return a.streamTopology(x, proxy)
+	}
+	if proxy.ID != "" {
+		x.report.Proxies.CheckIn(proxy.ID, proxy.Primary)
 	}
 	return x.writeJSON(x.topologySnapshot())
+}
+
+// callingProxy returns the caller's description of itself. It has no ID if the caller is not a proxy.
+func (x *exchange) callingProxy() health.Proxy {
+	query := x.query()
+	field := func(name string) string {
+		value := query.Get(name)
+		return strings.ToValidUTF8(value[:min(len(value), maxProxyFieldLength)], "")
+	}
+	address, _, _ := net.SplitHostPort(x.req.RemoteAddr)
+	return health.Proxy{ID: field(topology.ParamID), Name: field(topology.ParamName), Address: address,
+		Primary: field(topology.ParamPrimary)}
 }
 
 // hasProxyToken reports whether the request is one for the topology with a proxy token, which getTopology verifies. To every
@@ -58,19 +77,29 @@ func (x *exchange) verifyProxyToken() *textResponse {
 }
 
 // streamTopology sends a snapshot at once and after every change, until the caller's credentials may no longer be valid.
-func (a *API) streamTopology(x *exchange) *textResponse {
+func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 	defer a.topologyStreams.Add(-1)
 	if a.topologyStreams.Add(1) > maxTopologyStreams {
 		return &textResponse{http.StatusServiceUnavailable, "too many topology streams"}
 	}
+	isProxyGone := func() bool { return false }
+	if proxy.ID != "" {
+		registration := x.report.Proxies.Add(proxy)
+		defer registration.Remove()
+		isProxyGone = func() bool { return registration.SilentFor() > topology.CheckInTimeout }
+	}
 	c := x.beginEventStream()
+	send := func(event []byte) bool {
+		_ = c.SetWriteDeadline(time.Now().Add(responseTimeout))
+		_, err := x.w.Write(event)
+		return err == nil && c.Flush() == nil
+	}
 	keepalive := time.NewTimer(a.untilNextTick(topology.KeepaliveInterval))
 	defer keepalive.Stop()
 	var sent []byte
 	for {
 		if event := x.topologySnapshot().Event(); !bytes.Equal(event, sent) {
-			_ = c.SetWriteDeadline(time.Now().Add(responseTimeout))
-			if _, err := x.w.Write(event); err != nil || c.Flush() != nil {
+			if !send(event) {
 				return nil
 			}
 			sent = event
@@ -81,8 +110,7 @@ func (a *API) streamTopology(x *exchange) *textResponse {
 				isCurrent = false
 			case <-keepalive.C:
 				keepalive.Reset(a.untilNextTick(topology.KeepaliveInterval))
-				_ = c.SetWriteDeadline(time.Now().Add(responseTimeout))
-				if _, err := io.WriteString(x.w, topology.Keepalive); err != nil || c.Flush() != nil {
+				if isProxyGone() || !send([]byte(topology.Keepalive)) {
 					return nil
 				}
 				// An HA loop that hangs publishes no report when its lease expires.

@@ -28,6 +28,18 @@ const (
 	StallTimeout      = 2500 * time.Millisecond
 )
 
+// A proxy describes itself in the query parameters of its requests. It checks in with a request that is not a stream when its
+// primary changes, and every CheckInInterval. A member ends the stream after CheckInTimeout, because TCP would take a quarter of
+// an hour to find that the proxy's machine has failed.
+const (
+	ParamID      = "proxy"
+	ParamName    = "name"
+	ParamPrimary = "primary"
+
+	CheckInInterval = 30 * time.Second
+	CheckInTimeout  = 70 * time.Second
+)
+
 const (
 	dataPrefix      = "data: "
 	maxSnapshotSize = 1 << 20

@@ -47,6 +47,7 @@ const decodeCluster = raw => ({
 	severity: raw.verdict?.severity,
 	findings: raw.verdict?.findings,
 	backups: raw.verdict?.backups && decodeBackups(raw.verdict.backups),
+	proxies: raw.verdict?.proxies ?? [],
 	paused: raw.paused,
 	summary: raw.summary,
 	durability: raw.commits,
@@ -817,6 +818,17 @@ function renderSafety() {
 	]))
 }
 
+function renderProxies() {
+	const { proxies, leader } = data.cluster
+	const primaries = [...new Set(proxies.map(proxy => proxy.primary))].sort()
+	$('proxies-card').hidden = proxies.length === 0
+	update('proxies', facts(primaries.map(primary => [
+		primary ? `To ${primary}` : 'Without a primary',
+		proxies.filter(proxy => proxy.primary === primary).map(({ name, address }) => `${name} (${address})`).join(', '),
+		primary !== leader && 'warning',
+	])))
+}
+
 function renderBackups() {
 	const { backups } = data.cluster
 	$('backups-card').hidden = !backups
@@ -842,6 +854,7 @@ function render() {
 	$('outage').hidden = !outage
 	update('outage', outage && outageDetails(outage))
 	renderSafety()
+	renderProxies()
 	renderBackups()
 }
 

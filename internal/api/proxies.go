@@ -1,0 +1,79 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+)
+
+// ProxyRegistry lists the proxies that have a topology stream from this member. It is safe for concurrent use, and its zero
+// value is empty.
+type ProxyRegistry struct {
+	mu      sync.Mutex
+	streams []*ProxyStream
+}
+
+// ProxyStream is the registration of one stream. A proxy may have several, through different addresses of the member.
+type ProxyStream struct {
+	registry    *ProxyRegistry
+	proxy       health.Proxy
+	checkedInAt time.Time
+}
+
+// Add registers a stream of p. The caller must remove it.
+func (r *ProxyRegistry) Add(p health.Proxy) *ProxyStream {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := &ProxyStream{registry: r, proxy: p, checkedInAt: time.Now()}
+	r.streams = append(r.streams, s)
+	return s
+}
+
+// CheckIn records that a registered proxy is alive, and where it points.
+func (r *ProxyRegistry) CheckIn(id, primary string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.streams {
+		if s.proxy.ID == id {
+			s.proxy.Primary = primary
+			s.checkedInAt = time.Now()
+		}
+	}
+}
+
+// List returns the proxies in the order of their names.
+func (r *ProxyRegistry) List() (proxies []health.Proxy) {
+	if r == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.streams {
+		proxies = append(proxies, s.proxy)
+	}
+	return UniqueProxies(proxies)
+}
+
+// UniqueProxies sorts proxies by name in place, and keeps only the first entry of each proxy.
+func UniqueProxies(proxies []health.Proxy) []health.Proxy {
+	slices.SortStableFunc(proxies, func(a, b health.Proxy) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	return slices.CompactFunc(proxies, func(a, b health.Proxy) bool { return a.ID == b.ID })
+}
+
+// SilentFor returns the time since the proxy last checked in.
+func (s *ProxyStream) SilentFor() time.Duration {
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
+	return time.Since(s.checkedInAt)
+}
+
+// Remove ends the registration.
+func (s *ProxyStream) Remove() {
+	r := s.registry
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.streams = slices.DeleteFunc(r.streams, func(other *ProxyStream) bool { return other == s })
+}
