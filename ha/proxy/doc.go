@@ -12,6 +12,9 @@
 // If that lasts longer, it stops listening until there is one again, because libpq tries the next host of a connection
 // string after a refused connection, but not after one that was accepted and closed.
 //
+// A connection that a server turns away before the client has received anything is repeated. One whose TLS handshake
+// is in progress when the server begins to shut down fails, because the proxy can neither read nor repeat it.
+//
 // # Reads
 //
 // The route [Read] sends a connection to the standby with the fewest sessions among those within [Config.MaxLag],
