@@ -59,6 +59,11 @@ type Config struct {
 	// decrypt, so that a key can be replaced on one member at a time. It is called concurrently, whenever the keys are
 	// needed. If it is nil, the protected settings cannot be changed.
 	ClusterKeys func() ([][]byte, error)
+	// SetCertificateNames makes PostgreSQL's certificate valid for the DNS names and IP addresses of the protected setting
+	// certificate_names, and no longer for those that were removed from it. It is called before the first HA cycle, after the
+	// names have changed, and again after an error. Calls do not overlap, and must return when ctx is done. The node then
+	// calls Postgres.Configure; see local.Server.MarkCertificateChanged. If it is nil, the member refuses that setting.
+	SetCertificateNames func(ctx context.Context, names []string) error
 	// Backups is the tool that takes and restores the cluster's backups, such as that of package pgbackrest. It also needs
 	// ClusterKeys and the controller's capability Copies. If it is nil, backups cannot be enabled.
 	Backups backup.Tool

@@ -45,6 +45,7 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		Derive: func(ctx context.Context, s protected.Settings) (postgres.Settings, error) {
 			return backups.PostgresSettings(ctx, c.Backups, s)
 		},
+		Certify:  certifier(c, a),
 		Apply:    a.SetOverlay,
 		Report:   problemReporter(a, "protected"),
 		Local:    a.LocalSettings,
@@ -84,6 +85,20 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		s.runners = append(s.runners, copies.Run)
 	}
 	return s
+}
+
+// certifier returns the function that applies the protected certificate names, or nil if the member cannot.
+func certifier(c Config, a *agent.Node) func(context.Context, []string) error {
+	if c.SetCertificateNames == nil {
+		return nil
+	}
+	return func(ctx context.Context, names []string) error {
+		if err := c.SetCertificateNames(ctx, names); err != nil {
+			return err
+		}
+		a.ReapplySettings()
+		return nil
+	}
 }
 
 // checkHBA returns an error if the controller finds that the lines would lock out the cluster's own accounts.

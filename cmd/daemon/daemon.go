@@ -32,6 +32,7 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -85,6 +86,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	if err := d.refuseIfCopiedFromOtherMachine(); err != nil {
 		return d.logFatal(err)
 	}
+	d.renewer = d.newCertificateRenewer()
 	d.renewCertificateBeforeStart(ctx)
 	d.printSetupResultWhenReady(ctx, out)
 	run := d.run
@@ -139,6 +141,7 @@ type daemon struct {
 	log        *slog.Logger
 	detached   atomic.Bool
 	etcd       *embedded.Supervisor // nil with an external DCS
+	renewer    *pki.Renewer         // nil if pgregent does not manage the certificate
 
 	reloadSignals chan os.Signal
 	detachSignals chan os.Signal
@@ -205,6 +208,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Roster:              d.embeddedMemberLister(),
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		ClusterKeys:         c.ClusterKeys(),
+		SetCertificateNames: d.certificateNameSetter(),
 		OnReload:            d.reload,
 		Ready:               func() { systemd.Notify("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),

@@ -215,7 +215,9 @@ pgregent edit-config
 pgregent edit-config --set synchronous_mode=true --pg work_mem=8MB
 # Change pg_hba, libraries and commands on all members.
 pgregent edit-config --protected
-pgregent edit-config --protected --pg shared_preload_libraries=pg_stat_statements`,
+pgregent edit-config --protected --pg shared_preload_libraries=pg_stat_statements
+# Make the certificates valid for the address of a load balancer.
+pgregent edit-config --protected --set certificate_names=db.example.com,10.0.0.100`,
 
 	"pgregent config diff": `
 pgregent config diff --pg max_connections=200`,

@@ -44,7 +44,29 @@ func (d *daemon) newCertificateRenewer() *pki.Renewer {
 		defer func() { _ = store.Close() }()
 		return join.RenewWitnessCertificate(ctx, dir, store)
 	}
-	return &pki.Renewer{Dir: dir, Lifetime: c.PKI.CertificateLifetime, Request: request, Log: d.log}
+	return pki.NewRenewer(dir, c.PKI.CertificateLifetime, request, d.log)
+}
+
+// certificateNameSetter returns the value of ha.Config.SetCertificateNames. The certificate also gets the addresses that follow
+// the primary according to the member's file, so that they are valid as soon as the member is promoted.
+func (d *daemon) certificateNameSetter() func(context.Context, []string) error {
+	if d.renewer == nil {
+		return nil
+	}
+	return func(ctx context.Context, names []string) error {
+		for _, o := range d.config.VIP {
+			address, _, _ := strings.Cut(o.Address, "/")
+			names = append(names, address)
+		}
+		for _, o := range d.config.DNS {
+			names = append(names, o.Name)
+		}
+		renewed, err := d.renewer.SetClientNames(ctx, names)
+		if renewed {
+			d.postgres.MarkCertificateChanged()
+		}
+		return err
+	}
 }
 
 // refuseIfCopiedFromOtherMachine refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and
@@ -67,9 +89,10 @@ func (d *daemon) refuseIfCopiedFromOtherMachine() error {
 
 // renewCertificateBeforeStart lets a data member start even if its certificate expired while it was stopped.
 func (d *daemon) renewCertificateBeforeStart(ctx context.Context) {
-	if r := d.newCertificateRenewer(); r != nil && !d.config.IsWitness() {
-		if err := r.RenewIfDue(ctx); err != nil {
-			d.log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.CertPath(), "error", err)
+	if d.renewer != nil && !d.config.IsWitness() {
+		if err := d.renewer.RenewIfDue(ctx); err != nil {
+			d.log.Error("failed to renew the member's certificate; will retry", "file", pki.Dir(d.config.PKI.Dir).CertPath(),
+				"error", err)
 		}
 	}
 }
@@ -79,11 +102,10 @@ func (d *daemon) renewCertificateBeforeStart(ctx context.Context) {
 // etcd and its clients read the certificate for each connection, and the agent reloads PostgreSQL when the file changes.
 // Only the server and the client of the REST API need a reload.
 func (d *daemon) runCertificateRenewal(ctx context.Context, node *ha.Node) {
-	r := d.newCertificateRenewer()
-	if r == nil {
+	if d.renewer == nil {
 		return
 	}
-	r.Run(ctx, func(ctx context.Context) (err error) {
+	d.renewer.Run(ctx, func(ctx context.Context) (err error) {
 		if node != nil {
 			_, err = node.Reload(context.WithValue(ctx, reloadCertificatesOnlyKey{}, true))
 		}

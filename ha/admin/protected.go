@@ -31,8 +31,9 @@ const (
 // and parameters such as shared_preload_libraries and archive_command. They take precedence over the dynamic
 // configuration, and a member's own file takes precedence over them.
 type ProtectedConfig struct {
-	// Values has the form of the dynamic configuration, with at most postgresql.pg_hba, postgresql.pg_ident and
-	// postgresql.parameters. It may contain secrets. It is never nil, and the caller may modify it.
+	// Values has the form of the dynamic configuration, with at most postgresql.pg_hba, postgresql.pg_ident,
+	// postgresql.parameters and certificate_names. The last is a list of DNS names and IP addresses for which the members'
+	// certificates are also valid. Values may contain secrets. It is never nil, and the caller may modify it.
 	Values map[string]any
 	// Generation increases with every change. It is 0 if the cluster has no protected settings.
 	Generation uint64
@@ -65,7 +66,7 @@ func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
 	if err != nil {
 		return ProtectedConfig{}, err
 	}
-	return ProtectedConfig{Values: protectedValues(view.PostgreSQL), Generation: view.Generation}, nil
+	return ProtectedConfig{Values: protectedValues(view.PostgreSQL, view.CertificateNames), Generation: view.Generation}, nil
 }
 
 // PlanProtectedConfigChange returns what [Client.ChangeProtectedConfig] would do. A member checks the change.
@@ -74,14 +75,15 @@ func (c *Client) PlanProtectedConfigChange(ctx context.Context, change Protected
 	if err != nil {
 		return ProtectedConfigPlan{}, err
 	}
-	plan := ProtectedConfigPlan{Diff: dynconfig.Diff(protectedValues(before), protectedValues(edit.PostgreSQL))}
+	plan := ProtectedConfigPlan{Diff: dynconfig.Diff(protectedValues(before.PostgreSQL, before.CertificateNames),
+		protectedValues(edit.PostgreSQL, edit.CertificateNames))}
 	edit.DryRun = true
 	if _, err := c.editProtected(ctx, s, edit, nil); err != nil || len(plan.Diff) == 0 {
 		return plan, err
 	}
 	plan.Steps = []string{"apply these protected settings on all members"}
 	plan.Warnings = c.protectedOverrideWarnings(ctx, s, edit.PostgreSQL)
-	if before.HBA != nil && edit.PostgreSQL.HBA == nil {
+	if before.PostgreSQL.HBA != nil && edit.PostgreSQL.HBA == nil {
 		plan.Warnings = append(plan.Warnings, "members that have no other pg_hba return to their original pg_hba.conf")
 	}
 	return plan, nil
@@ -106,47 +108,54 @@ func (c *Client) ChangeProtectedConfig(ctx context.Context, change ProtectedConf
 	return c.awaitProtectedOnAllMembers(ctx, view.Generation, change.Progress)
 }
 
-func protectedValues(p protected.PostgreSQL) map[string]any {
-	text, _ := json.Marshal(p) // It consists of strings.
-	section, _ := pyvalue.ParseJSONObject(text)
-	if len(section) == 0 {
-		return map[string]any{}
+func protectedValues(p protected.PostgreSQL, certificateNames []string) map[string]any {
+	text, _ := json.Marshal(map[string]any{"postgresql": p, protected.CertificateNamesKey: certificateNames}) // It consists of strings.
+	values, _ := pyvalue.ParseJSONObject(text)
+	if section, _ := values["postgresql"].(map[string]any); len(section) == 0 {
+		delete(values, "postgresql")
 	}
-	return map[string]any{"postgresql": section}
+	if len(certificateNames) == 0 {
+		delete(values, protected.CertificateNamesKey)
+	}
+	return values
 }
 
 // prepareProtectedEdit reads the cluster and its protected settings, and converts change to a request.
 func (c *Client) prepareProtectedEdit(ctx context.Context, change ProtectedConfigChange) (
-	s ops.State, before protected.PostgreSQL, edit protected.Edit, err error) {
+	s ops.State, before protected.View, edit protected.Edit, err error) {
 	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, before, edit, err
 	}
-	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
-	if err != nil {
+	if before, err = c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...); err != nil {
 		return s, before, edit, err
 	}
-	edit.Generation = change.Generation
-	if edit.PostgreSQL, err = parseProtectedValues(change.Replace, protectedValues(view.PostgreSQL)); err != nil {
+	if edit, err = parseProtectedValues(change.Replace, protectedValues(before.PostgreSQL, before.CertificateNames)); err != nil {
 		return s, before, edit, newError(ErrInvalid, "%w", err)
 	}
-	return s, view.PostgreSQL, edit, nil
+	edit.Generation = change.Generation
+	return s, before, edit, nil
 }
 
-func parseProtectedValues(values, current map[string]any) (p protected.PostgreSQL, err error) {
+func parseProtectedValues(values, current map[string]any) (e protected.Edit, err error) {
 	if values, err = dynconfig.Clone(values); err != nil {
-		return p, err
+		return e, err
 	}
 	if values, err = dynconfig.Unredact(values, current); err != nil {
-		return p, err
+		return e, err
 	}
+	if e.CertificateNames, err = protected.ParseCertificateNames(values[protected.CertificateNamesKey]); err != nil {
+		return e, err
+	}
+	delete(values, protected.CertificateNamesKey)
 	section, isMapping := values["postgresql"].(map[string]any)
 	for key, value := range values {
 		if key != "postgresql" || !isMapping && value != nil {
-			return p, fmt.Errorf("%s is not a protected setting, expected postgresql.pg_hba, postgresql.pg_ident or "+
-				"postgresql.parameters", key)
+			return e, fmt.Errorf("%s is not a protected setting, expected postgresql.pg_hba, postgresql.pg_ident, "+
+				"postgresql.parameters or certificate_names", key)
 		}
 	}
-	return protected.ParsePostgreSQL(section)
+	e.PostgreSQL, err = protected.ParsePostgreSQL(section)
+	return e, err
 }
 
 func (c *Client) readProtected(ctx context.Context, members ...cluster.Member) (protected.View, error) {
@@ -226,6 +235,10 @@ func (c *Client) overriddenByProtected(ctx context.Context, s ops.State, before,
 	return names, warnings
 }
 
+func isCertificateNamesProblem(p problem.Problem) bool {
+	return p.Code == problem.ProtectedSettingsNotApplied && p.Subject == protected.CertificateNamesKey
+}
+
 // awaitProtectedOnAllMembers waits until every member in the DCS has applied a generation of the protected settings.
 func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint64, progress ProgressFunc) error {
 	deadline := time.Now().Add(protectedApplyTimeout)
@@ -237,7 +250,8 @@ func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint
 		members := withoutPatroni(leaderFirst(s.Cluster))
 		for i, result := range c.rest.Poll(ctx, members) {
 			m, agent := members[i], result.Status.Pgregent
-			if result.Err != nil || agent == nil || agent.ProtectedGeneration < generation {
+			isApplied := result.Err == nil && agent != nil && agent.ProtectedGeneration >= generation
+			if !isApplied || slices.ContainsFunc(agent.ProblemDetails, isCertificateNamesProblem) {
 				lagging = append(lagging, m.Name)
 				continue
 			}

@@ -40,6 +40,7 @@ func TestChangeProtectedConfig(t *testing.T) {
 
 		for _, invalid := range []map[string]any{
 			{"ttl": 30},
+			{"certificate_names": "db.example"}, // These members do not issue their certificates.
 			{"postgresql": map[string]any{"pre_promote": "true"}},
 			{"postgresql": map[string]any{"pg_hba": []string{}}},
 			{"postgresql": map[string]any{"pg_hba": []string{"host all all"}}},

@@ -31,6 +31,10 @@ func (n *Node) SetOverlay(o pgsettings.Overlay) {
 	n.inbox.PostExternal(func() { n.config.SetOverlay(o) })
 }
 
+// ReapplySettings makes the next HA cycle configure PostgreSQL even if its settings are unchanged. The generation of a later
+// SetOverlay is published only after that.
+func (n *Node) ReapplySettings() { n.inbox.PostExternal(n.postgres.MarkSettingsDue) }
+
 // ReportProblems makes found the only problems of the named service.
 func (n *Node) ReportProblems(service string, found []problem.Problem) {
 	n.host.Do(func() {

@@ -104,6 +104,8 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 		return nil
 	case isLocalOnlySetting(parent, name):
 		return []string{path + " is ignored in the dynamic configuration; set it in each member's configuration file"}
+	case path == "certificate_names":
+		return []string{path + " is ignored in the dynamic configuration; set it with pgregent edit-config --protected"}
 	case parent == "" && (inside || isPatroniOnlySetting(name)):
 		return []string{msg + "; move it to the postgresql section"}
 	case parent == "" && settingTypes[name] != "": // a dotted name such as postgresql.parameters used as one key

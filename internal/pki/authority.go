@@ -55,6 +55,9 @@ type Identity struct {
 	Witness bool
 	// Hosts are the member's IP addresses and DNS names. Certificates are also valid for the loopback addresses.
 	Hosts []string
+	// ClientNames are further DNS names and IP addresses, through which clients reach whichever member serves them: a virtual
+	// IP address, a load balancer or a proxy. They are in the form that ParseClientNames returns.
+	ClientNames []string
 }
 
 // loopbackHosts are in every certificate, for connections within a machine.
@@ -70,9 +73,12 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	for _, ip := range cert.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
-	hosts = slices.DeleteFunc(hosts, func(host string) bool { return slices.Contains(loopbackHosts, host) })
+	clientNames := clientNamesOf(cert)
+	hosts = slices.DeleteFunc(hosts, func(host string) bool {
+		return slices.Contains(loopbackHosts, host) || slices.Contains(clientNames, host)
+	})
 	return Identity{Name: cert.Subject.OrganizationalUnit[0], ID: cert.Subject.SerialNumber,
-		Witness: kind == WitnessCommonName, Hosts: hosts}, nil
+		Witness: kind == WitnessCommonName, Hosts: hosts, ClientNames: clientNames}, nil
 }
 
 // Authority is a cluster's CA. It is safe for concurrent use.
@@ -140,7 +146,12 @@ func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Durat
 	}
 	hosts := slices.Concat(id.Hosts, loopbackHosts)
 	slices.Sort(hosts)
-	for _, host := range slices.Compact(hosts) {
+	hosts = slices.Compact(hosts)
+	for _, name := range id.withClientNames(id.ClientNames).ClientNames {
+		hosts = append(hosts, name)
+		template.URIs = append(template.URIs, clientNameURI(name))
+	}
+	for _, host := range hosts {
 		if ip := net.ParseIP(host); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
 		} else {

@@ -116,7 +116,7 @@ func TestRenewAfterLongShutdown(t *testing.T) {
 		d, _ := newMember(t)
 		time.Sleep(2 * DefaultLifetime) //nolint:forbidigo // in a synctest bubble
 		require.Error(t, verify(t, d, "10.0.0.1"))
-		r := Renewer{Dir: d, Lifetime: DefaultLifetime, Log: slog.New(slog.DiscardHandler)}
+		r := NewRenewer(d, DefaultLifetime, nil, slog.New(slog.DiscardHandler))
 		require.NoError(t, r.RenewIfDue(t.Context()))
 		require.NoError(t, verify(t, d, "10.0.0.1"))
 	})
@@ -125,7 +125,7 @@ func TestRenewAfterLongShutdown(t *testing.T) {
 func TestRenewReplacesDeletedKey(t *testing.T) {
 	d, _ := newMember(t)
 	require.NoError(t, os.Remove(d.KeyPath()))
-	r := Renewer{Dir: d, Lifetime: DefaultLifetime, Log: slog.New(slog.DiscardHandler)}
+	r := NewRenewer(d, DefaultLifetime, nil, slog.New(slog.DiscardHandler))
 	require.NoError(t, r.RenewIfDue(t.Context()))
 	require.NoError(t, verify(t, d, "10.0.0.1"))
 }
@@ -151,13 +151,13 @@ func TestRunRetries(t *testing.T) {
 		first, err := d.LoadCertificate()
 		require.NoError(t, err)
 		var requests, reloads atomic.Int32
-		r := Renewer{Dir: d, Lifetime: lifetime, Log: slog.New(slog.DiscardHandler)}
-		r.Request = func(context.Context) ([]byte, error) {
+		request := func(context.Context) ([]byte, error) {
 			if requests.Add(1) == 1 {
 				return nil, errors.New("unreachable")
 			}
 			return ca.Issue(pg1, first.PublicKey, lifetime)
 		}
+		r := NewRenewer(d, lifetime, request, slog.New(slog.DiscardHandler))
 		go r.Run(t.Context(), func(context.Context) error {
 			if reloads.Add(1) == 1 {
 				return errors.New("invalid configuration")

@@ -3,21 +3,32 @@ package pki
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io/fs"
 	"log/slog"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 )
 
-// Renewer keeps a member's certificate valid. Its methods must not be called concurrently.
+// Renewer keeps a member's certificate valid. It is safe for concurrent use.
 type Renewer struct {
-	Dir Dir
-	// Lifetime is the lifetime of new certificates. A certificate is renewed when less than half of it remains.
-	Lifetime time.Duration
-	// Request obtains a new certificate in PEM format from a data member. It is called only if Dir has no CA key.
-	Request func(context.Context) ([]byte, error)
-	Log     *slog.Logger
+	dir      Dir
+	lifetime time.Duration
+	request  func(context.Context) ([]byte, error)
+	log      *slog.Logger
+	wake     chan struct{} // makes Run look at the certificate
+
+	mu             sync.Mutex // held during a renewal
+	clientNames    []string
+	hasClientNames bool // SetClientNames has been called; until then, a renewal keeps the names of the certificate
+}
+
+// NewRenewer returns the Renewer of the certificate in dir. New certificates are valid for lifetime, and are renewed when less
+// than half of it remains. request obtains one in PEM format from a data member; it is called only if dir has no CA key.
+func NewRenewer(dir Dir, lifetime time.Duration, request func(context.Context) ([]byte, error), log *slog.Logger) *Renewer {
+	return &Renewer{dir: dir, lifetime: lifetime, request: request, log: log, wake: make(chan struct{}, 1)}
 }
 
 // renewalTimeout limits one attempt to renew or to reload.
@@ -25,60 +36,92 @@ const renewalTimeout = 30 * time.Second
 
 // RenewIfDue renews the certificate if it is due, including when it has expired or its key was deleted.
 func (r *Renewer) RenewIfDue(ctx context.Context) error {
-	cert, err := r.Dir.LoadCertificate()
-	if err != nil {
-		return err
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, err := r.renewIfDue(ctx)
+	return err
+}
+
+// SetClientNames makes names the Identity.ClientNames of a data member's certificate from now on. It renews the certificate
+// if that has other names or is due, and reports whether it did.
+func (r *Renewer) SetClientNames(ctx context.Context, names []string) (renewed bool, err error) {
+	if names, err = ParseClientNames(names); err != nil {
+		return false, err
 	}
-	_, keyErr := tls.LoadX509KeyPair(r.Dir.CertPath(), r.Dir.KeyPath())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.clientNames, r.hasClientNames = names, true
+	if renewed, err = r.renewIfDue(ctx); renewed {
+		select {
+		case r.wake <- struct{}{}:
+		default:
+		}
+	}
+	return renewed, err
+}
+
+func (r *Renewer) renewIfDue(ctx context.Context) (renewed bool, err error) {
+	cert, err := r.dir.LoadCertificate()
+	if err != nil {
+		return false, err
+	}
+	id, err := IdentityOf(cert)
+	if err != nil {
+		return false, err
+	}
+	if r.hasClientNames {
+		id = id.withClientNames(r.clientNames)
+	}
+	_, keyErr := tls.LoadX509KeyPair(r.dir.CertPath(), r.dir.KeyPath())
+	now := time.Now()
 	// A certificate from the future was issued while the clock was wrong.
-	if now := time.Now(); cert.NotAfter.Sub(now) > r.Lifetime/2 && cert.NotBefore.Before(now) && keyErr == nil {
-		return nil
+	isCurrent := cert.NotAfter.Sub(now) > r.lifetime/2 && cert.NotBefore.Before(now)
+	hasNames := slices.Equal(id.ClientNames, clientNamesOf(cert))
+	if isCurrent && hasNames && keyErr == nil {
+		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
 	defer cancel()
-	if err := r.renew(ctx, cert); err != nil {
-		return err
+	if err := r.renew(ctx, id); err != nil {
+		return false, err
 	}
-	r.Log.Info("renewed the member's certificate", "file", r.Dir.CertPath())
-	return nil
+	r.log.Info("renewed the member's certificate", "file", r.dir.CertPath(),
+		"names", strings.Join(slices.Concat(id.Hosts, id.ClientNames), ","))
+	return true, nil
 }
 
-func (r *Renewer) renew(ctx context.Context, current *x509.Certificate) error {
-	ca, err := r.Dir.LoadAuthority()
+func (r *Renewer) renew(ctx context.Context, id Identity) error {
+	ca, err := r.dir.LoadAuthority()
 	if errors.Is(err, fs.ErrNotExist) {
-		cert, err := r.Request(ctx)
+		cert, err := r.request(ctx)
 		if err != nil {
 			return err
 		}
-		return r.Dir.SaveCertificate(cert)
+		return r.dir.SaveCertificate(cert)
 	}
 	if err != nil {
 		return err
 	}
-	id, err := IdentityOf(current)
-	if err != nil {
-		return err
-	}
-	return r.Dir.ReissueCertificate(ca, id, r.Lifetime)
+	return r.dir.ReissueCertificate(ca, id, r.lifetime)
 }
 
 // Run renews the certificate until ctx is canceled, and retries after errors. Whenever the certificate differs from the
 // one that Run found at its start or last reloaded, it calls reload, which must put the files into effect.
 func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 	// Polling follows the wall clock through suspensions and corrections, which a timer for the due date would not.
-	tick := time.NewTicker(min(r.Lifetime/30, time.Minute))
+	tick := time.NewTicker(min(r.lifetime/30, time.Minute))
 	defer tick.Stop()
-	loaded, _ := r.Dir.LoadCertificate() // if it is unreadable, RenewIfDue reports that
+	loaded, _ := r.dir.LoadCertificate() // if it is unreadable, RenewIfDue reports that
 	for {
 		if err := r.RenewIfDue(ctx); err != nil && ctx.Err() == nil {
-			r.Log.Error("failed to renew the member's certificate; will retry", "file", r.Dir.CertPath(), "error", err)
+			r.log.Error("failed to renew the member's certificate; will retry", "file", r.dir.CertPath(), "error", err)
 		}
-		if current, err := r.Dir.LoadCertificate(); err == nil && !current.Equal(loaded) {
+		if current, err := r.dir.LoadCertificate(); err == nil && !current.Equal(loaded) {
 			call, cancel := context.WithTimeout(ctx, renewalTimeout)
 			if err := reload(call); err == nil {
 				loaded = current
 			} else if ctx.Err() == nil {
-				r.Log.Error("failed to load the renewed certificate; will retry", "error", err)
+				r.log.Error("failed to load the renewed certificate; will retry", "error", err)
 			}
 			cancel()
 		}
@@ -86,6 +129,7 @@ func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-r.wake:
 		}
 	}
 }

@@ -29,7 +29,7 @@ func changedPaths(prefix string, before, after map[string]any) (paths []string) 
 
 // tree returns the settings as decoded JSON.
 func (s Settings) tree() (m map[string]any) {
-	all := map[string]any{"postgresql": s.PostgreSQL()}
+	all := map[string]any{"postgresql": s.PostgreSQL(), CertificateNamesKey: s.CertificateNames}
 	if b := s.Backups; b != nil {
 		all["backups"] = map[string]any{"url": b.Location.URL, "key": b.Location.Key, "options": b.Location.Options,
 			"policy": b.Policy, "read_only": b.ReadOnly}

@@ -14,7 +14,7 @@ import (
 // Path is the endpoint at which an operator reads and edits the settings.
 const Path = "/protected"
 
-// View is a member's protected settings for PostgreSQL.
+// View is a member's protected settings, without those of the backups.
 type View struct {
 	// Generation increases with every change of the protected settings, including those of the backups. It is 0 if there
 	// are none.
@@ -22,17 +22,21 @@ type View struct {
 	Author     string     `json:"author,omitempty"`
 	ChangedAt  time.Time  `json:"changed_at,omitzero"`
 	PostgreSQL PostgreSQL `json:"postgresql"`
+	// CertificateNames are the DNS names and IP addresses that were added to the members' certificates.
+	CertificateNames []string `json:"certificate_names,omitempty"`
 	// Local names the settings of the member's own file, and Derived those that follow from the backups. Both take
 	// precedence. A name is pg_hba, pg_ident or that of a parameter.
 	Local   []string `json:"local,omitempty"`
 	Derived []string `json:"derived,omitempty"`
 }
 
-// Edit replaces the protected settings for PostgreSQL.
+// Edit replaces the protected settings, except for those of the backups.
 type Edit struct {
 	// Generation is that of the settings from which PostgreSQL was made. The request is refused if they have changed.
 	Generation uint64     `json:"generation"`
 	PostgreSQL PostgreSQL `json:"postgresql"`
+	// CertificateNames are the DNS names and IP addresses to have in the members' certificates, in addition to their own.
+	CertificateNames []string `json:"certificate_names,omitempty"`
 	// Author is logged with the change, next to the authenticated caller.
 	Author string `json:"author,omitempty"`
 	// DryRun checks the request and changes nothing.
@@ -45,8 +49,8 @@ func (k *Keeper) View() View {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s := k.current
-	return View{Generation: s.Generation, Author: s.Author, ChangedAt: s.ChangedAt, PostgreSQL: s.PostgreSQL(), Local: local,
-		Derived: k.derivedNames}
+	return View{Generation: s.Generation, Author: s.Author, ChangedAt: s.ChangedAt, PostgreSQL: s.PostgreSQL(),
+		CertificateNames: s.CertificateNames, Local: local, Derived: k.derivedNames}
 }
 
 // Edit checks and applies e. Its errors are those of Update.
@@ -56,18 +60,33 @@ func (k *Keeper) Edit(ctx context.Context, e Edit) error {
 			return &api.Refusal{Conflict: true, Text: fmt.Sprintf("the protected settings were changed concurrently: they have "+
 				"generation %d, not %d; try again", s.Generation, e.Generation)}
 		}
-		next := e.PostgreSQL
-		err := next.Validate()
-		if err == nil && next.HBA != nil && !slices.Equal(next.HBA, s.HBA) {
-			err = k.config.CheckHBA(next.HBA)
+		next := *s
+		next.HBA, next.Ident, next.Parameters = e.PostgreSQL.HBA, e.PostgreSQL.Ident, e.PostgreSQL.Parameters
+		var err error
+		if next.CertificateNames, err = canonicalCertificateNames(e.CertificateNames); err == nil {
+			err = k.checkEdit(*s, next)
 		}
 		if err != nil {
 			return &api.Refusal{Text: err.Error(), Err: errors.Join(api.ErrInvalid, err)}
 		}
 		if !e.DryRun {
-			s.HBA, s.Ident, s.Parameters = next.HBA, next.Ident, next.Parameters
+			*s = next
 		}
 		return nil
 	})
 	return err
+}
+
+func (k *Keeper) checkEdit(before, after Settings) error {
+	if err := after.PostgreSQL().Validate(); err != nil {
+		return err
+	}
+	changesNames := after.CertificateNames != nil && !slices.Equal(after.CertificateNames, before.CertificateNames)
+	if changesNames && k.config.Certify == nil {
+		return errNoIssuer
+	}
+	if after.HBA != nil && !slices.Equal(after.HBA, before.HBA) {
+		return k.config.CheckHBA(after.HBA)
+	}
+	return nil
 }

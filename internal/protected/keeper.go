@@ -34,7 +34,7 @@ type DCS interface {
 	Commit(ctx context.Context, txn dcs.Txn) error
 }
 
-// Config configures a [Keeper]. Only Keys and Derive may be nil.
+// Config configures a [Keeper]. Only Keys, Derive and Certify may be nil.
 type Config struct {
 	Member, Scope string
 	StateDir      string
@@ -47,6 +47,9 @@ type Config struct {
 	// take precedence over s. They are saved and must hold no secrets. Derive is called after each start and change, and again
 	// after an error; until it succeeds, its previous result stays in effect. Calls do not overlap, and must not call Update.
 	Derive func(ctx context.Context, s Settings) (postgres.Settings, error)
+	// Certify puts Settings.CertificateNames into the member's certificate. It is called at each start, also if there are no
+	// settings, after the names have changed, and again after an error. Calls do not overlap.
+	Certify func(ctx context.Context, names []string) error
 	// Apply puts settings into effect on PostgreSQL, and Report replaces the Keeper's problems. Neither may block.
 	Apply  func(pgsettings.Overlay)
 	Report func([]problem.Problem)
@@ -73,7 +76,10 @@ type Keeper struct {
 	remembered []peer          // the peers from the last run, until the DCS has been read
 	applied    pgsettings.Overlay
 
-	unreadableErr, deriveErr, saveErr error
+	certifiedNames []string // the argument of the last call of Certify
+	isCertified    bool     // that call has succeeded
+
+	unreadableErr, deriveErr, certifyErr, saveErr error
 
 	mu           sync.Mutex
 	observed     observation
@@ -121,6 +127,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 			k.acceptNewest()
 		}
 	}
+	k.certify(ctx, startTimeout)
 	if k.saved.DerivedFrom != k.accepted.Generation {
 		k.derive(ctx, startTimeout)
 	}
@@ -255,9 +262,10 @@ func (k *Keeper) reconcile(ctx context.Context, o observation) (isSettled bool) 
 	} else if isUnused := errors.Is(err, ErrNoKey) && o.item.Version == dcs.Absent; !isUnused {
 		k.unreadableErr = err
 	}
+	k.certify(ctx, deriveTimeout)
 	k.derive(ctx, deriveTimeout)
 	k.publish()
-	return isSettled && errors.Join(k.unreadableErr, k.deriveErr, k.saveErr) == nil
+	return isSettled && errors.Join(k.unreadableErr, k.deriveErr, k.certifyErr, k.saveErr) == nil
 }
 
 // learn records an authentic document, and returns the newest one.
@@ -380,6 +388,11 @@ func (k *Keeper) problems() (found []problem.Problem) {
 	if err := k.deriveErr; err != nil {
 		found = append(found, problem.Problem{Code: problem.ProtectedSettingsNotApplied, Subject: "derive",
 			Cause:  "the PostgreSQL settings for the backups are out of date: " + err.Error(),
+			Remedy: "correct the cause on this member; pgregent keeps retrying"})
+	}
+	if err := k.certifyErr; err != nil {
+		found = append(found, problem.Problem{Code: problem.ProtectedSettingsNotApplied, Subject: CertificateNamesKey,
+			Cause:  "failed to update the names in the member's certificate: " + err.Error(),
 			Remedy: "correct the cause on this member; pgregent keeps retrying"})
 	}
 	if err := k.saveErr; err != nil {

@@ -48,14 +48,16 @@ type testMember struct {
 	keeper  *Keeper
 	stop    func()
 
-	mu        sync.Mutex
-	isRunning bool
-	keys      [][]byte
-	deriveErr error
-	applied   []pgsettings.Overlay
-	problems  []problem.Problem
-	requests  int // to the DCS and to peers
-	log       bytes.Buffer
+	mu         sync.Mutex
+	isRunning  bool
+	keys       [][]byte
+	deriveErr  error
+	certifyErr error
+	certified  []string
+	applied    []pgsettings.Overlay
+	problems   []problem.Problem
+	requests   int // to the DCS and to peers
+	log        bytes.Buffer
 }
 
 func inCluster(t *testing.T, test func(*testing.T, *testCluster)) {
@@ -188,6 +190,14 @@ func (m *testMember) newKeeper() *Keeper {
 			}
 			m.locked(func() { err = m.deriveErr })
 			return derived, err
+		},
+		Certify: func(_ context.Context, names []string) (err error) {
+			m.locked(func() {
+				if err = m.certifyErr; err == nil {
+					m.certified = names
+				}
+			})
+			return err
 		},
 		Apply:  func(o pgsettings.Overlay) { m.locked(func() { m.applied = append(m.applied, o) }) },
 		Report: func(found []problem.Problem) { m.locked(func() { m.problems = found }) },

@@ -24,6 +24,9 @@ type Settings struct {
 	Ident      []string          `json:"pg_ident,omitempty"`
 	Parameters map[string]string `json:"parameters,omitempty"`
 
+	// CertificateNames are DNS names and IP addresses for which the certificates of all data members are valid.
+	CertificateNames []string `json:"certificate_names,omitempty"`
+
 	// Backups is nil unless backups are enabled.
 	Backups *Backups `json:"backups,omitempty"`
 	// DiscardWAL is set from when backups are disabled until archive_mode is off on all members.

@@ -39,6 +39,7 @@ func (k *Keeper) Update(ctx context.Context, author string, change func(*Setting
 		return Settings{}, err
 	}
 	k.acceptNewest()
+	k.certify(ctx, deriveTimeout)
 	k.derive(ctx, deriveTimeout)
 	k.publish()
 	return k.accepted.Settings, nil

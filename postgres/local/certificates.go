@@ -11,3 +11,7 @@ import (
 func CertificateExpiry(pemData []byte) (expiry time.Time, ok bool) {
 	return certs.EarliestExpiry(pemData)
 }
+
+// MarkCertificateChanged makes the next Configure reload a running server, so that it reads its TLS files again. Without it,
+// the Server notices a change of the files within about ten seconds. It is safe for concurrent use.
+func (s *Server) MarkCertificateChanged() { s.certificates.MarkChanged() }

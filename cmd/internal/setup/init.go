@@ -271,6 +271,12 @@ func applySetFlags(dynamic map[string]any, shared *protected.Settings, settings 
 		if !ok || err != nil {
 			return fmt.Errorf("--set is %q, expected NAME=VALUE, such as synchronous_mode_strict=true", setting)
 		}
+		if path == protected.CertificateNamesKey {
+			if shared.CertificateNames, err = protected.ParseCertificateNames(value); err != nil {
+				return fmt.Errorf("--set: %w", err)
+			}
+			continue
+		}
 		keys := strings.SplitN(path, ".", 3) // the name of a PostgreSQL parameter may contain a dot
 		for _, key := range slices.Backward(keys[1:]) {
 			value = map[string]any{key: value}

@@ -18,7 +18,8 @@ import (
 // sentences that describe what it had to change.
 func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
 	file.Protected = protected.Settings{Generation: m.Settings.Generation + 1, Author: "pgregent init --restore",
-		ChangedAt: time.Now().UTC(), HBA: m.Settings.HBA, Ident: m.Settings.Ident, Parameters: m.Settings.Parameters}
+		ChangedAt: time.Now().UTC(), HBA: m.Settings.HBA, Ident: m.Settings.Ident, Parameters: m.Settings.Parameters,
+		CertificateNames: m.Settings.CertificateNames}
 	notes = admitFirstMember(&file.Protected, file.Cluster.Users)
 
 	file.Bootstrap = m.Config

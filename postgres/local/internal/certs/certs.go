@@ -115,6 +115,13 @@ func (w *Watcher) recordFileState(files tlsFiles, state tlsState, loadedAt time.
 	return changed
 }
 
+// MarkChanged records a change of the files without waiting for Poll to find it.
+func (w *Watcher) MarkChanged() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changeCount++
+}
+
 // ConsumeChangeFlag reports whether the files have changed since its last call.
 func (w *Watcher) ConsumeChangeFlag() bool {
 	w.mu.Lock()
