@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -75,9 +76,16 @@ func (o clusterOptions) token() (string, error) {
 	return token, nil
 }
 
-// readSecret returns the contents of the file that a flag names, without the final line break.
+// readSecret returns the contents of the file that a flag names, without the final line break. The path "-" stands for
+// standard input.
 func readSecret(flag, path string) (string, error) {
-	text, err := os.ReadFile(path)
+	var text []byte
+	var err error
+	if path == "-" {
+		text, err = io.ReadAll(os.Stdin)
+	} else {
+		text, err = os.ReadFile(path)
+	}
 	if err != nil {
 		// The message omits the path, in case the user has passed the secret itself.
 		return "", fmt.Errorf("cannot read the file of %s: %w", flag, errors.Unwrap(err))

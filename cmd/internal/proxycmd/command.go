@@ -73,7 +73,7 @@ func Command(version string) *cobra.Command {
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token")
+	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token, or - for standard input")
 	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
 	f.DurationVar(&o.hold, "hold", proxy.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
