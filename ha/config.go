@@ -100,6 +100,9 @@ type Config struct {
 	// must call fence.Main first.
 	GuardProgram []string
 
+	// Listener, if not nil, makes the node accept clients and forward them to the primary or to the standbys.
+	Listener *ListenerConfig
+
 	// Callbacks are notified of changes of the member's role, for example to move a DNS name or a virtual IP address.
 	Callbacks []callbacks.Callback
 	// BeforeDemotion, if not nil, is called before a primary is stopped gracefully: for a switchover, for a restart,

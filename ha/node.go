@@ -54,7 +54,7 @@ func New(c Config) (*Node, error) {
 		config.Restorer = inPlace
 	}
 	a, err := agent.New(config)
-	if err != nil {
+	if err := errors.Join(err, c.checkListener()); err != nil {
 		return nil, err
 	}
 	s = newServices(c, a, config.Peers.(*peerClient))

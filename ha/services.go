@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/backups"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/listener"
 	"github.com/pgregent/pgregent/internal/protected"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/restores"
@@ -30,6 +31,9 @@ type services struct {
 	rest internalrest.Services
 	// runners each run in a goroutine, from just before the first HA cycle until their context is done.
 	runners []func(context.Context)
+	// listener is like a runner, but continues until the agent has stopped, so that its clients can follow the handover of a leader
+	// that shuts down. It is nil without Config.Listener.
+	listener func(context.Context)
 }
 
 // newServices constructs the services in the order of their dependencies. It does no I/O.
@@ -84,6 +88,15 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		s.rest.Copies = copies
 		s.runners = append(s.runners, copies.Run)
 	}
+
+	var rules *listener.LocalRules
+	if access := c.Postgres.Capabilities().Access; access != nil {
+		rules = listener.NewLocalRules(access)
+		s.rest.HBA = rules
+	}
+	if c.Listener != nil {
+		s.listener = newListener(c, a, peers, rules)
+	}
 	return s
 }
 
@@ -131,8 +144,13 @@ func (s *services) start(ctx context.Context) (stop func(), err error) {
 	for _, run := range s.runners {
 		running.Go(func() { run(ctx) })
 	}
+	listenerCtx, stopListener := context.WithCancel(context.WithoutCancel(ctx))
+	if s.listener != nil {
+		running.Go(func() { s.listener(listenerCtx) })
+	}
 	return func() {
 		cancel()
+		stopListener()
 		stopped, done := context.WithTimeout(context.Background(), servicesStopTimeout)
 		go func() { running.Wait(); done() }()
 		<-stopped.Done()

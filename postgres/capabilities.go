@@ -64,7 +64,8 @@ type Capabilities struct {
 	StandbySignal StandbySignaler
 	// Upgrade is not needed by any setting. Without it, the node refuses major upgrades.
 	Upgrade Upgrader
-	// Access is not needed by any setting. Without it, a change of the protected pg_hba is checked only for its syntax.
+	// Access is not needed by any setting. Without it, a change of the protected pg_hba is checked only for its syntax,
+	// and the members' listeners forward only the clients of their exempt networks to this server.
 	Access AccessChecker
 	// Replace is not needed by any setting. Without it, the node does not take part in a restore in place.
 	Replace backup.Replacer
@@ -239,9 +240,12 @@ type ExitWatcher interface {
 	AwaitExit(ctx context.Context, seen Status) error
 }
 
-// AccessChecker evaluates rules for client authentication before they are applied.
+// AccessChecker gives access to the rules for client authentication.
 type AccessChecker interface {
 	// CheckHBA returns an error if the lines of pg_hba.conf would lock out the accounts that the controllers use. memberHosts
 	// are the published hosts of all members. CheckHBA does not block, and may overlap any other method.
 	CheckHBA(lines, memberHosts []string) error
+	// ReadHBA returns the text of the server's pg_hba.conf, without the restriction of Settings.RejectClients. It may block
+	// on the disk, and may overlap any other method.
+	ReadHBA() (string, error)
 }

@@ -131,4 +131,7 @@ const (
 	ReinitDropped   Code = "reinit_dropped"
 	LogBlocked      Code = "log_blocked"
 	FenceDegraded   Code = "fence_degraded"
+
+	ProxyFailed         Code = "proxy_failed"
+	ProxyRefusesClients Code = "proxy_refuses_clients"
 )

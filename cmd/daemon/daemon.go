@@ -209,6 +209,7 @@ func (d *daemon) run(ctx context.Context) error {
 		ProbeDCSPeers:       d.dcsPeerProbe(),
 		ClusterKeys:         c.ClusterKeys(),
 		SetCertificateNames: d.certificateNameSetter(),
+		Listener:            c.Listener,
 		OnReload:            d.reload,
 		Ready:               func() { systemd.Notify("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),

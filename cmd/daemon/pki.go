@@ -155,6 +155,7 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 		Namespace:           c.Namespace,
 		Major:               major,
 		Users:               databaseUsers(c),
+		Proxy:               c.Settings.Mapping("proxy"),
 		CertificateLifetime: d.config.PKI.CertificateLifetime,
 	}
 	shared, _, err := protected.Export(d.postgres.Paths().StateDir, c.Scope)

@@ -56,9 +56,12 @@ func (p *Proxy) accept(r *router, listener *net.TCPListener, relay relay) {
 	var logged time.Time
 	for {
 		client, err := listener.AcceptTCP()
+		if err == nil {
+			err = p.count(client)
+		}
 		switch {
 		case err == nil:
-			p.tasks.Go(func() { r.serve(client, relay) })
+			p.tasks.Go(func() { r.serve(client, relay, func() { p.clients.Add(-1) }) })
 		case errors.Is(err, net.ErrClosed):
 			return
 		default:
@@ -66,9 +69,23 @@ func (p *Proxy) accept(r *router, listener *net.TCPListener, relay relay) {
 				logged = time.Now()
 				r.log.Warn("failed to accept a client connection", "error", err)
 			}
-			time.Sleep(minBackoff)
+			if !errors.Is(err, errTooManyClients) {
+				time.Sleep(minBackoff)
+			}
 		}
 	}
+}
+
+var errTooManyClients = errors.New("the proxy has reached its limit of connections")
+
+// count adds a new client to p.clients, or resets it if that would exceed the limit.
+func (p *Proxy) count(client *net.TCPConn) error {
+	if n, limit := p.clients.Add(1), int64(p.config.MaxConnections); limit > 0 && n > limit {
+		p.clients.Add(-1)
+		reset(client)
+		return errTooManyClients
+	}
+	return nil
 }
 
 // awaitOutage returns when the route has had no target for Config.Hold, or the proxy is closed.

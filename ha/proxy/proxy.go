@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -47,6 +48,9 @@ type Config struct {
 	Source Source
 	// Hold is how long a new connection waits for a server. Zero means DefaultHold.
 	Hold time.Duration
+	// MaxConnections limits the clients of all addresses that the proxy listens on, including those that are held. Further
+	// connections are reset. Zero means no limit.
+	MaxConnections int
 
 	// MaxLag is the highest replay lag, in bytes, of a standby that serves reads. Zero means DefaultMaxLag.
 	MaxLag int64
@@ -87,6 +91,7 @@ type Proxy struct {
 	config  Config
 	routers [2]*router // indexed by Route
 	relay   func() (relay, error)
+	clients atomic.Int64 // the accepted connections that are open
 
 	ctx   context.Context // canceled by Close
 	stop  context.CancelFunc
@@ -101,6 +106,8 @@ func New(config Config) (*Proxy, error) {
 		return nil, errors.New("proxy: Config.Source is required")
 	case config.Hold < 0:
 		return nil, fmt.Errorf("proxy: Config.Hold is %v; it must not be negative", config.Hold)
+	case config.MaxConnections < 0:
+		return nil, fmt.Errorf("proxy: Config.MaxConnections is %d; it must not be negative", config.MaxConnections)
 	case config.MaxLag < 0:
 		return nil, fmt.Errorf("proxy: Config.MaxLag is %d; it must not be negative", config.MaxLag)
 	}

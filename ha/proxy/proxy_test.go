@@ -146,6 +146,25 @@ func TestAdmitRefusesBeforeTheServerReceivesAnything(t *testing.T) {
 	assert.Empty(t, received)
 }
 
+func TestLimitsConnections(t *testing.T) {
+	pg1 := newScriptedServer(t, "pg1")
+	r := newRig(t, Primary, Config{MaxConnections: 1}, ledBy(pg1.Server))
+	awaitClients := func(n int64) {
+		require.Eventually(t, func() bool { return r.clients.Load() == n }, patience, time.Millisecond)
+	}
+	silent := r.send(nil)
+	awaitClients(1)
+	if surplus, err := net.Dial("tcp", r.address); err == nil { // The reset may arrive before the dial returns.
+		defer surplus.Close()
+		requireReset(t, surplus.(*net.TCPConn))
+	}
+	require.NoError(t, silent.Close())
+	awaitClients(0)
+	r.open(pg1)
+	r.source.set(Topology{Term: "next", Leader: "pg2"})
+	awaitClients(0)
+}
+
 func TestDoesNotForwardToItself(t *testing.T) {
 	r := newRig(t, Primary, Config{}, Topology{})
 	r.source.set(ledBy(Server{Name: "pg1", Address: r.address}))

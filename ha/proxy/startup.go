@@ -28,19 +28,24 @@ type startup struct {
 	packet packet // the client's latest packet, which no server has answered
 }
 
-// serve connects client to a server and hands both connections to the relay.
-func (r *router) serve(client *net.TCPConn, relay relay) {
+// serve connects client to a server and hands both connections to the relay. It calls done once client is closed.
+func (r *router) serve(client *net.TCPConn, relay relay, done func()) {
 	stop := context.AfterFunc(r.ctx, func() { reset(client) })
 	defer stop()
 	s, server, err := (&startup{router: r, client: client}).run()
 	switch {
 	case err == nil:
-		relay.forward(s.ctx, client, server, func() { r.release(s) })
+		relay.forward(s.ctx, client, server, func() {
+			r.release(s)
+			done()
+		})
+		return
 	case errors.Is(err, errAnswered):
 		_ = client.Close()
 	default:
 		reset(client)
 	}
+	done()
 }
 
 // run returns an established session and its connection to the server.

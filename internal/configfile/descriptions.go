@@ -205,6 +205,12 @@ pgregent.timeouts.copy | an integer | ao | 1800 | Seconds for which a clone, a r
 pgregent.timeouts.post_bootstrap | an integer | bo | 3600 | The timeout for post_bootstrap, in seconds.
 vip.interface | a string | ao | - | The network interface for the virtual IP addresses, such as eth0.
 vip.addresses | a list | ao | - | Virtual IP addresses in CIDR notation, such as 10.0.0.5/24. Only the primary's machine has them. Requires the capabilities CAP_NET_ADMIN and CAP_NET_RAW.
+proxy.listen | a string | ao | - | The host:port on which this member accepts clients and forwards them to the primary, such as *:5433. See docs/tasks/member-proxy.md.
+proxy.read_listen | a string | ao | - | The host:port on which this member accepts clients and balances them over the standbys.
+proxy.max_lag | a string | ao | 16MB | How far a standby's replay may lag for read_listen to use it, in bytes or with a unit.
+proxy.read_fallback | true or false | ao | false | Whether read_listen uses the primary if no standby qualifies.
+proxy.hold | an integer | ao | 30 | Seconds for which a new connection waits for a server, as in a failover.
+proxy.exempt_networks | a list | ao | - | Networks, such as 10.1.0.0/16, whose clients are forwarded even if pg_hba treats this member's address more favorably than theirs. They can log in as if they were on this machine.
 pgbouncer.consoles | a list | ao | - | The admin consoles of the PgBouncer instances to pause during a switchover, each as postgres://admin:password@host:6432/pgbouncer.
 pgbouncer.server | a string | ao | the first of vip.addresses | The host:port at which the poolers reach PostgreSQL. They are resumed when it accepts connections.
 pgbouncer.pause_timeout | an integer | ao | 1 | Seconds to wait for running transactions before a switchover. Transactions that take longer are aborted.

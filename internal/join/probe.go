@@ -17,6 +17,7 @@ const probeTimeout = 3 * time.Second
 // portOptions maps each service to the command-line option that sets its port.
 var portOptions = map[Service]string{
 	PostgreSQL: "--pg-port", RestAPI: "--api-port", EtcdClient: "--etcd-client-port", EtcdPeer: "--etcd-peer-port",
+	Proxy: "--proxy-port", ReadProxy: "--proxy-read-port",
 }
 
 // nonceResponder occupies a candidate's ports and sends a nonce to everyone who connects. With the nonce, the cluster

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -35,6 +36,9 @@ const (
 	RestAPI    Service = "REST API"
 	EtcdClient Service = "etcd client"
 	EtcdPeer   Service = "etcd peer"
+	// These are optional, and the other members do not connect to them.
+	Proxy     Service = "proxy"
+	ReadProxy Service = "read proxy"
 )
 
 // Candidate describes a machine that wants to join.
@@ -75,6 +79,11 @@ func (c Candidate) Services(embeddedDCS bool) (services []Service) {
 		services = append(services, EtcdPeer, EtcdClient)
 	}
 	return services
+}
+
+// ProxyServices returns those of Proxy and ReadProxy that the candidate runs.
+func (c Candidate) ProxyServices() []Service {
+	return slices.DeleteFunc([]Service{Proxy, ReadProxy}, func(s Service) bool { return c.Witness || c.Ports[s] == 0 })
 }
 
 var (
@@ -120,6 +129,8 @@ type ClusterInfo struct {
 	Users map[string]string `json:"users,omitempty"`
 	// HBA is pg_hba for the member's file. It is nil if the protected settings have it.
 	HBA []string `json:"pg_hba,omitempty"`
+	// Proxy is the section proxy of a member's file, or nil.
+	Proxy map[string]any `json:"proxy,omitempty"`
 	// Repository is nil unless backups are enabled.
 	Repository *Repository `json:"repository,omitempty"`
 	// ExternalDCS holds the configuration section of an external DCS under its name. It is nil with the embedded DCS.

@@ -105,11 +105,16 @@ func matchAddress(f []string, from netip.Addr, sure *bool) (match bool, method s
 	return true, method
 }
 
+const restrictionComment = "# Application connections are rejected until the synchronous standbys have received every visible commit.\n"
+
+// IsRestricted reports whether RestrictToUsers has produced hba.
+func IsRestricted(hba string) bool { return strings.Contains(hba, restrictionComment) }
+
 // RestrictToUsers restricts hba to the users in own, keeping their authentication methods. If hba includes other files,
 // whose content is unknown, it is returned unchanged. Otherwise the result begins with header.
 func RestrictToUsers(hba string, own []string, header string) string {
 	var b strings.Builder
-	b.WriteString(header + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
+	b.WriteString(header + restrictionComment)
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
 		f := splitFields(line)
 		if len(f) > 0 && strings.HasPrefix(f[0], "include") {

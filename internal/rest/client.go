@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -167,6 +168,16 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 // Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
 func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
 	return c.do(ctx, method, url, body, maxResponseSize)
+}
+
+// RoundTrip sends a request without a body, with the client's credentials, and returns the unread response.
+func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
+	authenticated, _, err := c.newRequest(req.Context(), req.Method, req.URL.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(authenticated.Header, req.Header)
+	return c.http.Transport.RoundTrip(authenticated)
 }
 
 // newRequest returns a request with the client's credentials. withheld reports that RequireTLS has kept them out.

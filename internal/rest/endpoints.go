@@ -414,6 +414,14 @@ func memberToMemberEndpoints() []Endpoint {
 		Codes: StatusCodeDescriptions{200: "The newest settings that the member knows.",
 			409: "The member's keys do not open the request.", 501: protectedUnsupported},
 	}, {
+		// It is a POST because reads may be open to everyone.
+		Method: "POST", Path: api.HBAPath, ID: "readHBARules", Role: RoleOperator, Extension: true, isPeerTraffic: true,
+		serve:       (*API).readHBARules,
+		Description: "Used by a member's proxy to decide which clients it may forward to this member.",
+		Result:      api.HBARules{},
+		Codes: StatusCodeDescriptions{200: "The rules of pg_hba.conf for TCP connections, without their options.",
+			501: "The member's controller does not provide the rules.", 503: "The file could not be read."},
+	}, {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,
 		serve:       (*API).postWAL,

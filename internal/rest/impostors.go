@@ -48,8 +48,9 @@ func (c *Client) checkTransport(req *http.Request) error {
 	isSensitive := slices.ContainsFunc(Endpoints(), func(e Endpoint) bool {
 		return e.Role == RoleAdmin && e.Path == req.URL.Path && strings.Contains(e.Method, req.Method)
 	})
-	// The list of copies has connection strings, to which an administrator sends a password.
-	if isSensitive || req.URL.Path == api.CopiesPath {
+	// The list of copies has connection strings, to which an administrator sends a password. Forged pg_hba rules would
+	// make a proxy forward clients that it must refuse.
+	if isSensitive || req.URL.Path == api.CopiesPath || req.URL.Path == api.HBAPath {
 		return fmt.Errorf("rest: %s %s was not sent to %s: %w", req.Method, req.URL.Path, req.URL.Host, errNoTLS)
 	}
 	return nil

@@ -8,6 +8,7 @@ type Services struct {
 	Copies    Copies
 	Backups   Backups
 	InPlace   InPlace
+	HBA       HBAReader
 }
 
 // WithServices gives the API access to the member's services, and returns it. Call it before the API serves requests.

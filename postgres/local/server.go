@@ -147,6 +147,9 @@ func (s *Server) CheckHBA(lines, memberHosts []string) error {
 	return s.conf.CheckHBA(lines, memberHosts)
 }
 
+// ReadHBA implements postgres.AccessChecker.
+func (s *Server) ReadHBA() (string, error) { return s.conf.ReadHBA() }
+
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {
 	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(s.peerHost, strconv.Itoa(s.peerPort)),

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
+	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/configfile/etcdsection"
@@ -41,6 +42,7 @@ type Config struct {
 	HasBootstrap      bool
 	GuardProgram      string
 	Fence             Fence
+	Listener          *ha.ListenerConfig // nil without the section proxy
 	VIP               []vip.Options
 	Poolers           *pgbouncer.Poolers // nil if none are configured
 	DNS               []dns.Options
@@ -141,6 +143,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	r.CheckAddress("restapi.connect_address", c.RestAPI.ConnectAddress)
 	c.PostgreSQL.HideReceiverIdentity = c.PKI.Dir != ""
 	c.Fence = buildFence(r)
+	c.Listener = buildListener(r)
 	c.VIP = buildVIPs(r)
 	c.Poolers = buildPoolers(r)
 	c.DNS = buildDNSOptions(r)

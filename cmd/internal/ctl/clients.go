@@ -122,7 +122,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 			return nil
 		})
 	c.Flags().StringVar(&server, "server", "",
-		"`host:port` of the primary (default: from the vip or dns section, or else 127.0.0.1:5000)")
+		"`host:port` of the primary (default: from the vip, proxy or dns section, or else 127.0.0.1:5000)")
 	return a.withJSONFormatFlag(c)
 }
 
@@ -135,6 +135,12 @@ func (s *session) stablePrimaryAddress(given string) string {
 	case len(c.VIP) > 0:
 		ip, _, _ := strings.Cut(c.VIP[0].Address, "/")
 		return hostPort(ip, port)
+	case c.Listener != nil && c.Listener.Address != "":
+		host, port, _ := net.SplitHostPort(c.Listener.Address)
+		if host == "" || net.ParseIP(host).IsUnspecified() {
+			host = "127.0.0.1"
+		}
+		return net.JoinHostPort(host, port)
 	case len(c.DNS) > 0:
 		return hostPort(c.DNS[0].Name, port)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"path"
 	"reflect"
 	"regexp"
@@ -80,6 +81,8 @@ func customSchema(t reflect.Type) object {
 		return object{"type": "number", "description": "In seconds."}
 	case reflect.TypeFor[wal.LSN]():
 		return object{"type": "string", "pattern": "^[0-9A-F]{1,8}/[0-9A-F]{1,8}$"}
+	case reflect.TypeFor[netip.Prefix]():
+		return object{"type": "string", "description": "A network in CIDR notation."}
 	case reflect.TypeFor[[]byte]():
 		return object{"type": "string", "contentEncoding": "base64"}
 	}

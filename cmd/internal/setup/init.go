@@ -120,7 +120,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 	file.Bootstrap = defaultDynamicConfig()
 	file.Protected = defaultProtectedSettings()
-	services := self.Services(cl.HasEmbeddedDCS())
+	services := append(self.Services(cl.HasEmbeddedDCS()), self.ProxyServices()...)
 	if server != nil {
 		server.carryOverSettings(&file, o.PostgreSQLPort)
 		if file.Ports[join.PostgreSQL] == server.port {

@@ -63,6 +63,10 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
+	inheritProxyPorts(self, cl)
+	if err := join.CheckPortsAvailable(self, append(self.Services(cl.HasEmbeddedDCS()), self.ProxyServices()...)); err != nil {
+		return err
+	}
 	var pg installation
 	if !o.Witness {
 		if pg, err = m.findPostgreSQL(ctx, cl.Major); err != nil {

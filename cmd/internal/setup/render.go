@@ -50,6 +50,7 @@ ctl:
 	if !f.Witness {
 		f.writeAgent(&w)
 		f.writePostgreSQL(&w)
+		f.writeProxy(&w)
 	}
 	if len(f.Bootstrap) > 0 {
 		w.write(`

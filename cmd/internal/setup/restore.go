@@ -86,7 +86,7 @@ func (m *machine) configureRestoredMember(ctx context.Context, o InitOptions, se
 	if err := applySetFlags(file.Bootstrap, &file.Protected, o.Set); err != nil {
 		return err
 	}
-	if err := join.CheckPortsAvailable(self, self.Services(cl.HasEmbeddedDCS())); err != nil {
+	if err := join.CheckPortsAvailable(self, append(self.Services(cl.HasEmbeddedDCS()), self.ProxyServices()...)); err != nil {
 		return err
 	}
 	if err := m.checkDCSUnused(ctx, cl, self); err != nil {

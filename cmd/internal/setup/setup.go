@@ -44,6 +44,8 @@ type Options struct {
 	Advertise, Listen string
 
 	PostgreSQLPort, APIPort, EtcdClientPort, EtcdPeerPort int
+	// ProxyPort and ProxyReadPort enable the member's proxy. For join, they default to the ports of an existing member.
+	ProxyPort, ProxyReadPort int
 
 	Dir     string // the member's directory
 	DataDir string // PostgreSQL's data directory
@@ -108,6 +110,8 @@ func (m *machine) joinCandidate(ctx context.Context, advertise string, witness b
 			join.RestAPI:    cmp.Or(o.APIPort, DefaultAPIPort),
 			join.EtcdClient: cmp.Or(o.EtcdClientPort, embedded.DefaultClientPort),
 			join.EtcdPeer:   cmp.Or(o.EtcdPeerPort, embedded.DefaultPeerPort),
+			join.Proxy:      o.ProxyPort,
+			join.ReadProxy:  o.ProxyReadPort,
 		},
 	}
 	if err := c.Validate(); err != nil || net.ParseIP(c.Listen) != nil {

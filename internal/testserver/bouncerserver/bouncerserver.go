@@ -17,8 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// configTemplate configures transaction pooling with two users: admin, and postgres with the same password as on the
-// server.
+// configTemplate configures transaction pooling with two users: admin, and Server.User.
 const configTemplate = `[databases]
 * = host=%s port=%s
 [pgbouncer]
@@ -37,6 +36,8 @@ default_pool_size = 10
 // Server is a PgBouncer process owned by a test.
 type Server struct {
 	Port int
+	// User is the role of the clients. It is postgres unless the test changes it before Start. Its password is super-secret.
+	User string
 
 	t   testing.TB
 	dir string
@@ -50,7 +51,7 @@ func New(t testing.TB) *Server {
 	if os.Getenv("PGREGENT_PGBOUNCER") == "" {
 		postgrestest.SkipOrFail(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
 	}
-	s := &Server{Port: postgrestest.FreePort(t), t: t, dir: t.TempDir()}
+	s := &Server{Port: postgrestest.FreePort(t), User: "postgres", t: t, dir: t.TempDir()}
 	t.Cleanup(s.Kill)
 	return s
 }
@@ -62,7 +63,7 @@ func (s *Server) AdminDSN() string {
 
 // DSN returns the connection string for clients.
 func (s *Server) DSN() string {
-	return fmt.Sprintf("postgres://postgres:super-secret@127.0.0.1:%d/postgres?sslmode=disable", s.Port)
+	return fmt.Sprintf("postgres://%s:super-secret@127.0.0.1:%d/postgres?sslmode=disable", s.User, s.Port)
 }
 
 // Start starts PgBouncer and waits until it listens. server is the host:port of PostgreSQL. more are additional
@@ -74,7 +75,7 @@ func (s *Server) Start(server string, more ...string) {
 		s.t.Fatal(err)
 	}
 	for file, text := range map[string]string{
-		"users": `"postgres" "super-secret"` + "\n" + `"admin" "console"` + "\n",
+		"users": `"` + s.User + `" "super-secret"` + "\n" + `"admin" "console"` + "\n",
 		"ini":   fmt.Sprintf(configTemplate, host, port, s.Port, strings.Join(more, "\n")),
 	} {
 		if err := os.WriteFile(filepath.Join(s.dir, file), []byte(text), 0o600); err != nil {

@@ -1,0 +1,12 @@
+package api
+
+import "github.com/pgregent/pgregent/internal/pghba"
+
+// HBAPath is the endpoint that returns HBARules.
+const HBAPath = "/hba-rules"
+
+// HBARules are the rules of a member's pg_hba.conf that apply to TCP connections.
+type HBARules struct {
+	Member string       `json:"member"`
+	Rules  []pghba.Rule `json:"rules"`
+}

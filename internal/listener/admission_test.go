@@ -1,0 +1,107 @@
+package listener
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pghba"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	anyone         = "host all all all scram-sha-256"
+	trustedMembers = "host all all 10.0.0.0/24 trust\n" + anyone
+)
+
+var (
+	source = netip.MustParseAddr("10.0.0.2")
+	remote = netip.MustParseAddr("10.1.0.7")
+)
+
+// newPolledAdmission returns an admission whose members have the files in hba. Those without a file are unreachable.
+func newPolledAdmission(hba map[string]string) *admission {
+	return newAdmission(Config{Post: func(_ context.Context, url string, _ []byte) (string, int, error) {
+		name := strings.TrimSuffix(strings.TrimPrefix(url, "http://"), api.HBAPath)
+		if hba[name] == "" {
+			return "", 0, errors.New("connection refused")
+		}
+		text, err := json.Marshal(api.HBARules{Member: name, Rules: pghba.ParseHostRules(hba[name], nil)})
+		return string(text), http.StatusOK, err
+	}})
+}
+
+func running(names ...string) (members []cluster.Member) {
+	for _, name := range names {
+		members = append(members, cluster.Member{Name: name, APIURL: "http://" + name + "/patroni",
+			ConnURL: "postgres://127.0.0.1:5432/postgres", State: cluster.StateRunning})
+	}
+	return members
+}
+
+func TestAdmitUsesEachServersOwnRules(t *testing.T) {
+	a := newPolledAdmission(map[string]string{"pg1": anyone, "pg2": trustedMembers})
+	a.poll(t.Context(), running("pg1", "pg2"))
+	require.NoError(t, a.admit(t.Context(), "pg1", remote, source))
+	require.Error(t, a.admit(t.Context(), "pg2", remote, source))
+	require.NoError(t, a.admit(t.Context(), "pg2", netip.MustParseAddr("127.0.0.1"), source))
+	require.Error(t, a.admit(t.Context(), "pg2", netip.MustParseAddr("127.0.0.6"), source))
+
+	a.config.ExemptNetworks = []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}
+	require.NoError(t, a.admit(t.Context(), "pg2", remote, source))
+}
+
+func TestUnreachableMember(t *testing.T) {
+	hba := map[string]string{"pg1": anyone}
+	a := newPolledAdmission(hba)
+	a.poll(t.Context(), running("pg1"))
+	delete(hba, "pg1")
+	synctest.Test(t, func(t *testing.T) {
+		a.changed = make(chan struct{}) // Only a wait on a channel of the bubble lets its clock advance.
+		require.Empty(t, a.poll(t.Context(), running("pg1", "pg2")))
+		require.NoError(t, a.admit(t.Context(), "pg1", remote, source), "the last known rules apply")
+		require.Error(t, a.admit(t.Context(), "pg2", remote, source), "no rules are known")
+
+		<-time.After(unreadableTolerance)
+		found := a.poll(t.Context(), running("pg1", "pg2"))
+		require.Len(t, found, 2)
+		require.Equal(t, problem.ProxyFailed, found[0].Code)
+	})
+}
+
+func TestPredictRefusal(t *testing.T) {
+	const inNetwork = "host all all 10.0.0.0/24 trust\nhost all all 10.0.0.0/8 md5"
+	for _, c := range []struct {
+		name, hba, listen, exempt string
+		want                      bool
+	}{
+		{"SameForAll", anyone, ":5433", "", false},
+		{"TrustedMembers", trustedMembers, ":5433", "", true},
+		{"OnlyLocalClients", trustedMembers, "127.0.0.1:5433", "", false},
+		{"OthersAreRejectedAnyway", "host all all 10.0.0.0/8 md5", ":5433", "", false},
+		{"AllClientsExempt", inNetwork, ":5433", "10.0.0.0/8", false},
+		{"SomeClientsExempt", inNetwork, ":5433", "10.0.0.0/9", true},
+		{"OtherFamily", anyone + "\nhost replication r 0.0.0.0/0 md5", "10.0.0.2:5433", "", false},
+		{"BothFamilies", anyone + "\nhost replication r 0.0.0.0/0 md5", ":5433", "", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			config := Config{Addresses: map[proxy.Route]string{proxy.Primary: c.listen}}
+			if c.exempt != "" {
+				config.ExemptNetworks = []netip.Prefix{netip.MustParsePrefix(c.exempt)}
+			}
+			p := newAdmission(config).predictRefusal(pghba.ParseHostRules(c.hba, nil), source)
+			require.Equal(t, c.want, p.Code == problem.ProxyRefusesClients)
+		})
+	}
+}

@@ -1,0 +1,26 @@
+package rest
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/pghba"
+)
+
+// HBAReader provides the rules of the member's pg_hba.conf.
+type HBAReader interface {
+	Rules(ctx context.Context) ([]pghba.Rule, error)
+}
+
+// readHBARules handles api.HBAPath.
+func (a *API) readHBARules(x *exchange) *textResponse {
+	if a.services.HBA == nil {
+		return &textResponse{http.StatusNotImplemented, "this member's controller does not provide pg_hba.conf"}
+	}
+	rules, err := a.services.HBA.Rules(x.req.Context())
+	if err != nil {
+		return &textResponse{http.StatusServiceUnavailable, err.Error()}
+	}
+	return x.writeJSON(api.HBARules{Member: x.report.Name, Rules: rules})
+}
