@@ -32,6 +32,7 @@ import (
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -63,8 +64,11 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	}
 	unsetPatroniEnv(environ)
 	fence.RaiseCPUPriority()
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
+	osproc.SetTimerSlack(osproc.IdleTimerSlack)
+	// This saves about 3 MB, and an idle member collects about twice a minute. With the short HA cycles that are the default
+	// for the embedded DCS, it would collect every few seconds.
+	if os.Getenv("GOGC") == "" && c.Embedded == nil {
+		debug.SetGCPercent(25)
 	}
 	if o.asPatroni {
 		c.Log.FileName = logging.PatroniFileName

@@ -24,6 +24,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/osproc"
 )
 
 // Main runs the guard and does not return if this process was started as one. Otherwise it returns immediately. Call it
@@ -117,6 +118,7 @@ func runGuard(dir string) error {
 	cpus := runtime.GOMAXPROCS(2) // the previous value is the number of usable CPUs
 	debug.SetGCPercent(20)
 	debug.SetMemoryLimit(24 << 20)
+	osproc.SetTimerSlack(osproc.DefaultTimerSlack) // Neither fencing nor PostgreSQL may inherit the agent's.
 	held, err := lockStateDir(dir)
 	if err != nil {
 		return err

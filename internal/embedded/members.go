@@ -94,6 +94,10 @@ func SaveKnownMembers(c Config, ms Members) error { return writeJSON(c.membersFi
 // first, or Config.Hosts and the local one if no member is known. The list is never empty.
 func Endpoints(c Config) []string {
 	members, _ := KnownMembers(c) // an unreadable file is like a missing one
+	return endpointsOf(c, members)
+}
+
+func endpointsOf(c Config, members Members) []string {
 	var urls []string
 	for _, m := range members.Voters() {
 		if m.Name == c.Name && c.Name != "" {

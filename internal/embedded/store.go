@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	followInterval = 500 * time.Millisecond
+	followInterval = 2 * time.Second
 	// preferLocalBackoff keeps a local member that serves reads but is slow at writes from being tried all the time.
 	preferLocalBackoff = 5 * time.Second
 )
@@ -47,10 +47,11 @@ func KeepEndpointsUpdated(ctx context.Context, c Config, store *etcd.Store, log 
 			return
 		case <-tick.C:
 		}
-		if known, _ := KnownMembers(c); len(known) == 0 {
+		known, _ := KnownMembers(c)
+		if len(known) == 0 {
 			continue // the state directory was lost; the store knows more than Config.Hosts
 		}
-		want, have := Endpoints(c), store.Endpoints()
+		want, have := endpointsOf(c, known), store.Endpoints()
 		membersChanged := !slices.Equal(slices.Sorted(slices.Values(want)), slices.Sorted(slices.Values(have)))
 		leftLocal := want[0] == c.ClientURL() && have[0] != want[0] && time.Since(lastChange) > preferLocalBackoff
 		cas, _ := os.ReadFile(c.CACert) // Reconfigure reports an unreadable file

@@ -29,7 +29,7 @@ const ProgramName = "pgregent-etcd"
 const ConfigEnv = "PGREGENT_ETCD_CONFIG"
 
 const (
-	superviseInterval = time.Second
+	superviseInterval = 2 * time.Second
 	minRestartBackoff = 100 * time.Millisecond
 	maxRestartBackoff = 3 * time.Second
 	// stableAfter is how long a server must have run for its exit to count as a first failure.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"time"
 )
 
 // Supported reports whether this system can run a guard and a managed PostgreSQL server.
@@ -20,3 +21,13 @@ type Attr struct {
 	NewGroup      bool // the child leads a new process group
 	DieWithParent bool // the child receives SIGKILL when the thread that started it exits
 }
+
+// Arguments of SetTimerSlack.
+const (
+	// DefaultTimerSlack is the kernel's default.
+	DefaultTimerSlack = 50 * time.Microsecond
+	// IdleTimerSlack suits a daemon that wakes up often and briefly. After each wakeup, the monitor thread of the Go runtime
+	// polls every 20 µs until the process is idle again. With the default slack, that causes most of such a daemon's context
+	// switches.
+	IdleTimerSlack = time.Millisecond
+)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // Signals that package syscall does not define on every system.
@@ -35,6 +36,12 @@ func LowerPriority(pid int) {
 	_, _, _ = syscall.Syscall(syscall.SYS_IOPRIO_SET, ioprioWhoPgrp, uintptr(pid), lowestBestEffort)
 	// With autogroup scheduling, a nice value applies only within the session, which has one of its own (sched(7)).
 	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/autogroup", []byte(strconv.Itoa(nice)), 0)
+}
+
+// SetTimerSlack lets the kernel delay the timers of this process, and of the children that it starts afterward, by up to
+// slack. It does nothing in a program that uses cgo, where Go cannot make a system call on every thread.
+func SetTimerSlack(slack time.Duration) {
+	_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(slack), 0)
 }
 
 // IsGroupRunning reports whether a process group has a member other than a zombie.

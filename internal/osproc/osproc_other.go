@@ -5,6 +5,7 @@ package osproc
 import (
 	"os/exec"
 	"syscall"
+	"time"
 )
 
 // Placeholders for signals that package syscall does not define on every system.
@@ -26,6 +27,9 @@ func ResetPriority(int) {}
 
 // LowerPriority does nothing.
 func LowerPriority(int) {}
+
+// SetTimerSlack does nothing.
+func SetTimerSlack(time.Duration) {}
 
 // IsGroupRunning returns false.
 func IsGroupRunning(int) bool { return false }

@@ -19,7 +19,7 @@ const (
 	// join completes quickly.
 	learnerMaintenanceInterval = 200 * time.Millisecond
 	taskTimeout                = 10 * time.Second
-	memoryReleaseInterval      = 20 * time.Second
+	memoryReleaseInterval      = time.Minute
 )
 
 // maintain runs the maintenance tasks until ctx is done. Each compares the local state with the desired one, and sends

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"syscall"
 	"time"
 
@@ -30,7 +29,7 @@ func Main() {
 		os.Exit(2)
 	}
 	fence.RaiseCPUPriority() // a busy PostgreSQL must not delay raft's heartbeats
-	tuneGCForSmallHeap()
+	tuneProcess()
 	log := newLogger()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -38,15 +37,6 @@ func Main() {
 		log.Fatal(err.Error())
 	}
 	log.Info("etcd member stopped")
-}
-
-// tuneGCForSmallHeap trades CPU time, of which a DCS for one cluster needs little, for a small heap.
-func tuneGCForSmallHeap() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(25)
-	}
-	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), 4)) // each processor has its own allocation caches
-	runtime.MemProfileRate = 0
 }
 
 func newLogger() *zap.Logger {

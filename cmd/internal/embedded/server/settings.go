@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"github.com/pgregent/pgregent/internal/embedded"
 )
@@ -32,6 +33,8 @@ func etcdConfig(c embedded.Config, log *zap.Logger) *embed.Config {
 	// With the default of 1 s, the election after the loss of the raft leader's machine would outlast the standbys' own
 	// detection of that loss, and delay the failover. This still allows round trips of 70 ms.
 	s.ElectionMs = 700
+	// Heartbeats are most of an idle member's work. This is the longest interval that etcd accepts.
+	s.TickMs = s.ElectionMs / 5
 
 	// etcd reads the certificate and the key for each handshake.
 	s.ClientTLSInfo = transport.TLSInfo{CertFile: c.Cert, KeyFile: c.Key, TrustedCAFile: c.CACert, ClientCertAuth: true}
@@ -45,11 +48,14 @@ func etcdConfig(c embedded.Config, log *zap.Logger) *embed.Config {
 	s.SnapshotCatchUpEntries = 500
 	s.MaxSnapFiles = 2
 	s.MaxWalFiles = 2
+	// A write is durable once it is in the WAL. The default of 100 ms would also flush the database for each lease renewal.
+	s.BackendBatchInterval = 10 * time.Second
 	wal.SegmentSizeBytes = 4 << 20
 
 	s.WarningApplyDuration = time.Second
 	s.WarningUnaryRequestDuration = time.Second
-	s.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log.Named("etcd").WithOptions(zap.IncreaseLevel(zap.WarnLevel)))
+	s.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log.Named("etcd").WithOptions(zap.IncreaseLevel(zap.WarnLevel),
+		zap.WrapCore(func(core zapcore.Core) zapcore.Core { return withoutProberWarning{core} })))
 	return s
 }
 
