@@ -13,7 +13,7 @@ import (
 
 var (
 	repetitions = flag.Int("repetitions", 10, "the number of faults, or of pgbench runs for each workload and route")
-	baselineDir = flag.String("baseline", "", "the `directory` with the programs of an earlier build, for LowestTolerance")
+	baselineDir = flag.String("baseline", "", "the `directory` with the programs of an earlier build to compare with")
 	soakFor     = flag.Duration("soak", 30*time.Minute, "the duration of Soak")
 	connections = flag.Int("connections", 5000, "the number of connections in IdleConnections")
 	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput")
@@ -38,5 +38,6 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "these benchmarks create network namespaces; run them as root")
 		os.Exit(2)
 	}
+	_ = os.Setenv("CGO_ENABLED", "0") // Build the programs like a release. With cgo, they cannot set their timer slack.
 	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return rig.MainWithMachines(m) }))
 }

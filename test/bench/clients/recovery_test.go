@@ -77,6 +77,7 @@ type faultInjector struct {
 	name         string
 	writers      []*writer
 	healthySince time.Time
+	prepare      func(leader *initrig.Member) // if set, runs shortly before each fault
 }
 
 func newFaultInjector(c *cluster, name string, writers ...*writer) *faultInjector {
@@ -90,8 +91,12 @@ func newFaultInjector(c *cluster, name string, writers ...*writer) *faultInjecto
 // the former leader streams again.
 func (f *faultInjector) disconnectLeader() {
 	leader := f.AwaitHealthy()
-	// The random part keeps the fault from having a fixed phase relative to heartbeats and health checks.
-	rig.Sleep(f.b.Context(), max(0, time.Until(f.healthySince.Add(restTime)))+rand.N(600*time.Millisecond))
+	rig.Sleep(f.b.Context(), max(0, time.Until(f.healthySince.Add(restTime))))
+	if f.prepare != nil {
+		f.prepare(leader)
+	}
+	// The fault must not have a fixed phase relative to heartbeats and health checks.
+	rig.Sleep(f.b.Context(), rand.N(600*time.Millisecond))
 	began := time.Now()
 	leader.Namespace.SetPlugged(f.b, false)
 	f.awaitCommits(time.Now())

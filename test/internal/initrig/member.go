@@ -152,6 +152,9 @@ func (m *Member) Running() bool {
 	}
 }
 
+// DaemonPID returns the process ID of the daemon.
+func (m *Member) DaemonPID() int { return m.cmd.Process.Pid }
+
 // Signal sends a signal to the daemon only.
 func (m *Member) Signal(signal os.Signal) { _ = m.cmd.Process.Signal(signal) }
 

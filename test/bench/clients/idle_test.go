@@ -1,0 +1,156 @@
+package clients
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/test/internal/initrig"
+	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
+)
+
+const (
+	// idleSettleTime covers the work that follows a start, such as etcd's first snapshot and the last WAL of the setup.
+	idleSettleTime = 90 * time.Second
+	// idlePeriod contains every task that runs once a minute.
+	idlePeriod = time.Minute
+)
+
+// idlePrograms are the programs whose CPU time counts. PostgreSQL's does not.
+var idlePrograms = []string{"pgregent", "pgregent-etcd", "pgregent-guard"}
+
+// BenchmarkIdleCPU compares the CPU time of an idle default cluster with that of an earlier build. Both run at once, because
+// the cost of a wakeup depends on what else the machine is doing.
+func BenchmarkIdleCPU(b *testing.B) {
+	clusters := newCurrentAndBaseline(b)
+	rig.Sleep(b.Context(), idleSettleTime)
+	var totals [2][]float64
+	byProgram := [2]map[string][]float64{{}, {}}
+	for range *repetitions {
+		before := [2]map[string]lab.Usage{clusters[0].usage(), clusters[1].usage()}
+		began := time.Now()
+		rig.Sleep(b.Context(), idlePeriod)
+		minutes := time.Since(began).Minutes()
+		for i, c := range clusters {
+			total := 0.0
+			for program, after := range c.usage() {
+				used := (after.CPU - before[i][program].CPU).Seconds() / minutes
+				byProgram[i][program] = append(byProgram[i][program], used)
+				total += used
+			}
+			totals[i] = append(totals[i], total)
+		}
+	}
+
+	for i, c := range clusters {
+		usage := c.usage()
+		for _, program := range idlePrograms {
+			printFigure(buildNames[i]+": CPU time per minute, "+program, "s", byProgram[i][program])
+			fmt.Printf("%s: memory (PSS) per member, %s: %.1f MB\n", buildNames[i], program,
+				float64(usage[program].PSS)/1e6/float64(len(c.Members)))
+		}
+		printFigure(buildNames[i]+": CPU time per minute, total", "s", totals[i])
+	}
+	atMost("idle CPU time relative to the baseline", median(totals[0])/median(totals[1]), 0.5)
+}
+
+// BenchmarkFailoverTime checks that the lower idle cost does not slow down a failover. It compares the outage at the servers
+// with that of an earlier build, both when the primary's machine has the raft leader and when another one has.
+func BenchmarkFailoverTime(b *testing.B) {
+	var injectors [2]*faultInjector
+	for i, c := range newCurrentAndBaseline(b) {
+		injectors[i] = newFaultInjector(c, buildNames[i], c.startServerWriter())
+	}
+	for _, losesRaftLeader := range []bool{false, true} {
+		scenario := "primary lost"
+		if losesRaftLeader {
+			scenario = "primary and raft leader lost"
+		}
+		for i, f := range injectors {
+			f.name = buildNames[i] + ", " + scenario
+			f.writers[0].outages = nil
+			if losesRaftLeader {
+				f.prepare = f.moveRaftLeaderTo
+			}
+		}
+		for range *repetitions {
+			for _, f := range injectors {
+				f.disconnectLeader()
+			}
+		}
+		for _, f := range injectors {
+			f.printOutages()
+		}
+		// The margin is for chance: raft draws its election timeout at random.
+		atMost(scenario+": outage relative to the baseline",
+			median(injectors[0].writers[0].outages)/median(injectors[1].writers[0].outages), 1.15)
+	}
+}
+
+// buildNames names the results of newCurrentAndBaseline.
+var buildNames = [2]string{"current", "baseline"}
+
+// newCurrentAndBaseline starts a default cluster of the current build, and one of the build that -baseline names.
+func newCurrentAndBaseline(b *testing.B) [2]*cluster {
+	if *baselineDir == "" {
+		b.Skip("-baseline is not set")
+	}
+	machines := rig.NewSwitch(b, 6)
+	return [2]*cluster{newCluster(b, machines[:3], ""), newCluster(b, machines[3:], *baselineDir)}
+}
+
+// usage returns the sum over all members for each of idlePrograms.
+func (c *cluster) usage() map[string]lab.Usage {
+	sums := map[string]lab.Usage{}
+	for _, m := range c.Members {
+		var found []string
+		for _, pid := range slices.Compact(slices.Sorted(slices.Values(append(m.PIDs(), m.DaemonPID())))) {
+			name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) // A PostgreSQL process may have exited.
+			program := strings.TrimSpace(string(name))
+			if !slices.Contains(idlePrograms, program) {
+				continue
+			}
+			u, err := lab.ProcessUsage(pid)
+			require.NoError(c.b, err)
+			sum := sums[program]
+			sum.CPU += u.CPU + u.ChildCPU
+			sum.PSS += u.PSS
+			sums[program] = sum
+			found = append(found, program)
+		}
+		require.ElementsMatch(c.b, idlePrograms, found, "the processes of %s", m.Name)
+	}
+	return sums
+}
+
+// moveRaftLeaderTo makes a member the raft leader. If that member is the primary, it hands the leadership over again after 2 s.
+func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
+	ctx := c.b.Context()
+	config := embedded.Config{
+		ConnectAddress: net.JoinHostPort(target.Host, strconv.Itoa(target.EtcdClientPort)),
+		CACert:         target.PKIFile("ca.crt"),
+		Cert:           target.PKIFile("member.crt"),
+		Key:            target.PKIFile("member.key"),
+	}
+	members, err := embedded.ListMembers(ctx, config)
+	require.NoError(c.b, err)
+	from := slices.IndexFunc(members, func(m embedded.Member) bool { return m.RaftLeader })
+	require.NotEqual(c.b, -1, from, "etcd has no leader")
+	to, ok := members.Find(target.Name)
+	require.True(c.b, ok, "%s is not a member of etcd", target.Name)
+
+	client, err := embedded.DialURLs(ctx, config, members[from].ClientURLs)
+	require.NoError(c.b, err)
+	defer func() { _ = client.Close() }()
+	_, err = client.MoveLeader(ctx, to.ID)
+	require.NoError(c.b, err)
+}
