@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -64,7 +65,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	}
 	unsetPatroniEnv(environ)
 	fence.RaiseCPUPriority()
-	osproc.SetTimerSlack(osproc.IdleTimerSlack)
+	osproc.SetTimerSlack(4 * time.Millisecond) // The timers of the HA loop are timerfds, which have no slack.
 	// This saves about 3 MB, and an idle member collects about twice a minute. With the short HA cycles that are the default
 	// for the embedded DCS, it would collect every few seconds.
 	if os.Getenv("GOGC") == "" && c.Embedded == nil {

@@ -23,7 +23,7 @@ import (
 const (
 	// comparisonInterval applies while WAL is replayed or the standby is degraded, and idleComparisonInterval otherwise.
 	comparisonInterval     = 15 * time.Second
-	idleComparisonInterval = time.Minute
+	idleComparisonInterval = 5 * time.Minute
 	// minComparisonInterval bounds the load that requests can put on PostgreSQL.
 	minComparisonInterval = 250 * time.Millisecond
 	// profileTimeout limits the wait for one profile, whether local or the leader's.

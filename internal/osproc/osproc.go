@@ -22,12 +22,5 @@ type Attr struct {
 	DieWithParent bool // the child receives SIGKILL when the thread that started it exits
 }
 
-// Arguments of SetTimerSlack.
-const (
-	// DefaultTimerSlack is the kernel's default.
-	DefaultTimerSlack = 50 * time.Microsecond
-	// IdleTimerSlack suits a daemon that wakes up often and briefly. After each wakeup, the monitor thread of the Go runtime
-	// polls every 20 µs until the process is idle again. With the default slack, that causes most of such a daemon's context
-	// switches.
-	IdleTimerSlack = time.Millisecond
-)
+// DefaultTimerSlack is the kernel's default for SetTimerSlack.
+const DefaultTimerSlack = 50 * time.Microsecond

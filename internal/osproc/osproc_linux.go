@@ -40,6 +40,9 @@ func LowerPriority(pid int) {
 
 // SetTimerSlack lets the kernel delay the timers of this process, and of the children that it starts afterward, by up to
 // slack. It does nothing in a program that uses cgo, where Go cannot make a system call on every thread.
+//
+// After each wakeup, the monitor thread of the Go runtime polls every 20 µs until the process is idle again. That causes most
+// of the context switches of an idle daemon, and a larger slack slows it down.
 func SetTimerSlack(slack time.Duration) {
 	_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(slack), 0)
 }

@@ -60,7 +60,15 @@ func BenchmarkIdleCPU(b *testing.B) {
 		}
 		printFigure(buildNames[i]+": CPU time per minute, total", "s", totals[i])
 	}
-	atMost("idle CPU time relative to the baseline", median(totals[0])/median(totals[1]), 0.5)
+	// Medians would omit the tasks that run less than once a minute.
+	atMost("idle CPU time relative to the baseline", sum(totals[0])/sum(totals[1]), 0.5)
+}
+
+func sum(values []float64) (total float64) {
+	for _, v := range values {
+		total += v
+	}
+	return total
 }
 
 // BenchmarkFailoverTime checks that the lower idle cost does not slow down a failover. It compares the outage at the servers
@@ -121,10 +129,10 @@ func (c *cluster) usage() map[string]lab.Usage {
 			}
 			u, err := lab.ProcessUsage(pid)
 			require.NoError(c.b, err)
-			sum := sums[program]
-			sum.CPU += u.CPU + u.ChildCPU
-			sum.PSS += u.PSS
-			sums[program] = sum
+			total := sums[program]
+			total.CPU += u.CPU + u.ChildCPU
+			total.PSS += u.PSS
+			sums[program] = total
 			found = append(found, program)
 		}
 		require.ElementsMatch(c.b, idlePrograms, found, "the processes of %s", m.Name)

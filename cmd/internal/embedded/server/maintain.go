@@ -15,6 +15,8 @@ import (
 
 const (
 	maintenanceInterval = time.Second
+	// followerMaintenanceInterval applies to a voter other than the raft leader, which has no urgent tasks.
+	followerMaintenanceInterval = 2 * time.Second
 	// learnerMaintenanceInterval replaces maintenanceInterval while the member is a learner. It is shorter, so that a
 	// join completes quickly.
 	learnerMaintenanceInterval = 200 * time.Millisecond
@@ -31,8 +33,8 @@ func (m *member) maintain(ctx context.Context) {
 	}{
 		{"publish the admission", m.bindCertificateToMemberID},
 		{"publish this member", m.publishMemberConfig},
-		{"save the member list", m.saveMemberListToDisk},
 		{"promote this member", m.promoteSelfToVoter},
+		{"save the member list", m.saveMemberListToDisk},
 		{"publish the voters", m.publishVoters},
 		{"move the raft leader", m.transferRaftLeadershipOffPrimary},
 		{"compact", m.compact},
@@ -56,8 +58,11 @@ func (m *member) maintain(ctx context.Context) {
 			failing[task.name] = err != nil
 		}
 		interval := maintenanceInterval
-		if m.isLearner() || time.Since(m.servingSince) < maintenanceInterval {
+		switch {
+		case m.isLearner() || time.Since(m.servingSince) < maintenanceInterval:
 			interval = learnerMaintenanceInterval
+		case !m.isRaftLeader():
+			interval = followerMaintenanceInterval
 		}
 		select {
 		case <-ctx.Done():

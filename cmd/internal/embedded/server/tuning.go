@@ -34,7 +34,8 @@ func tuneProcess() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
-	osproc.SetTimerSlack(osproc.IdleTimerSlack)
+	// The monitor thread also frees that processor while a goroutine waits for the disk, so the slack must stay small.
+	osproc.SetTimerSlack(time.Millisecond)
 
 	// The prober makes a TLS handshake with each peer, only to log the peer's health and clock difference. raft does not use it.
 	proberInterval = 10 * time.Minute
