@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -29,6 +30,7 @@ func TestReplaceSecrets(t *testing.T) {
 	old, err := tls.LoadX509KeyPair(pg2.PKIFile("member.crt"), pg2.PKIFile("member.key"))
 	require.NoError(t, err)
 	var kept *tls.Conn
+	watcher := g.watchTopology()
 
 	g.replacePasswords(pg1, pg1, pg2)
 	steps := g.steps("Replace the CA")
@@ -77,6 +79,8 @@ func TestReplaceSecrets(t *testing.T) {
 			g.awaitNotes(m, "before failover")
 		}
 	}
+	// The stream from the restarted member is new, so it needs the new CA.
+	awaitTopology(t, watcher, func(now proxy.Topology) bool { return now.Primary.Name == pg2.Name && len(now.Standbys) == 1 })
 }
 
 // replacePasswords gives the data members new passwords.
