@@ -12,7 +12,7 @@ const keyLeaderSilenceTolerance = "leader_silence_tolerance"
 // look like failures.
 const (
 	DefaultLeaderSilenceTolerance = 600 * time.Millisecond
-	MinLeaderSilenceTolerance     = 200 * time.Millisecond
+	MinLeaderSilenceTolerance     = 100 * time.Millisecond
 	MaxLeaderSilenceTolerance     = 10 * time.Second
 )
 

@@ -233,7 +233,7 @@ func readEndpoints() []Endpoint {
 	}, {
 		Method: "GET", Path: heartbeatPath, ID: "getHeartbeat", Extension: true, MemberToMember: true, serve: (*API).getHeartbeat,
 		Description: "With Accept: " + eventStreamContentType + ", heartbeats for a minute. Used by synchronous standbys.",
-		Query:       []Parameter{{"interval", "", "The time between two heartbeats, from 66ms to 1s. The default is 200ms."}},
+		Query:       []Parameter{{"interval", "", "The time between two heartbeats, from 33ms to 1s. The default is 200ms."}},
 		Result:      MediaTypes{eventStreamContentType},
 		Codes: StatusCodeDescriptions{200: "The stream, or no body without that header.", 400: "The interval is invalid.",
 			503: "Too many streams are open."},

@@ -69,7 +69,7 @@ func TestOverdueHeartbeat(t *testing.T) {
 }
 
 func TestHeartbeatIntervalIsBounded(t *testing.T) {
-	for interval, want := range map[string]int{"66ms": 200, "1s": 200, "": 200, "1ms": 400, "0": 400, "1h": 400, "often": 400} {
+	for interval, want := range map[string]int{"33ms": 200, "1s": 200, "": 200, "1ms": 400, "0": 400, "1h": 400, "often": 400} {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // The stream ends after its first heartbeat.
 		req := httptest.NewRequestWithContext(ctx, http.MethodGet, heartbeatPath+"?interval="+interval, nil)

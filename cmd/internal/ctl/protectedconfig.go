@@ -15,7 +15,7 @@ import (
 func (a *app) addProtectedFlag(c *cobra.Command, isProtected *bool, verb string) {
 	if !a.patronictlMode {
 		c.Flags().BoolVar(isProtected, "protected", false,
-			verb+" the protected settings instead: pg_hba, pg_ident, libraries, commands and certificate_names")
+			verb+" the protected settings instead, such as pg_hba, libraries and commands")
 	}
 }
 

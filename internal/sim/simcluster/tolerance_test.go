@@ -22,7 +22,7 @@ func runWithTolerance(t *testing.T, tolerance, commands string, check func(*Worl
 }
 
 func TestFailoverTimeFollowsTolerance(t *testing.T) {
-	for _, tolerance := range []time.Duration{200 * time.Millisecond, 600 * time.Millisecond, 3 * time.Second} {
+	for _, tolerance := range []time.Duration{100 * time.Millisecond, 600 * time.Millisecond, 3 * time.Second} {
 		runWithTolerance(t, tolerance.String(), "cut a", func(w *World) {
 			failedAt := w.now
 			require.True(t, w.RunUntil(time.Minute, func() bool { return w.Node("b").Writable() || w.Node("c").Writable() }))

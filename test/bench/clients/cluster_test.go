@@ -18,7 +18,7 @@ import (
 )
 
 // lowestTolerance holds the options of init that make a cluster replace a silent leader as early as possible.
-var lowestTolerance = []string{"--set", "leader_silence_tolerance=200ms"}
+var lowestTolerance = []string{"--set", "leader_silence_tolerance=100ms"}
 
 // The application's account. Its database is postgres.
 const (
