@@ -66,6 +66,8 @@ type Watcher struct {
 	state    savedState
 	current  Topology
 	changed  chan struct{}
+	heardAt  time.Time // when a stream was last open, or the Watcher started
+	warnedAt time.Time // when warnIfUninformed last logged
 }
 
 // Watch starts to follow a cluster until ctx is done or [Watcher.Close] is called. It does not wait for the members: the
@@ -79,6 +81,7 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
 		changed:  make(chan struct{}),
+		heardAt:  time.Now(),
 	}
 	if w.name == "" {
 		w.name, _ = os.Hostname() // The members also show the address.
@@ -178,6 +181,9 @@ func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
 	if ctx.Err() != nil {
 		return false, false
 	}
+	if len(w.view.Current()) > 0 {
+		w.heardAt = time.Now()
+	}
 	w.view.Lose(url)
 	isListed = len(w.state.URLs) == 0 || slices.Contains(w.state.URLs, url)
 	retry = isListed || slices.Contains(w.seeds, url) || time.Since(w.listedAt[url]) < unlistedRetention
@@ -187,6 +193,23 @@ func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
 	}
 	w.update(ctx)
 	return isListed, retry
+}
+
+// warnIfUninformed logs once a minute while no member has a stream open. Clients notice nothing then, until the leader changes.
+// err is the latest failure.
+func (w *Watcher) warnIfUninformed(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	isUninformed := len(w.view.Current()) == 0 && time.Since(w.heardAt) >= uninformedWarningDelay
+	if !isUninformed || time.Since(w.warnedAt) < time.Minute {
+		return
+	}
+	w.warnedAt = time.Now()
+	remedy := "make sure that the members are running, and that this machine can reach their REST API"
+	if isRefusal(err) {
+		remedy = "restart the proxy with valid credentials, such as a new token from pgregent token create --proxy"
+	}
+	w.log.Error("no member reports the topology, so the proxy cannot follow a change of leader", "error", err, "remedy", remedy)
 }
 
 // update derives everything else from the view. The caller holds w.mu.

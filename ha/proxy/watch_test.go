@@ -3,6 +3,7 @@ package proxy_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -112,6 +113,19 @@ func TestWatchFollowsTheLeaderWithoutDelay(t *testing.T) {
 		// The proxy still reaches the isolated leader.
 		c.Partition("pg2")
 		require.Equal(t, c.WaitForLeader(), current().Primary.Name)
+	})
+}
+
+func TestWatchKeepsReportingThatNoMemberResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		unreachable := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route to host") }
+		w, err := proxy.Watch(t.Context(), proxy.WatchConfig{URLs: []string{"http://pg1", "http://pg2"},
+			Client: &http.Client{Transport: &http.Transport{DialContext: unreachable}}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		require.NoError(t, err)
+		<-time.After(150 * time.Second)
+		w.Close()
+		require.Equal(t, 3, strings.Count(log.String(), "cannot follow a change of leader"), log.String())
 	})
 }
 

@@ -22,10 +22,13 @@ const (
 // streamWarningDelay is how long a stream must have been lost to be logged. An agent that restarts or reloads is back sooner.
 const streamWarningDelay = 2 * time.Second
 
+// uninformedWarningDelay is the same for the loss of all streams. It allows for one attempt to reach each member.
+const uninformedWarningDelay = 2 * topology.StallTimeout
+
 // checkInDelay is how long a new primary goes unreported, so that the TLS handshakes do not compete with the reconnecting clients.
 const checkInDelay = 500 * time.Millisecond
 
-var errStreamStalled = fmt.Errorf("the member sent nothing for %v", topology.StallTimeout)
+var errStreamStalled = fmt.Errorf("the member has not responded for %v", topology.StallTimeout)
 
 // follow keeps a stream open to the member at url, until ctx is done or the member is forgotten.
 func (w *Watcher) follow(ctx context.Context, url string) {
@@ -54,6 +57,9 @@ func (w *Watcher) follow(ctx context.Context, url string) {
 		if isNews && isListed && time.Since(respondedAt) >= streamWarningDelay {
 			w.log.Warn("cannot receive the topology from a member", "url", url, "error", err)
 			logged = err
+		}
+		if isListed {
+			w.warnIfUninformed(err)
 		}
 		select {
 		case <-ctx.Done():

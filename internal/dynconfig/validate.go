@@ -195,7 +195,8 @@ func (t SettingType) describeExpectedIfInvalid(name string, v any) string {
 		return t.describeExpectedNumberIfInvalid(name, v)
 	case TypeDuration:
 		if _, ok := parseLeaderSilenceTolerance(v); name == keyLeaderSilenceTolerance && !ok {
-			return fmt.Sprintf("a duration from %v to %v", MinLeaderSilenceTolerance, MaxLeaderSilenceTolerance)
+			return fmt.Sprintf("a duration from %v to %v, such as 1500ms (a number without a unit means seconds)",
+				MinLeaderSilenceTolerance, MaxLeaderSilenceTolerance)
 		}
 		if s, ok := pyvalue.ParseSeconds(v); !ok || s > math.MaxInt32 {
 			return "seconds, or a duration such as 30min"

@@ -182,7 +182,7 @@ func listen(p *proxy.Proxy, route proxy.Route, address string, log *slog.Logger)
 	}
 	bound, err := p.Listen(route, address)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; specify a local address and a free port, such as 127.0.0.1:6432", err)
 	}
 	log.Info("listening", "route", route.String(), "address", bound.String())
 	if tcp, ok := bound.(*net.TCPAddr); ok && !tcp.IP.IsLoopback() {

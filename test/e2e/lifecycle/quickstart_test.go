@@ -39,7 +39,7 @@ func TestQuickStart(t *testing.T) {
 	port := postgrestest.FreePort(t)
 	script = strings.NewReplacer(
 		"pgregent proxy", fmt.Sprintf("%s proxy --listen 127.0.0.1:%d", rig.ProgramPath("pgregent"), port),
-		" &\n", " &\nuntil pg_isready -qh 127.0.0.1; do sleep 0.1; done\n", // a script is faster than a person
+		" proxy.token\n", " proxy.token &\nuntil pg_isready -qh 127.0.0.1; do sleep 0.1; done\n", // The README opens another terminal.
 		"inet_server_addr", "inet_server_port", // the members share an address
 	).Replace(script)
 
