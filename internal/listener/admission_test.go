@@ -30,14 +30,25 @@ var (
 	remote = netip.MustParseAddr("10.1.0.7")
 )
 
-// newPolledAdmission returns an admission whose members have the files in hba. Those without a file are unreachable.
+// unknownRules stands for a member that does not know which rules are in effect.
+const unknownRules = "unknown"
+
+// newPolledAdmission returns an admission whose members have the files in hba, with "|" between versions. Those without a file
+// are unreachable.
 func newPolledAdmission(hba map[string]string) *admission {
 	return newAdmission(Config{Post: func(_ context.Context, url string, _ []byte) (string, int, error) {
 		name := strings.TrimSuffix(strings.TrimPrefix(url, "http://"), api.HBAPath)
-		if hba[name] == "" {
+		switch hba[name] {
+		case "":
 			return "", 0, errors.New("connection refused")
+		case unknownRules:
+			return "unknown version", http.StatusServiceUnavailable, nil
 		}
-		text, err := json.Marshal(api.HBARules{Member: name, Rules: pghba.ParseHostRules(hba[name], nil)})
+		response := api.HBARules{Member: name}
+		for version := range strings.SplitSeq(hba[name], "|") {
+			response.Versions = append(response.Versions, pghba.ParseHostRules(version, nil))
+		}
+		text, err := json.Marshal(response)
 		return string(text), http.StatusOK, err
 	}})
 }
@@ -62,13 +73,75 @@ func TestAdmitUsesEachServersOwnRules(t *testing.T) {
 	require.NoError(t, a.admit(t.Context(), "pg2", remote, source))
 }
 
-func TestUnreachableMember(t *testing.T) {
-	hba := map[string]string{"pg1": anyone}
-	a := newPolledAdmission(hba)
+func TestAdmitJudgesEveryVersion(t *testing.T) {
+	a := newPolledAdmission(map[string]string{"pg1": anyone + "|" + trustedMembers})
 	a.poll(t.Context(), running("pg1"))
-	delete(hba, "pg1")
+	require.Error(t, a.admit(t.Context(), "pg1", remote, source))
+}
+
+func TestUnknownRulesFailClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a.changed = make(chan struct{}) // Only a wait on a channel of the bubble lets its clock advance.
+		hba := map[string]string{"pg1": anyone}
+		a := newPolledAdmission(hba)
+		a.poll(t.Context(), running("pg1"))
+		hba["pg1"] = unknownRules
+		require.Error(t, a.admit(t.Context(), "pg1", remote, source))
+		found := a.poll(t.Context(), running("pg1"))
+		require.Len(t, found, 1)
+		require.Contains(t, found[0].Remedy, "reload")
+	})
+}
+
+func TestAdmitSharesAReadThatBeginsLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hba := map[string]string{"pg1": anyone}
+		a := newPolledAdmission(hba)
+		a.poll(t.Context(), running("pg1"))
+		post, respond, reads := a.config.Post, make(chan struct{}), 0
+		a.config.Post = func(ctx context.Context, url string, body []byte) (string, int, error) {
+			reads++
+			defer func() { <-respond }()
+			return post(ctx, url, body)
+		}
+		a.requestRead(t.Context(), "pg1")
+		synctest.Wait() // The response with the old rules is in transit.
+
+		hba["pg1"] = trustedMembers
+		results := make(chan error)
+		for range 10 {
+			go func() { results <- a.admit(t.Context(), "pg1", remote, source) }()
+		}
+		synctest.Wait()
+		close(respond)
+		for range 10 {
+			require.Error(t, <-results)
+		}
+		require.Equal(t, 2, reads)
+	})
+}
+
+func TestOnlyTheFirstClientWaitsForAStalledAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newPolledAdmission(map[string]string{"pg1": anyone})
+		a.poll(t.Context(), running("pg1"))
+		a.config.Post = func(ctx context.Context, _ string, _ []byte) (string, int, error) {
+			<-ctx.Done()
+			return "", 0, ctx.Err()
+		}
+		start := time.Now()
+		for range 3 {
+			require.NoError(t, a.admit(t.Context(), "pg1", remote, source))
+		}
+		require.Equal(t, pollInterval, time.Since(start))
+	})
+}
+
+func TestUnreachableMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hba := map[string]string{"pg1": anyone}
+		a := newPolledAdmission(hba)
+		a.poll(t.Context(), running("pg1"))
+		delete(hba, "pg1")
 		require.Empty(t, a.poll(t.Context(), running("pg1", "pg2")))
 		require.NoError(t, a.admit(t.Context(), "pg1", remote, source), "the last known rules apply")
 		require.Error(t, a.admit(t.Context(), "pg2", remote, source), "no rules are known")

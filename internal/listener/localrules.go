@@ -22,18 +22,18 @@ func NewLocalRules(access postgres.AccessChecker) *LocalRules {
 	return &LocalRules{access: access, reading: make(chan struct{}, 1)}
 }
 
-// Rules reads the current rules. It is safe for concurrent use.
-func (l *LocalRules) Rules(ctx context.Context) ([]pghba.Rule, error) {
+// Rules reads the rules of each version that may be in effect. It is safe for concurrent use.
+func (l *LocalRules) Rules(ctx context.Context) ([][]pghba.Rule, error) {
 	select {
 	case l.reading <- struct{}{}:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("an earlier read of pg_hba.conf is stalled: %w", ctx.Err())
 	}
-	var text string
+	var texts []string
 	result := make(chan error, 1)
 	go func() {
 		var err error
-		text, err = l.access.ReadHBA()
+		texts, err = l.access.ReadHBA(ctx)
 		<-l.reading
 		result <- err
 	}()
@@ -42,7 +42,12 @@ func (l *LocalRules) Rules(ctx context.Context) ([]pghba.Rule, error) {
 		if err != nil {
 			return nil, err
 		}
-		return pghba.ParseHostRules(text, interfaceAddresses()), nil
+		var versions [][]pghba.Rule
+		interfaces := interfaceAddresses()
+		for _, text := range texts {
+			versions = append(versions, pghba.ParseHostRules(text, interfaces))
+		}
+		return versions, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("read pg_hba.conf: %w", ctx.Err())
 	}

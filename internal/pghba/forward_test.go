@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -43,7 +44,7 @@ func TestFindAdvantage(t *testing.T) {
 		{"HostName", "host all all .example.com md5", "host all all .example.com md5"},
 		{"Ident", "host all all all ident", "host all all all ident"},
 		{"Include", "include_dir hba.d; " + anyone, "include_dir hba.d"},
-		{"QuotedKeyword", `host all "all" 10.1.0.0/16 md5; host all all 10.0.0.0/24 md5`, "host all all 10.1.0.0/16"},
+		{"QuotedKeyword", `host all "all" 10.1.0.0/16 md5; host all all 10.0.0.0/24 md5`, "host all all 10.0.0.0/24 md5"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			rule, found := NewRules(parseRules(c.hba)).FindAdvantage(clientAddress, proxyAddress)
@@ -51,6 +52,38 @@ func TestFindAdvantage(t *testing.T) {
 			require.Equal(t, c.want, rule.String())
 		})
 	}
+}
+
+// In each file, the first rule seems to hide the second from the proxy, but PostgreSQL reads it differently.
+func TestQuotedNamesDoNotHideARule(t *testing.T) {
+	for _, c := range [][2]string{
+		{`"app,x" all all`, "app app"},
+		{`"sameuser" all all`, "sameuser app"},
+		{`"same"role all all`, "samerole app"},
+		{`"a"ll all all`, "app app"},
+		{`all "app,x" all`, "app app"},
+		{`all "+ops" all`, "app +ops"},
+		{`"@dbs" all all`, "@dbs app"},
+		{`all "/^a,app" all`, "app app"},
+		{`all "a""pp" all`, "app app"},
+		{`all all "al"l`, "app app"},
+		{"app,\\\r\nx other all", "app app"},
+	} {
+		hba := fmt.Sprintf("host %s scram-sha-256; host %s 10.0.0.0/24 trust", c[0], c[1])
+		_, found := NewRules(parseRules(hba)).FindAdvantage(clientAddress, proxyAddress)
+		assert.True(t, found, hba)
+	}
+}
+
+func TestParseNames(t *testing.T) {
+	rule := parseRules(`host "app", a"ll","all","replication","/a,b",x\` + "\n" + `y "replication","+g",+"g h" all md5`)[0]
+	require.Equal(t, []string{"app", "all", `"all"`, `"replication"`, "/a,b", "xy"}, rule.Databases)
+	require.Equal(t, []string{"replication", `"+g"`, "+g h"}, rule.Users)
+}
+
+func TestRestrictToUsersKeepsQuotes(t *testing.T) {
+	hba := `host "a,b","sameuser" all all md5` + "\n" + `host all "all","+g","x,postgres" all trust`
+	require.Equal(t, restrictionComment+`host "a,b","sameuser" "postgres" all md5`+"\n", RestrictToUsers(hba, []string{"postgres"}, ""))
 }
 
 func TestClientOnProxysMachineGainsOnlyByIdent(t *testing.T) {

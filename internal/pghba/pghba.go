@@ -3,6 +3,7 @@ package pghba
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -16,7 +17,7 @@ type Login struct {
 // Allows reports whether hba permits the login, using the first matching line as PostgreSQL does. A line that cannot be
 // evaluated is assumed to match unless it rejects.
 func Allows(hba string, l Login) bool {
-	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
+	for line := range logicalLines(hba) {
 		f := splitFields(line)
 		if len(f) == 0 {
 			continue
@@ -44,34 +45,6 @@ func Allows(hba string, l Login) bool {
 		}
 	}
 	return false
-}
-
-// splitFields splits a line into fields. Spaces inside quotes or after a comma do not separate fields.
-func splitFields(line string) []string {
-	var fields []string
-	var b strings.Builder
-	end := func() {
-		if b.Len() > 0 {
-			fields = append(fields, b.String())
-			b.Reset()
-		}
-	}
-	quoted := false
-	for _, r := range line {
-		switch {
-		case r == '"':
-			quoted = !quoted
-		case quoted || !strings.ContainsRune("# \t\n\r", r):
-			b.WriteRune(r)
-		case r == '#':
-			end()
-			return fields
-		case !strings.HasSuffix(b.String(), ","):
-			end()
-		}
-	}
-	end()
-	return fields
 }
 
 // matchNames reports whether a name in list matches. Groups, files and patterns count as a match and clear *sure.
@@ -115,31 +88,26 @@ func IsRestricted(hba string) bool { return strings.Contains(hba, restrictionCom
 func RestrictToUsers(hba string, own []string, header string) string {
 	var b strings.Builder
 	b.WriteString(header + restrictionComment)
-	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
-		f := splitFields(line)
-		if len(f) > 0 && strings.HasPrefix(f[0], "include") {
+	for line := range logicalLines(hba) {
+		f := tokenize(line)
+		if len(f) > 0 && strings.HasPrefix(f[0][0].text, "include") {
 			return hba
 		}
 		if len(f) < 4 {
 			continue
 		}
-		var users []string
+		var users field
 		for _, user := range own {
-			sure := true
-			if matchNames(f[2], &sure, func(name string) bool { return name == "all" || name == user }) {
-				users = append(users, `"`+strings.ReplaceAll(user, `"`, `""`)+`"`)
+			t := token{source: quote(user), text: user}
+			mayBeUser := func(name string) bool { return isSetOfNames(name) || name == t.canonical("all") }
+			if slices.ContainsFunc(f[2].names("all"), mayBeUser) {
+				users = append(users, t)
 			}
 		}
-		if len(users) == 0 {
-			continue
+		if len(users) > 0 {
+			f[2] = users
+			b.WriteString(joinFields(f) + "\n")
 		}
-		for i, field := range f {
-			if strings.ContainsAny(field, " \t#") {
-				f[i] = `"` + field + `"`
-			}
-		}
-		f[2] = strings.Join(users, ",")
-		b.WriteString(strings.Join(f, " ") + "\n")
 	}
 	return b.String()
 }

@@ -3,7 +3,6 @@ package pghba
 import (
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -12,7 +11,7 @@ import (
 type Rule struct {
 	// Type is the connection type, such as hostssl.
 	Type string `json:"type"`
-	// Databases and Users hold names, keywords, groups, files and patterns, as in the file.
+	// Databases and Users hold names, keywords, groups, files and patterns. Only names that need quotes have them.
 	Databases []string `json:"databases"`
 	Users     []string `json:"users"`
 	// Address is the address field as in the file.
@@ -33,33 +32,37 @@ func (r Rule) String() string {
 	return strings.Join([]string{r.Type, strings.Join(r.Databases, ","), strings.Join(r.Users, ","), r.Address, r.Method}, " ")
 }
 
-// quotedKeywordPattern matches a keyword in quotes, which PostgreSQL treats as an ordinary name.
-var quotedKeywordPattern = regexp.MustCompile(`^[^#]*"(all|replication|samehost|samenet)"`)
-
 // ParseHostRules returns the rules of hba that apply to TCP connections. interfaces are the addresses of the server's machine,
 // each with the length of its subnet. They define samehost and samenet.
 func ParseHostRules(hba string, interfaces []netip.Prefix) (rules []Rule) {
 	options := []string{""}
-	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
-		f := splitFields(line)
-		if len(f) == 0 || f[0] == "local" {
+	for line := range logicalLines(hba) {
+		f := tokenize(line)
+		if len(f) == 0 || f[0][0].text == "local" {
 			continue
 		}
-		if len(f) < 5 || quotedKeywordPattern.MatchString(line) {
-			rules = append(rules, Rule{Type: "host", Databases: []string{"all", "replication"}, Users: []string{"all"},
-				Address: strings.Join(f[:min(len(f), 4)], " ")})
+		unknown := Rule{Type: "host", Databases: []string{"all", "replication"}, Users: []string{"all"},
+			Address: joinFields(f[:min(len(f), 4)])}
+		if len(f) < 5 || encryptionsByType[f[0][0].text] == nil {
+			rules = append(rules, unknown)
 			continue
 		}
-		address, rest := f[3], f[4:]
+		address, rest := f[3][0].canonical("all", "samehost", "samenet"), f[4:]
 		if _, err := netip.ParseAddr(address); err == nil && len(rest) > 1 {
-			address, rest = address+" "+rest[0], rest[1:]
+			address, rest = address+" "+rest[0][0].text, rest[1:]
 		}
-		text := strings.Join(rest[1:], "\n")
+		method := rest[0][0].text
+		if !slices.Contains(methods, method) { // Any field can be read from a file.
+			rules = append(rules, unknown)
+			continue
+		}
+		text := joinFields(rest[1:])
 		if !slices.Contains(options, text) {
 			options = append(options, text)
 		}
-		rules = append(rules, Rule{Type: f[0], Databases: strings.Split(f[1], ","), Users: strings.Split(f[2], ","),
-			Address: address, Networks: parseNetworks(address, interfaces), Method: rest[0], Options: slices.Index(options, text)})
+		rules = append(rules, Rule{Type: f[0][0].text,
+			Databases: f[1].names("all", "sameuser", "samerole", "samegroup", "replication"), Users: f[2].names("all"),
+			Address: address, Networks: parseNetworks(address, interfaces), Method: method, Options: slices.Index(options, text)})
 	}
 	return rules
 }

@@ -420,7 +420,7 @@ func memberToMemberEndpoints() []Endpoint {
 		Description: "Used by a member's proxy to decide which clients it may forward to this member.",
 		Result:      api.HBARules{},
 		Codes: StatusCodeDescriptions{200: "The rules of pg_hba.conf for TCP connections, without their options.",
-			501: "The member's controller does not provide the rules.", 503: "The file could not be read."},
+			501: "The member's controller does not provide the rules.", 503: "The rules in effect are unknown."},
 	}, {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,

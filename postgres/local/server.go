@@ -1,6 +1,7 @@
 package local
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -148,7 +149,7 @@ func (s *Server) CheckHBA(lines, memberHosts []string) error {
 }
 
 // ReadHBA implements postgres.AccessChecker.
-func (s *Server) ReadHBA() (string, error) { return s.conf.ReadHBA() }
+func (s *Server) ReadHBA(ctx context.Context) ([]string, error) { return s.conf.ReadHBA(ctx) }
 
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {

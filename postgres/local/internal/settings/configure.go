@@ -52,6 +52,12 @@ type Manager struct {
 
 	tryingStart sync.Mutex // held by DryRunAppliedConfig
 
+	// The state of ReadHBA.
+	readingHBA sync.Mutex
+	hba        hbaVersions
+	hbaPath    string // the file that the postmaster hbaPID uses
+	hbaPID     int
+
 	mu          sync.Mutex
 	lastApplied *AppliedConfig // what the last Configure wrote
 	archive     ArchiveAccess

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -78,23 +77,6 @@ func (m *Manager) CheckHBA(lines, memberHosts []string) error {
 		}
 	}
 	return nil
-}
-
-// ReadHBA implements postgres.AccessChecker. It reads the file, because an operator may have edited it since the last Configure.
-func (m *Manager) ReadHBA() (string, error) {
-	_, path := m.accessFileParameterAndPath(itemHBA)
-	configured := cmp.Or(pgconf.ReadAutoConf(m.dir.Path)["hba_file"], pgconf.ReadWithIncludes(m.dir.ConfigFile())["hba_file"])
-	if configured != "" {
-		path = m.dir.ResolveConfigPath(configured)
-	}
-	text, err := os.ReadFile(path)
-	if err != nil || !pghba.IsRestricted(string(text)) {
-		return string(text), err
-	}
-	if applied := m.LastApplied(); applied != nil {
-		return applied.items[itemHBA], nil
-	}
-	return "", errors.New("pg_hba.conf is temporarily restricted to the cluster's own accounts")
 }
 
 // restrictHBAToOwnAccounts rewrites the pg_hba.conf text hba so that it admits no application users, only the cluster's
