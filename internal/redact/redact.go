@@ -47,6 +47,11 @@ func Printable(s string) string {
 	if r := []rune(s); len(r) > 60 {
 		s = string(r[:60]) + "..."
 	}
+	return ReplaceUnprintable(s)
+}
+
+// ReplaceUnprintable replaces each unprintable character of s with a question mark.
+func ReplaceUnprintable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if strconv.IsPrint(r) {
 			return r

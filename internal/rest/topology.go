@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/internal/topology"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -46,7 +47,7 @@ func (x *exchange) callingProxy() health.Proxy {
 	query := x.query()
 	field := func(name string) string {
 		value := query.Get(name)
-		return strings.ToValidUTF8(value[:min(len(value), maxProxyFieldLength)], "")
+		return redact.ReplaceUnprintable(strings.ToValidUTF8(value[:min(len(value), maxProxyFieldLength)], ""))
 	}
 	address, _, _ := net.SplitHostPort(x.req.RemoteAddr)
 	return health.Proxy{ID: field(topology.ParamID), Name: field(topology.ParamName), Address: address,
