@@ -35,7 +35,8 @@ type WatchConfig struct {
 	// Username and Password are sent with requests to URLs and to the discovered members. They need the role read.
 	Username, Password string
 	// Client sends those requests. Its Timeout and CheckRedirect are ignored. If it is nil, servers are verified against the
-	// system's roots.
+	// system's roots. Watch uses a copy of its *http.Transport that refuses the certificate of a witness, whose common name is
+	// pgregent-witness. Any other RoundTripper, and a transport that sets DialTLSContext, must refuse that certificate itself.
 	Client *http.Client
 
 	// Name identifies this program in pgregent check and on the status page. It defaults to the host name.

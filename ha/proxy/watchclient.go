@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -52,12 +53,25 @@ func newUserClient(c WatchConfig, requireTLS bool) *memberClient {
 	m := &memberClient{http: &http.Client{CheckRedirect: refuseRedirect}, requireTLS: requireTLS}
 	m.username = c.Username
 	m.password = c.Password
+	m.http.Transport = newTransport(nil)
 	if c.Client != nil {
-		m.http.Transport = c.Client.Transport
-	} else {
-		m.http.Transport = newTransport(nil)
+		m.http.Transport = cmp.Or(c.Client.Transport, http.DefaultTransport)
+	}
+	// The other kind of transport is that of a member's listener, whose REST client makes the same check.
+	if transport, ok := m.http.Transport.(*http.Transport); ok {
+		m.http.Transport = refusingWitnesses(transport)
 	}
 	return m
+}
+
+// refusingWitnesses returns a copy of t that sends no request to a server with the certificate of a witness.
+func refusingWitnesses(t *http.Transport) *http.Transport {
+	t = t.Clone()
+	t.TLSClientConfig = pki.RefusingWitnesses(t.TLSClientConfig)
+	// The copy may have inherited an offer of HTTP/2, but a transport with a TLS configuration does not speak it by default.
+	t.ForceAttemptHTTP2 = t.ForceAttemptHTTP2 || slices.Contains(t.TLSClientConfig.NextProtos, "h2")
+	t.DisableKeepAlives = true // The caller cannot close the idle connections of the copy.
+	return t
 }
 
 func newTokenClient(token clustertoken.Token) *memberClient {

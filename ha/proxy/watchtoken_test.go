@@ -207,6 +207,35 @@ func TestOnlyDataMembersAreBelieved(t *testing.T) {
 	}
 }
 
+// The witness's certificate is valid for its address, so the caller's own TLS configuration accepts it.
+func TestPasswordIsNotSentToWitness(t *testing.T) {
+	m, secrets, _ := startWithToken(t)
+	witness := startScriptedMember(t, m.store, pki.Identity{Name: "w", Witness: true, Hosts: []string{"127.0.0.1"}}, secrets)
+	witness.lead(2, time.Hour)
+	m.lead(1, time.Hour, witness)
+	cas, err := pki.ParseCertificates([]byte(secrets.CACert))
+	require.NoError(t, err)
+	warnings := &signalingWriter{written: make(chan struct{})}
+	w := watch(t, proxy.WatchConfig{
+		URLs: []string{m.server.URL}, Username: "admin", Password: "admin",
+		Client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pki.NewCertPool(cas...)}}},
+		Log:    slog.New(slog.NewTextHandler(warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
+	})
+	for {
+		current, changed := w.Topology()
+		require.False(t, primaryIs("w")(current), "the witness has received the password")
+		select {
+		case <-changed:
+		case <-warnings.written:
+			awaitTopology(t, w, primaryIs("pg1"))
+			require.Empty(t, witness.proxies.List())
+			return
+		case <-time.After(time.Minute):
+			t.Fatal("the witness was not reported")
+		}
+	}
+}
+
 func TestStateFileSurvivesReplacementOfTheCAAndAllMembers(t *testing.T) {
 	old, oldSecrets, token := startWithToken(t)
 	config := proxy.WatchConfig{Token: token.Encode(), StateFile: filepath.Join(t.TempDir(), "state")}

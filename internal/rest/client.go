@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
@@ -41,7 +42,7 @@ func NewClient(o ClientOptions) *Client {
 	dialer := &net.Dialer{Timeout: 500 * time.Millisecond,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second, Count: 5}}
 	return &Client{options: o, http: http.Client{Transport: &http.Transport{
-		TLSClientConfig:     refusingWitnesses(o.TLS),
+		TLSClientConfig:     pki.RefusingWitnesses(o.TLS),
 		DialContext:         dialer.DialContext,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,

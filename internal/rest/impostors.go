@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,35 +8,13 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/pki"
 )
 
-// The addresses of members come from the DCS, so whoever can write there chooses where a client connects. The functions in this
-// file keep such a server from receiving the keys of a backup repository, or from making up the result of a restore test.
+// The addresses of members come from the DCS, so whoever can write there chooses where a client connects. This file and
+// pki.RefusingWitnesses keep such a server from receiving the keys of a backup repository, or from making up the result of a
+// restore test.
 
-var (
-	errWitnessCertificate = errors.New("the server has the certificate of a witness, which has no REST API")
-	errNoTLS              = errors.New("the member does not use TLS; set restapi.certfile on it")
-)
-
-// refusingWitnesses returns a copy of config, which may be nil, that also refuses the certificate of a witness. The cluster's CA
-// has issued that for the witness's etcd server, so it passes the usual verification.
-func refusingWitnesses(config *tls.Config) *tls.Config {
-	if config = config.Clone(); config == nil {
-		config = &tls.Config{}
-	}
-	verify := config.VerifyConnection
-	config.VerifyConnection = func(state tls.ConnectionState) error {
-		if state.PeerCertificates[0].Subject.CommonName == pki.WitnessCommonName {
-			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: errWitnessCertificate}
-		}
-		if verify != nil {
-			return verify(state)
-		}
-		return nil
-	}
-	return config
-}
+var errNoTLS = errors.New("the member does not use TLS; set restapi.certfile on it")
 
 // checkTransport refuses to send a request for an administrator's endpoint without TLS, if the members are known to serve TLS.
 // Withholding the password is not enough for those endpoints, because their bodies hold secrets, data or code.

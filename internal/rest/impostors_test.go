@@ -67,5 +67,5 @@ func TestClientRefusesWitness(t *testing.T) {
 		return err
 	}
 	require.NoError(t, connectTo(pki.Identity{Name: "pg1"}))
-	require.ErrorIs(t, connectTo(pki.Identity{Name: "w", Witness: true}), errWitnessCertificate)
+	require.ErrorIs(t, connectTo(pki.Identity{Name: "w", Witness: true, Hosts: []string{"127.0.0.1"}}), pki.ErrWitnessCertificate)
 }
