@@ -335,7 +335,7 @@ func TestRenew(t *testing.T) {
 	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.ErrorContains(t, err, "not a witness of cluster", "it is not a member of the DCS")
 
-	c.etcd.Store(&[]EtcdMember{{Name: "witness"}})
+	c.etcd.Store(&[]EtcdMember{{Name: "witness", Peer: witness.Address(EtcdPeer)}})
 	before, err := dir.Identity()
 	require.NoError(t, err)
 	require.NotEmpty(t, before.ID)
@@ -344,7 +344,7 @@ func TestRenew(t *testing.T) {
 	require.NoError(t, dir.SaveCertificate(cert))
 	id, err := dir.Identity()
 	require.NoError(t, err)
-	require.Equal(t, pki.Identity{Name: "witness", ID: before.ID, Witness: true, Hosts: []string{}}, id)
+	require.Equal(t, pki.Identity{Name: "witness", ID: before.ID, Witness: true, Hosts: []string{"127.0.0.1"}}, id)
 
 	require.NoError(t, dir.ReissueCertificate(c.ca, id, -time.Minute))
 	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"sync"
 	"time"
 )
@@ -19,6 +20,10 @@ var portOptions = map[Service]string{
 	PostgreSQL: "--pg-port", RestAPI: "--api-port", EtcdClient: "--etcd-client-port", EtcdPeer: "--etcd-peer-port",
 	Proxy: "--proxy-port", ReadProxy: "--proxy-read-port",
 }
+
+// noncePattern matches a result of rand.Text. The candidate chooses the nonce. If it could choose the greeting of another
+// server, such as "SSH-", it would pass the probe at that server's address and obtain a certificate for it.
+var noncePattern = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 
 // nonceResponder occupies a candidate's ports and sends a nonce to everyone who connects. With the nonce, the cluster
 // can tell that the advertised address leads to the candidate, and not to another machine.

@@ -64,7 +64,9 @@ func (c Candidate) ListenAddress(s Service) string {
 // Identity returns the subject of the candidate's certificate, with the given pki.Identity.ID.
 func (c Candidate) Identity(credential string) pki.Identity {
 	id := pki.Identity{Name: c.Name, ID: credential, Witness: c.Witness, Hosts: []string{c.Advertise}}
-	if !net.ParseIP(c.Listen).IsUnspecified() { // the agent connects to its own servers at this address
+	// A data member connects to its own servers at Listen. The cluster cannot verify that host, so a witness must not get a
+	// certificate for it. A data member has the CA's key in any case.
+	if !c.Witness && !net.ParseIP(c.Listen).IsUnspecified() {
 		id.Hosts = append(id.Hosts, c.Listen)
 	}
 	return id

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -231,7 +232,7 @@ func (s *server) handleAdmit(ctx context.Context, r *http.Request, ca *pki.Autho
 	}
 	c := a.Candidate
 	key, err := x509.ParsePKIXPublicKey(a.PublicKey)
-	if err != nil || a.Nonce == "" {
+	if err != nil || !noncePattern.MatchString(a.Nonce) {
 		return nil, refusef("the request lacks a public key or a nonce; use the same version of pgregent on all machines")
 	}
 	if err := a.probeCandidate(ctx); err != nil {
@@ -312,9 +313,26 @@ func (s *server) handleRenew(ctx context.Context, r *http.Request, ca *pki.Autho
 	if err != nil {
 		return nil, err
 	}
-	if !id.Witness || !slices.ContainsFunc(c.Etcd, func(m EtcdMember) bool { return m.Name == id.Name }) {
+	i := slices.IndexFunc(c.Etcd, func(m EtcdMember) bool { return m.Name == id.Name })
+	if !id.Witness || i < 0 {
 		return nil, refusef("%s is not a witness of cluster %s", id.Name, c.Scope)
+	}
+	// The new certificate names only the advertised host. The current one must name it too, because a hostile voter can change
+	// its address in etcd.
+	advertised, _, _ := net.SplitHostPort(c.Etcd[i].Peer)
+	id.Hosts = slices.DeleteFunc(id.Hosts, func(host string) bool { return !isSameHost(host, advertised) })
+	if len(id.Hosts) == 0 {
+		return nil, refusef("the certificate of %s is not valid for its address %s; run pgregent member remove %[1]s, and join "+
+			"it again", id.Name, c.Etcd[i].Peer)
 	}
 	cert, err := ca.Issue(id, current.PublicKey, c.CertificateLifetime)
 	return Credentials{Certificate: string(cert)}, err
+}
+
+// isSameHost reports whether a and b are spellings of one IP address or DNS name.
+func isSameHost(a, b string) bool {
+	if ip := net.ParseIP(a); ip != nil {
+		return ip.Equal(net.ParseIP(b))
+	}
+	return strings.EqualFold(a, b)
 }

@@ -53,14 +53,16 @@ type Identity struct {
 	// ID distinguishes the member from earlier and later ones of the same name. It survives renewals and a new CA.
 	ID      string
 	Witness bool
-	// Hosts are the member's IP addresses and DNS names. Certificates are also valid for the loopback addresses.
+	// Hosts are the member's IP addresses and DNS names. A data member's certificate is also valid for the loopback
+	// addresses.
 	Hosts []string
 	// ClientNames are further DNS names and IP addresses, through which clients reach whichever member serves them: a virtual
 	// IP address, a load balancer or a proxy. They are in the form that ParseClientNames returns.
 	ClientNames []string
 }
 
-// loopbackHosts are in every certificate, for connections within a machine.
+// loopbackHosts are in every data member's certificate, for connections within a machine and through a local proxy. With them,
+// a witness could pose as the primary to the clients of such a proxy. It reaches its own etcd at the advertised address.
 var loopbackHosts = []string{"localhost", "127.0.0.1", "::1"}
 
 // IdentityOf returns the subject of a member's certificate. It does not verify the certificate.
@@ -74,11 +76,15 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 		hosts = append(hosts, ip.String())
 	}
 	clientNames := clientNamesOf(cert)
-	hosts = slices.DeleteFunc(hosts, func(host string) bool {
+	own := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
 		return slices.Contains(loopbackHosts, host) || slices.Contains(clientNames, host)
 	})
+	isWitness := kind == WitnessCommonName
+	if isWitness && len(own) == 0 { // It advertises a loopback address, which Issue would not add again.
+		own = hosts
+	}
 	return Identity{Name: cert.Subject.OrganizationalUnit[0], ID: cert.Subject.SerialNumber,
-		Witness: kind == WitnessCommonName, Hosts: hosts, ClientNames: clientNames}, nil
+		Witness: isWitness, Hosts: own, ClientNames: clientNames}, nil
 }
 
 // Authority is a cluster's CA. It is safe for concurrent use.
@@ -141,10 +147,12 @@ func (a *Authority) Issue(id Identity, key crypto.PublicKey, lifetime time.Durat
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 	}
+	hosts := slices.Clone(id.Hosts)
 	if id.Witness {
 		template.Subject.CommonName = WitnessCommonName
+	} else {
+		hosts = append(hosts, loopbackHosts...)
 	}
-	hosts := slices.Concat(id.Hosts, loopbackHosts)
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)
 	for _, name := range id.withClientNames(id.ClientNames).ClientNames {

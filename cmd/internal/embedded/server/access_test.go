@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
+	"net"
 	"net/http"
 	"os"
 	"testing"
@@ -32,7 +33,9 @@ func startCertified(t *testing.T, secrets pki.Secrets, name string, seed *node) 
 	n := certifiedNode{newNode(t, certs.New(t), name), pki.Dir(t.TempDir())}
 	n.Witness = name == "witness"
 	n.CACert, n.Cert, n.Key = n.dir.CACertPath(), n.dir.CertPath(), n.dir.KeyPath()
-	id := pki.Identity{Name: name, ID: rand.Text(), Witness: n.Witness}
+	host, _, err := net.SplitHostPort(n.ConnectAddress)
+	require.NoError(t, err)
+	id := pki.Identity{Name: name, ID: rand.Text(), Witness: n.Witness, Hosts: []string{host}}
 	ca, err := secrets.Authority()
 	require.NoError(t, err)
 	require.NoError(t, n.dir.SaveSecrets(secrets))
