@@ -100,6 +100,12 @@ func (t Target) needsDeadPeerDetection() bool {
 	return !t.Proxied || slices.ContainsFunc(t.Servers, func(s Server) bool { return !s.isLoopback() })
 }
 
+// isRemoteName reports whether the host is a name that may resolve to several machines.
+func (s Server) isRemoteName() bool {
+	_, err := netip.ParseAddr(s.Host)
+	return err != nil && !s.isLoopback()
+}
+
 func (s Server) isLoopback() bool {
 	ip, _ := netip.ParseAddr(s.Host)
 	return s.Host == "localhost" || ip.IsLoopback()

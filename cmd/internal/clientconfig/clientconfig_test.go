@@ -55,6 +55,11 @@ func TestJDBC(t *testing.T) {
 		"sslmode=verify-full&sslrootcert=ca.crt", generate(t, JDBC, localProxy).DSN)
 	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "socketTimeout=35&")
 	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "sslrootcert=C%3A%5Cmy+app%5Cca.crt&")
+
+	require.NotContains(t, generate(t, JDBC, remoteProxy).Text, "first address")
+	named := remoteProxy
+	named.Servers = []Server{{Host: "db.example.com", Port: 5433}}
+	require.Contains(t, generate(t, JDBC, named).Text, "first address")
 }
 
 func TestNodePostgres(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -87,6 +88,10 @@ func forPgx(t Target) (Settings, error) {
 
 const jdbcSocketTimeoutComment = `# pgJDBC can detect a failed machine only with socketTimeout, which also aborts every statement that takes longer.
 # Raise it if you have such statements, or run "pgregent proxy" on the application's machine, which makes it unnecessary.
+# Over TLS, the statement fails only after twice that time.
+`
+
+const jdbcHostNameComment = `# pgJDBC tries only the first address of a host name. If the name stands for several members, list them instead.
 `
 
 func forJDBC(t Target) (Settings, error) {
@@ -115,6 +120,9 @@ func forJDBC(t Target) (Settings, error) {
 		options.Set("socketTimeout", strconv.Itoa(max(responseTimeout, t.loginTimeout())))
 		options.Set("tcpKeepAlive", "true")
 		comment += jdbcSocketTimeoutComment
+	}
+	if t.Proxied && slices.ContainsFunc(t.Servers, Server.isRemoteName) {
+		comment += jdbcHostNameComment
 	}
 	dsn := "jdbc:postgresql://" + strings.Join(addresses, ",") + "/DATABASE?" + options.Encode()
 	return Settings{DSN: dsn, Text: comment + "jdbcUrl=" + dsn + "\n"}, nil
