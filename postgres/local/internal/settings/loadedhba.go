@@ -29,12 +29,14 @@ const (
 )
 
 // hbaLoadSQL returns an hbaLoad. A line that prevents loading has no type; the column error also holds mere warnings. PostgreSQL
-// does not load a file without rules either.
+// does not load a file without rules either. It rejects postgresql.conf as a whole for a syntax error or an unknown parameter, and
+// then no setting is marked as applied.
 const hbaLoadSQL = `SELECT json_build_object('Path', current_setting('hba_file'), 'At', pg_conf_load_time(),
-	'IsValid', (SELECT coalesce(bool_and(type IS NOT NULL), false) FROM pg_hba_file_rules))`
+	'IsValid', (SELECT coalesce(bool_and(type IS NOT NULL), false) FROM pg_hba_file_rules),
+	'IsConfigRejected', NOT EXISTS (SELECT FROM pg_file_settings WHERE applied))`
 
-var errHBAUnknown = errors.New("PostgreSQL may be using an earlier version of pg_hba.conf: correct any errors in the file, " +
-	"then reload PostgreSQL")
+var errHBAUnknown = errors.New("PostgreSQL may be using an earlier version of pg_hba.conf: correct any errors in it and in " +
+	"postgresql.conf, then reload PostgreSQL")
 
 // hbaFile is the result of one read of pg_hba.conf.
 type hbaFile struct {
@@ -48,6 +50,8 @@ type hbaLoad struct {
 	Path    string
 	At      time.Time // when the postmaster last tried to load the file
 	IsValid bool      // whether the present file can be loaded
+	// IsConfigRejected reports that postgresql.conf cannot be loaded. A reload then loads pg_hba.conf without advancing At.
+	IsConfigRejected bool
 }
 
 // hbaVersions tracks the versions of pg_hba.conf that the server may be using. The zero value knows of none.
@@ -81,6 +85,7 @@ func (h *hbaVersions) recordLoad(load hbaLoad) {
 	switch {
 	case !load.At.After(h.unchangedAt):
 		// The load precedes the change, even if the file's own time is older, as after a symbolic link was redirected.
+		h.isComplete = h.isComplete && !load.IsConfigRejected
 	case !load.At.After(h.file.changedAt):
 		h.isComplete = false // Between two reads, the server may have loaded a version that was never seen.
 	case load.IsValid:
