@@ -59,7 +59,7 @@ const scheduleStream = 0x7363686564
 // drawSilenceTolerance returns the value of leader_silence_tolerance, or "" for the default, which most seeds keep.
 func drawSilenceTolerance(seed uint64) string {
 	const toleranceStream = 0x73696c656e74
-	return pickRandom(rand.New(rand.NewPCG(seed, toleranceStream)), "", "", "", "", "", "200ms", "200ms", "2s", "10s")
+	return pickRandom(rand.New(rand.NewPCG(seed, toleranceStream)), "", "", "", "", "", "100ms", "200ms", "2s", "10s")
 }
 
 // baseRecoveryTimeout, plus three times the ttl, is how long the cluster may take to become healthy after the last fault (invariant
