@@ -24,6 +24,9 @@ const detachLimit = time.Second
 //
 // PROVE=full injects 200 faults, and PROVE=short (the default) one of each kind. FAULTS=n overrides the number, SEED=n repeats
 // earlier random choices, and TOLERANCE sets leader_silence_tolerance.
+//
+// Four runs of 50 faults are much faster than one of 200. The load writes little, so each promotion adds a WAL segment that is never
+// recycled, and pg_rewind copies all of them.
 func TestPrivilegedProxyUnderFaults(t *testing.T) {
 	count := len(faults())
 	if os.Getenv("PROVE") == "full" {
