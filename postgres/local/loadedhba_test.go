@@ -5,6 +5,7 @@ package local
 import (
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,34 +14,79 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestReadHBAWhileConfigFileHasError checks that ReadHBA does not trust pg_conf_load_time while an error in postgresql.conf stops
-// that time from advancing. PostgreSQL loads pg_hba.conf nevertheless.
-func TestReadHBAWhileConfigFileHasError(t *testing.T) {
+// TestReadHBAAfterUnseenVersion loads a rule and removes it between two calls of ReadHBA, which must then report that the rules are
+// unknown. Each case hides that reload in another way.
+func TestReadHBAAfterUnseenVersion(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
-	isKnown := func() bool {
-		_, err := r.ReadHBA(t.Context())
-		return err == nil
-	}
-	require.Eventually(t, isKnown, time.Minute, 10*time.Millisecond)
-	prepend := func(name, line string) (undo func()) {
-		path := r.dir.Join(name)
+	hba, config := r.dir.Join("pg_hba.conf"), r.dir.Join("postgresql.conf")
+	prepend := func(path, line string) (undo func()) {
 		text, err := os.ReadFile(path)
 		r.must(err)
 		r.must(os.WriteFile(path, append([]byte(line+"\n"), text...), 0o600))
 		return func() { r.must(os.WriteFile(path, text, 0o600)) }
 	}
+	await := func(condition func() bool) { require.Eventually(t, condition, time.Minute, 10*time.Millisecond) }
+	// reload does not use Server.Reload, which would inspect the files.
+	reload := func() {
+		pid, err := r.dir.PostmasterPID()
+		r.must(err)
+		r.must(syscall.Kill(pid, syscall.SIGHUP))
+	}
+	const rule = "host replication all all reject"
+	loadRule := func() {
+		reload()
+		await(func() bool {
+			_, err := r.Identify(t.Context(), r.source())
+			return err != nil && strings.Contains(err.Error(), "pg_hba.conf rejects")
+		})
+	}
+	isKnown := func() bool {
+		_, err := r.ReadHBA(t.Context())
+		return err == nil
+	}
+	// requireUnknownUntilReload calls repair before the reload.
+	requireUnknownUntilReload := func(name string, repair func()) {
+		require.False(t, isKnown(), name)
+		repair()
+		await(func() bool {
+			reload()
+			return isKnown()
+		})
+		// The times of the configuration files have a resolution of one second.
+		await(func() bool { return r.sql("SELECT now() > pg_conf_load_time() + '1.1 s'") == "t" && isKnown() })
+	}
+	await(isKnown)
 
-	correctConfig := prepend("postgresql.conf", "unknown_parameter = 1")
-	removeRule := prepend("pg_hba.conf", "host replication all all reject")
-	r.sql("SELECT pg_reload_conf()")
-	require.Eventually(t, func() bool {
-		_, err := r.Identify(t.Context(), r.source())
-		return err != nil && strings.Contains(err.Error(), "pg_hba.conf rejects")
-	}, time.Minute, 10*time.Millisecond)
+	correctConfig := prepend(config, "unknown_parameter = 1")
+	removeRule := prepend(hba, rule)
+	loadRule()
 	removeRule()
-	require.False(t, isKnown(), "the server uses a rule that ReadHBA has never seen")
+	requireUnknownUntilReload("postgresql.conf has an error", correctConfig)
 
+	correctConfig = prepend(config, "unknown_parameter = 1")
+	removeRule = prepend(hba, rule)
+	loadRule()
+	removeRule()
 	correctConfig()
-	r.sql("SELECT pg_reload_conf()")
-	require.Eventually(t, isKnown, time.Minute, 10*time.Millisecond)
+	requireUnknownUntilReload("postgresql.conf had an error", func() {})
+
+	removeRule = prepend(hba, rule+"\nhost all all all reject")
+	loadRule()
+	removeRule()
+	requireUnknownUntilReload("the rule rejects the agent", func() {})
+
+	r.must(os.Rename(hba, hba+".usual"))
+	r.must(os.WriteFile(hba+".other", []byte(rule+"\nhost all all all scram-sha-256\n"), 0o600))
+	link := func(suffix string) {
+		r.must(os.Symlink(hba+suffix, hba+".new"))
+		r.must(os.Rename(hba+".new", hba))
+	}
+	link(".usual")
+	isKnown()
+	reload()
+	await(func() bool { return r.sql("SELECT now() > pg_conf_load_time() + '1.1 s'") == "t" && isKnown() })
+	link(".other")
+	loadRule()
+	link(".usual")
+	requireUnknownUntilReload("a symbolic link was redirected", func() {})
 }

@@ -30,10 +30,11 @@ const (
 
 // hbaLoadSQL returns an hbaLoad. A line that prevents loading has no type; the column error also holds mere warnings. PostgreSQL
 // does not load a file without rules either. It rejects postgresql.conf as a whole for a syntax error or an unknown parameter, and
-// then no setting is marked as applied.
+// then no setting is marked as applied. A file that has changed since the last load may have had such an error.
 const hbaLoadSQL = `SELECT json_build_object('Path', current_setting('hba_file'), 'At', pg_conf_load_time(),
 	'IsValid', (SELECT coalesce(bool_and(type IS NOT NULL), false) FROM pg_hba_file_rules),
-	'IsConfigRejected', NOT EXISTS (SELECT FROM pg_file_settings WHERE applied))`
+	'MayBeLater', (SELECT NOT coalesce(bool_or(applied), false) OR max((pg_stat_file(sourcefile, true)).change) > pg_conf_load_time()
+		FROM pg_file_settings))`
 
 var errHBAUnknown = errors.New("PostgreSQL may be using an earlier version of pg_hba.conf: correct any errors in it and in " +
 	"postgresql.conf, then reload PostgreSQL")
@@ -50,8 +51,8 @@ type hbaLoad struct {
 	Path    string
 	At      time.Time // when the postmaster last tried to load the file
 	IsValid bool      // whether the present file can be loaded
-	// IsConfigRejected reports that postgresql.conf cannot be loaded. A reload then loads pg_hba.conf without advancing At.
-	IsConfigRejected bool
+	// MayBeLater reports that postgresql.conf may have been rejected since At. Such a reload loads pg_hba.conf without advancing At.
+	MayBeLater bool
 }
 
 // hbaVersions tracks the versions of pg_hba.conf that the server may be using. The zero value knows of none.
@@ -61,6 +62,8 @@ type hbaVersions struct {
 	unchangedAt time.Time
 	// isLoaded reports that the server has provably loaded file.
 	isLoaded bool
+	// isChecked reports that the server has been asked about its last load since file changed.
+	isChecked bool
 	// isComplete reports that the version in use is among versions.
 	isComplete bool
 	// versions maps each text to when it was found to be replaced, or to the zero time.
@@ -72,6 +75,7 @@ func (h *hbaVersions) recordFile(f hbaFile) {
 	if f.text != h.file.text || !f.changedAt.Equal(h.file.changedAt) {
 		h.unchangedAt = h.file.readAt
 		h.isLoaded = false
+		h.isChecked = false
 	}
 	h.file = f
 	if h.versions == nil {
@@ -82,10 +86,11 @@ func (h *hbaVersions) recordFile(f hbaFile) {
 
 // recordLoad records what the server reported while the file was unchanged.
 func (h *hbaVersions) recordLoad(load hbaLoad) {
+	h.isChecked = true
 	switch {
 	case !load.At.After(h.unchangedAt):
-		// The load precedes the change, even if the file's own time is older, as after a symbolic link was redirected.
-		h.isComplete = h.isComplete && !load.IsConfigRejected
+		// The load precedes the change, even if the file's own time is older, as after a directory was replaced.
+		h.isComplete = h.isComplete && !load.MayBeLater
 	case !load.At.After(h.file.changedAt):
 		h.isComplete = false // Between two reads, the server may have loaded a version that was never seen.
 	case load.IsValid:
@@ -135,6 +140,10 @@ func (m *Manager) ReadHBA(ctx context.Context) ([]string, error) {
 		loadErr = m.checkHBALoad(ctx)
 	}
 	versions, err := m.hba.inEffect()
+	// A version that was never seen may be what rejects the query. A server that is starting admits no client.
+	if isRejected := loadErr != nil && !errors.Is(loadErr, postgres.ErrStarting); isRejected && !m.hba.isChecked {
+		err = errHBAUnknown
+	}
 	if err != nil {
 		return nil, errors.Join(err, loadErr)
 	}
@@ -163,11 +172,18 @@ func (m *Manager) readHBAFile() error {
 	if err != nil {
 		return err
 	}
-	info, err := os.Stat(m.hbaPath) // after the read, so that the time is not older than the text
-	if err != nil {
-		return err
+	file := hbaFile{text: string(text), readAt: readAt}
+	// The times are taken after the read, so that they are not older than the text. The path may be a symbolic link.
+	for _, stat := range []func(string) (os.FileInfo, error){os.Stat, os.Lstat} {
+		info, err := stat(m.hbaPath)
+		if err != nil {
+			return err
+		}
+		if changedAt := changeTime(info); changedAt.After(file.changedAt) {
+			file.changedAt = changedAt
+		}
 	}
-	m.hba.recordFile(hbaFile{text: string(text), changedAt: changeTime(info), readAt: readAt})
+	m.hba.recordFile(file)
 	return nil
 }
 
