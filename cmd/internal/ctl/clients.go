@@ -29,6 +29,7 @@ func (a *app) configHAProxyCommand() *cobra.Command {
 			}
 			text, err := haproxyConfig(s.config.Scope, s.status.Members, primary, replicas, caFile)
 			if err == nil {
+				s.warnOfOmittedMembers()
 				a.jsonResult = map[string]string{"config": text}
 				fmt.Fprint(a.Out, text)
 			}

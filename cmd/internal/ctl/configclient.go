@@ -6,14 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/slotname"
 )
 
 // defaultClientCAFile is the name under which the documentation copies the CA certificate to a client.
@@ -51,7 +55,8 @@ func (a *app) configClientCommand() *cobra.Command {
 	c.Long = `Generate the settings with which a driver finds the primary, verifies its certificate, and notices that its machine
 has failed. Add the user, the password and the database.
 
-Without --proxy, the settings list the running members. Generate them again after you add or remove one.`
+Without --proxy, the settings list the running members. Generate them again after you add or remove one. The
+output includes comments; "pgregent config dsn" prints only the connection string for libpq.`
 	c.Flags().StringVar(&driver, "driver", clientconfig.Libpq, "`name` of the driver: "+drivers)
 	flags.addTo(c)
 	return a.withJSONFormatFlag(c)
@@ -110,7 +115,18 @@ func (s *session) clientTarget(f clientFlags) (clientconfig.Target, error) {
 	if len(target.Servers) == 0 {
 		return target, errors.New("no member has a conn_url in the DCS")
 	}
+	s.warnOfOmittedMembers()
 	return target, nil
+}
+
+// warnOfOmittedMembers warns of the members that have left the DCS recently, whose slots the leader still retains. Clients with a
+// list that omits one cannot connect once it is the leader.
+func (s *session) warnOfOmittedMembers() {
+	for _, slot := range cluster.FromSnapshot(s.status.Snapshot).Status.RetainSlots {
+		if !slices.ContainsFunc(s.status.Members, func(m admin.Member) bool { return slotname.ForMember(m.Name) == slot }) {
+			fmt.Fprintf(s.app.Err, "warning: member %s is omitted because it is not running; repeat this command when it is back\n", slot)
+		}
+	}
 }
 
 // memberServers returns the addresses of the members' PostgreSQL servers.

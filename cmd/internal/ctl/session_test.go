@@ -130,3 +130,15 @@ func TestListWithoutMember(t *testing.T) {
 	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
 	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; its DCS key has expired, ")
 }
+
+func TestClientConfigurationWarnsOfOmittedMember(t *testing.T) {
+	keys := statuses()
+	keys["status"] = `{"retain_slots":["pg1","pg2","pg3"]}`
+	run := program(t, keys)
+	for _, command := range []string{"client", "dsn", "haproxy"} {
+		output := run("config", command)
+		require.Contains(t, output, "member pg3 is omitted")
+		require.Equal(t, 1, strings.Count(output, "is omitted"))
+	}
+	require.NotContains(t, run("config", "client", "--proxy", "127.0.0.1:5432"), "is omitted")
+}
