@@ -54,6 +54,7 @@ func TestJDBC(t *testing.T) {
 	require.Equal(t, "jdbc:postgresql://localhost:5432/DATABASE?connectTimeout=2&sslResponseTimeout=35000&"+
 		"sslmode=verify-full&sslrootcert=ca.crt", generate(t, JDBC, localProxy).DSN)
 	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "socketTimeout=35&")
+	require.Contains(t, generate(t, JDBC, remoteProxy).Text, "\nvalidationTimeout=1000\n")
 	require.Contains(t, generate(t, JDBC, remoteProxy).DSN, "sslrootcert=C%3A%5Cmy+app%5Cca.crt&")
 
 	require.NotContains(t, generate(t, JDBC, remoteProxy).Text, "first address")

@@ -91,6 +91,10 @@ const jdbcSocketTimeoutComment = `# pgJDBC can detect a failed machine only with
 # Over TLS, the statement fails only after twice that time.
 `
 
+const hikariValidationTimeout = `# HikariCP tests its idle connections to a failed machine one after another. Each test takes twice this time.
+validationTimeout=1000
+`
+
 const jdbcHostNameComment = `# pgJDBC tries only the first address of a host name. If the name stands for several members, list them instead.
 `
 
@@ -115,17 +119,19 @@ func forJDBC(t Target) (Settings, error) {
 		options.Set("sslrootcert", t.CAFile)
 	}
 	comment := "# Replace DATABASE with the name of the database.\n"
+	poolSettings := ""
 	if t.needsDeadPeerDetection() {
 		// socketTimeout also limits the wait for a proxy that holds the connection.
 		options.Set("socketTimeout", strconv.Itoa(max(responseTimeout, t.loginTimeout())))
 		options.Set("tcpKeepAlive", "true")
 		comment += jdbcSocketTimeoutComment
+		poolSettings = hikariValidationTimeout
 	}
 	if t.Proxied && slices.ContainsFunc(t.Servers, Server.isRemoteName) {
 		comment += jdbcHostNameComment
 	}
 	dsn := "jdbc:postgresql://" + strings.Join(addresses, ",") + "/DATABASE?" + options.Encode()
-	return Settings{DSN: dsn, Text: comment + "jdbcUrl=" + dsn + "\n"}, nil
+	return Settings{DSN: dsn, Text: comment + "jdbcUrl=" + dsn + "\n" + poolSettings}, nil
 }
 
 const nodeDeadPeerDetection = `  keepAlive: true,
