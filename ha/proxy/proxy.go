@@ -23,6 +23,8 @@ var (
 	ErrNoServer = errors.New("no server is available")
 	// ErrClosed is returned by the methods of a Proxy after Close.
 	ErrClosed = errors.New("the proxy is closed")
+	// ErrRedial is returned by [Config.Admit] to discard the connection to the server and be asked again about a new one.
+	ErrRedial = errors.New("the connection to the server must be repeated")
 )
 
 // Route selects the servers that a connection may reach.
@@ -63,9 +65,9 @@ type Config struct {
 	SpreadSessions bool
 
 	// Admit, if not nil, decides whether the client at the address client may reach server, which will see the
-	// connection come from the address source. If it returns an error, the server receives nothing and the client is
-	// refused; the error is neither logged nor sent to the client. Admit is called concurrently, and not for cancel
-	// requests in plain text or for the connections of DialContext and DialReadContext.
+	// connection come from the address source. If it returns an error, the server receives nothing. Unless that is
+	// [ErrRedial], the client is refused; the error is neither logged nor sent to the client. Admit is called concurrently,
+	// and not for cancel requests in plain text or for the connections of DialContext and DialReadContext.
 	Admit func(client, source netip.Addr, server Server) error
 
 	// Log receives changes of the routes and failures. Nil means slog.Default().

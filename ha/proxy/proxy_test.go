@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"syscall"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,6 +145,25 @@ func TestAdmitRefusesBeforeTheServerReceivesAnything(t *testing.T) {
 	received, err := io.ReadAll(server)
 	require.NoError(t, err)
 	assert.Empty(t, received)
+}
+
+func TestAdmitCanRequestAnotherConnection(t *testing.T) {
+	pg1 := newScriptedServer(t, "pg1")
+	var calls atomic.Int32
+	admit := func(netip.Addr, netip.Addr, Server) error {
+		if calls.Add(1) == 1 {
+			return ErrRedial
+		}
+		return nil
+	}
+	newRig(t, Primary, Config{Admit: admit}, ledBy(pg1.Server)).send(startupPacket)
+	for _, want := range []int{0, len(startupPacket)} {
+		server, err := pg1.listener.Accept()
+		require.NoError(t, err)
+		defer server.Close()
+		received, _ := io.ReadFull(server, make([]byte, len(startupPacket)))
+		assert.Equal(t, want, received)
+	}
 }
 
 func TestLimitsConnections(t *testing.T) {

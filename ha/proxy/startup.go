@@ -133,8 +133,11 @@ func (u *startup) admit(s *session, server *net.TCPConn) error {
 	if r.config.Admit == nil {
 		return nil
 	}
-	if r.config.Admit(addrPort(u.client.RemoteAddr()).Addr(), addrPort(server.LocalAddr()).Addr(), s.server) == nil {
+	switch err := r.config.Admit(addrPort(u.client.RemoteAddr()).Addr(), addrPort(server.LocalAddr()).Addr(), s.server); {
+	case err == nil:
 		return nil
+	case errors.Is(err, ErrRedial):
+		return errTurnedAway
 	}
 	r.mu.Lock()
 	r.stats.Refused++

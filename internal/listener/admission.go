@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/pghba"
@@ -98,10 +99,13 @@ func (a *admission) isExempt(client netip.Addr) bool {
 
 // awaitRules returns a member's rules from a read that begins after the call. If the member's agent is unreachable, it returns
 // the last known rules without waiting.
+//
+// If the rules were unknown when the call began or during it, it waits until they are known and returns proxy.ErrRedial. A backend
+// keeps the rules with which it was started, so the rules after a reload say nothing about the caller's connection.
 func (a *admission) awaitRules(ctx context.Context, member string) ([][]pghba.Rule, error) {
 	deadline, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
-	for {
+	for wasUnknown := len(a.state(member).versions) == 0; ; wasUnknown = true {
 		read := a.requestRead(ctx, member)
 		isFresh := false
 		if read != nil && !a.state(member).usesLastKnown() {
@@ -114,6 +118,9 @@ func (a *admission) awaitRules(ctx context.Context, member string) ([][]pghba.Ru
 		s := a.state(member)
 		isCurrent := isFresh && s.err == nil && len(s.versions) > 0
 		if isCurrent || s.usesLastKnown() {
+			if wasUnknown {
+				return nil, proxy.ErrRedial
+			}
 			return s.versions, nil
 		}
 		select {

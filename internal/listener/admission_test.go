@@ -92,6 +92,30 @@ func TestUnknownRulesFailClosed(t *testing.T) {
 	})
 }
 
+// A backend keeps the rules with which it was started, so later rules say nothing about a connection from before the reload.
+func TestConnectionUnderUnknownRulesIsRepeated(t *testing.T) {
+	for name, isPolled := range map[string]bool{"KnownToBeUnknown": true, "FoundToBeUnknown": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hba := map[string]string{"pg1": anyone}
+				a := newPolledAdmission(hba)
+				a.poll(t.Context(), running("pg1"))
+				hba["pg1"] = unknownRules
+				post := a.config.Post
+				a.config.Post = func(ctx context.Context, url string, body []byte) (string, int, error) {
+					defer func() { hba["pg1"] = anyone }() // The reload follows the first read.
+					return post(ctx, url, body)
+				}
+				if isPolled {
+					a.poll(t.Context(), running("pg1"))
+				}
+				require.ErrorIs(t, a.admit(t.Context(), "pg1", remote, source), proxy.ErrRedial)
+				require.NoError(t, a.admit(t.Context(), "pg1", remote, source))
+			})
+		})
+	}
+}
+
 func TestAdmitSharesAReadThatBeginsLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hba := map[string]string{"pg1": anyone}

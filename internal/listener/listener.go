@@ -6,6 +6,7 @@ package listener
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -91,7 +92,7 @@ func run(ctx context.Context, c Config) error {
 	c.Proxy.Log = log
 	c.Proxy.Admit = func(client, source netip.Addr, server proxy.Server) error {
 		err := admission.admit(ctx, server.Name, client, source)
-		if err != nil {
+		if err != nil && !errors.Is(err, proxy.ErrRedial) {
 			refusals.record(client, err)
 		}
 		return err
