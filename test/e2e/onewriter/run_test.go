@@ -147,12 +147,19 @@ func (r *run) linger() {
 // forceFailover forces a failover if the leader legitimately survived the fault: after a random delay it freezes the agent
 // until another node acknowledges a write.
 func (r *run) forceFailover() {
+	if r.freezeAgentUnlessFailedOver() {
+		r.await(failoverTimeout)
+	}
+}
+
+// freezeAgentUnlessFailedOver is the first step of forceFailover. It reports whether it has frozen the agent.
+func (r *run) freezeAgentUnlessFailedOver() bool {
 	if rig.Await(rig.RandomDuration(r.rng, 0, 2*time.Second), r.failedOver) {
-		return
+		return false
 	}
 	r.note("agent frozen %v after the fault", time.Since(r.fault).Round(time.Millisecond))
 	r.freeze(r.old.Cmd.Process.Pid)
-	r.await(failoverTimeout)
+	return true
 }
 
 // freeze suspends processes until the scenario or heal resumes them.

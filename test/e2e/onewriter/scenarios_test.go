@@ -7,10 +7,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -27,8 +29,8 @@ func scenarios() []scenario {
 		{name: "A4-postmaster-killed", inject: postmasterKilled},
 		{name: "A5-postmaster-frozen-and-cut", inject: postmasterFrozenAndCut},
 		{name: "A6-renewals-held-back", inject: renewalsHeldBack, store: true},
-		{name: "A7a-leader-key-deleted", inject: func(r *run) error { return r.keyDeleted("leader") }, store: true},
-		{name: "A7b-lease-key-deleted", inject: func(r *run) error { return r.keyDeleted("lease") }, store: true},
+		{name: "A7a-leader-key-deleted", inject: leaderKeyDeleted, store: true},
+		{name: "A7b-lease-key-deleted", inject: leaseKeyDeleted, store: true},
 		{name: "A7c-session-revoked", inject: sessionRevoked, store: true},
 		{name: "A8-revoked-early-and-cut", inject: revokedAndCut, store: true},
 		{name: "A15-name-started-twice", inject: startedTwice},
@@ -178,12 +180,35 @@ func renewalsHeldBack(r *run) error {
 	return nil
 }
 
-func (r *run) keyDeleted(key string) error {
+func leaderKeyDeleted(r *run) error {
 	r.markFault()
-	if err := r.c.Store.Delete(key); err != nil {
+	if err := r.c.Store.Delete("leader"); err != nil {
 		return err
 	}
 	r.forceFailover()
+	return nil
+}
+
+// leaseKeyDeleted is like leaderKeyDeleted, but the freeze can precede the leader's next renewal. The record is then in doubt, and
+// the other members must wait for the leader to respond (rule R17), so the test resumes it.
+func leaseKeyDeleted(r *run) error {
+	r.markFault()
+	if err := r.c.Store.Delete("lease"); err != nil {
+		return err
+	}
+	if !r.freezeAgentUnlessFailedOver() {
+		return nil
+	}
+	isInDoubt := func() bool {
+		return slices.ContainsFunc(r.c.Nodes, func(d *rig.Node) bool { return d != r.old && d.Reason() == policy.ReasonWaitMembers })
+	}
+	rig.Await(failoverTimeout, func() bool { return r.failedOver() || isInDoubt() })
+	if isInDoubt() {
+		r.note("agent resumed, because the lease record is in doubt")
+		r.thaw(r.old.Cmd.Process.Pid)
+		rig.Await(failoverTimeout, func() bool { return !isInDoubt() })
+		r.forceFailover()
+	}
 	return nil
 }
 
