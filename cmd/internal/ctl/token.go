@@ -26,16 +26,16 @@ func (a *app) tokenCommand() *cobra.Command {
 			RunE: func(c *cobra.Command, args []string) error { return f(c.Context(), args) }})
 	}
 	var o embeddeddcs.TokenOptions
-	create := subcommand("create", "Print a new token for pgregent join or pgregent proxy", 0, nil)
-	create.RunE = func(c *cobra.Command, _ []string) error {
+	var create *cobra.Command
+	create = subcommand("create", "Print a new token for pgregent join or pgregent proxy", 0, func(ctx context.Context, _ []string) error {
 		switch {
-		case o.TTL < time.Second && c.Flags().Changed("ttl"):
+		case o.TTL < time.Second && create.Flags().Changed("ttl"):
 			return usageError{fmt.Errorf("--ttl is %v, expected at least 1s", o.TTL)}
 		case o.Proxy && o.WitnessOnly:
 			return usageError{errors.New("--proxy and --witness exclude each other")}
 		}
-		return a.createToken(c.Context(), o)
-	}
+		return a.createToken(ctx, o)
+	})
 	create.Long = `Print a new token for pgregent join. Run this command on a data member.
 
 Any number of machines can join with the token until it expires or is revoked. Whoever joins gets full access to the
