@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -41,7 +42,9 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 }
 
 // highestEpoch returns the highest epoch that this member knows to have been used.
-func (l *Lease) highestEpoch() uint64 { return max(l.record.Epoch, l.epoch, l.predecessor.Stamp.Epoch) }
+func (l *Lease) highestEpoch() uint64 {
+	return max(cmp.Or(l.record.Epoch, l.erasedEpoch), l.epoch, l.predecessor.Stamp.Epoch)
+}
 
 // NewestRecordEvidence is what a process knows about whether the DCS has the newest lease record (rule R17).
 type NewestRecordEvidence int

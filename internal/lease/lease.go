@@ -2,6 +2,7 @@ package lease
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,6 +41,7 @@ type Lease struct {
 	recordItem         dcs.Item // zero when absent
 	record             Record
 	recordErr          error
+	erasedEpoch        uint64        // of the last readable record, once the key is absent or unreadable
 	versionFirstSeenAt time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
 	firstSeenVersion   dcs.Version   // the version that versionFirstSeenAt refers to
 	epochFirstSeenAt   time.Duration // when the record's epoch was first observed
@@ -132,6 +134,7 @@ func (l *Lease) setRecord(item dcs.Item) {
 	if l.hasObserved && item.Version == l.recordItem.Version && bytes.Equal(item.Value, l.recordItem.Value) {
 		return
 	}
+	l.erasedEpoch = cmp.Or(l.record.Epoch, l.erasedEpoch)
 	l.recordItem, l.record, l.recordErr = item, Record{}, nil
 	if item.Version != dcs.Absent {
 		l.record, l.recordErr = ParseRecord(item.Value)
