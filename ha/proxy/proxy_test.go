@@ -6,8 +6,8 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"syscall"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
