@@ -44,14 +44,22 @@ test-all: ## install missing dependencies and run every test against every serve
 	@.ci/deps all
 	@.ci/test all
 
-# The time budget of "make explore", and further arguments such as EXPLORE='-config default'. See docs/simulation.md.
+# The time budget of "make explore" and "make torture", and further arguments such as EXPLORE='-config default' or TORTURE='-pg 18'.
+# See docs/simulation.md and docs/torture.md.
 FOR ?= 20m
 EXPLORE ?=
+TORTURE ?=
 
 .PHONY: explore
 explore: ## run new seeds of the simulation and write each failure to bin/explore: make explore FOR=20m
 	@go build -o bin/pgregent-explore ./internal/sim/explore
 	@bin/pgregent-explore -for '$(FOR)' $(EXPLORE)
+
+.PHONY: torture
+torture: ## as root, test the packaged product under faults, and write a report to bin/torture: make torture FOR=1h
+	@.ci/deps all
+	@.ci/packages v0.0.1-torture
+	@.ci/torture -for '$(FOR)' $(TORTURE)
 
 .PHONY: build
 build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
