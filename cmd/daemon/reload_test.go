@@ -102,6 +102,8 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 	case store == "vip":
 		before["vip.interface"], after["vip.interface"] = "eth0", "eth0"
 		before["vip.addresses"], after["vip.addresses"] = []any{"10.0.0.5/24"}, []any{"10.0.0.5/24"}
+	case store == "proxy":
+		before["proxy.listen"], after["proxy.listen"] = "127.0.0.1:5433", "127.0.0.1:5433"
 	case store == "pgbouncer":
 		before["pgbouncer.consoles"], after["pgbouncer.consoles"] = []any{"postgres://a@b:6432/pgbouncer"},
 			[]any{"postgres://a@b:6432/pgbouncer"}
@@ -134,6 +136,10 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 		"postgresql.create_replica_method": "basebackup",
 		"pgbouncer.consoles":               []any{"postgres://a@c:6432/pgbouncer"},
 		"pgbouncer.server":                 "10.0.0.9:5432",
+		"proxy.listen":                     "127.0.0.1:5434",
+		"proxy.read_listen":                "127.0.0.1:5435",
+		"proxy.max_lag":                    "1MB",
+		"proxy.exempt_networks":            []any{"10.1.0.0/16"},
 		"dns.targets":                      []any{"pg1.example.com"},
 		"vip.addresses":                    []any{"10.0.0.6/24"},
 		"dns.zone":                         "db.example.com", "dns.name": "www.example.com",

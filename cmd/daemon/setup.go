@@ -136,7 +136,7 @@ func addMemberFlags(f *pflag.FlagSet, o *setup.Options) {
 	f.StringVar(&o.Listen, "listen", "", "IP `address` on which all servers listen, or 0.0.0.0 (default: the advertised one)")
 	f.IntVar(&o.PostgreSQLPort, "pg-port", 0, "`port` of PostgreSQL (default 5432, or that of an adopted server)")
 	f.IntVar(&o.APIPort, "api-port", setup.DefaultAPIPort, "`port` of the REST API")
-	f.IntVar(&o.ProxyPort, "proxy-port", 0, "`port` that forwards clients to the primary (default: none, or as on the other members)")
+	f.IntVar(&o.ProxyPort, "proxy-port", 0, "`port` that forwards clients to the primary (default: as on the other members)")
 	f.IntVar(&o.ProxyReadPort, "proxy-read-port", 0, "`port` that forwards clients to the standbys (default: likewise)")
 	f.IntVar(&o.EtcdClientPort, "etcd-client-port", embedded.DefaultClientPort, "`port` of the embedded DCS for clients")
 	f.IntVar(&o.EtcdPeerPort, "etcd-peer-port", embedded.DefaultPeerPort, "`port` of the embedded DCS for its members")

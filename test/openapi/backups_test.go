@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pghba"
 	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -18,7 +19,8 @@ import (
 )
 
 func changeProtectedSettings(c *client) {
-	const edit = `{"generation": 0, "author": "alice", "dry_run": false, "postgresql": {"parameters": {"work_mem": "8MB"}}}`
+	const edit = `{"generation": 0, "author": "alice", "dry_run": false, "certificate_names": [],
+		"postgresql": {"parameters": {"work_mem": "8MB"}}}`
 	c.expect(200, "pg1", "PUT /protected", edit)
 	c.expect(409, "pg1", "PUT /protected", edit)
 	c.expect(200, "pg1", "POST /protected", "")
@@ -74,8 +76,9 @@ func backUpAndRestore(c *client) {
 	}
 
 	faked := *c
-	faked.services = &rest.Services{Protected: new(protected.Keeper), Backups: fakeBackups{}, Copies: fakeCopies{},
+	faked.services = &rest.Services{Protected: new(protected.Keeper), Backups: fakeBackups{}, Copies: fakeCopies{}, HBA: fakeHBA{},
 		InPlace: fakeInPlace{nodeaccess.Agent(c.cluster.Node("pg1"))}}
+	faked.expect(200, "pg1", "POST /hba-rules", "")
 	for _, r := range requests {
 		c.send("pg1", r.line, r.body)
 		faked.expect(r.code, "pg1", r.line, r.body)
@@ -89,6 +92,12 @@ var (
 	sampleTest     = backup.Test{Label: "b1", Member: "pg2", StartedAt: sampleTime, Position: samplePosition,
 		Failures: []string{"a segment is damaged"}, Damage: []backup.Damage{{Detail: "wrong checksum"}}}
 )
+
+type fakeHBA struct{}
+
+func (fakeHBA) Rules(context.Context) ([][]pghba.Rule, error) {
+	return [][]pghba.Rule{pghba.ParseHostRules("hostssl all all 10.0.0.0/8 scram-sha-256", nil)}, nil
+}
 
 type fakeBackups struct{}
 

@@ -123,7 +123,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 			return nil
 		})
 	c.Flags().StringVar(&server, "server", "",
-		"`host:port` of the primary (default: from the vip, proxy or dns section, or else 127.0.0.1:5000)")
+		"`host:port` of the primary (default: from the vip, proxy or dns section, or 127.0.0.1:5000)")
 	return a.withJSONFormatFlag(c)
 }
 
