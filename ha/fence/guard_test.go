@@ -213,6 +213,7 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	dir := t.TempDir()
 	began := time.Now()
 	cmd := startAgent(t, dir)
+	ready := time.Now() // The agent has set the deadline between these two times.
 
 	second, err := fence.Open(ctx(t), fence.Config{Dir: dir})
 	require.ErrorIs(t, err, fence.ErrInUse)
@@ -230,9 +231,8 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && s.Open, "the guard and its child outlive the agent: %+v", s)
 	await(t, g, fence.EventFenced)
-	took := time.Since(began)
-	require.GreaterOrEqual(t, took, time.Second, "not before the head start")
-	require.Less(t, took, 2*time.Second)
+	require.GreaterOrEqual(t, time.Since(began), time.Second, "not before the head start")
+	require.Less(t, time.Since(ready), 2*time.Second)
 	require.False(t, state(t, g).Open)
 }
 
