@@ -81,7 +81,9 @@ func (r *report) summary() string {
 	fmt.Fprintf(&b, "- Write outages: %d, of at most %.1f s\n", len(outages), longest.Seconds())
 	fmt.Fprintf(&b, "- Reads: stale by at most %.1f s (bound: %v); %d of canceled commits that were then lost\n",
 		r.result.MaxStaleness.Seconds(), staleBound, r.result.CanceledReads)
-	fmt.Fprintf(&b, "- Restored from the repository and identical: %t\n", r.isRestored)
+	if r.isRestored {
+		b.WriteString("- The database that was restored from the repository is identical\n")
+	}
 	counts = map[string]int{}
 	for _, a := range r.result.Anomalies {
 		counts[string(a.Kind)]++
