@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ioctl requests and flags of linux/fs.h and linux/ext4.h.
+// These are FIFREEZE and FITHAW from linux/fs.h, and EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH from linux/ext4.h.
 const (
 	ioctlFreeze             = 0xc0045877
 	ioctlThaw               = 0xc0045878

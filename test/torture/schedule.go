@@ -145,7 +145,7 @@ func (s *schedule) begin(name, machine string) (end func()) {
 	}
 }
 
-// endedSpans returns the spans so far. After a failure, an operation may still be running.
+// endedSpans returns a copy of the faults and operations that have ended. It locks, because an operation may outlast a failed round.
 func (s *schedule) endedSpans() []span {
 	s.mu.Lock()
 	defer s.mu.Unlock()

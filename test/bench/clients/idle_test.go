@@ -98,7 +98,7 @@ func BenchmarkFailoverTime(b *testing.B) {
 		for _, f := range injectors {
 			f.printOutages()
 		}
-		// The margin is for chance: raft draws its election timeout at random.
+		// The limit allows 15% more, because raft chooses its election timeout at random.
 		atMost(scenario+": outage relative to the baseline",
 			median(injectors[0].writers[0].outages)/median(injectors[1].writers[0].outages), 1.15)
 	}
