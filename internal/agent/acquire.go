@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
@@ -34,6 +35,9 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	}
 	if err := n.addAcquireWrites(&step, a, fresh); err != nil {
 		return err
+	}
+	if a.Bootstrap { // Health checks must know before anyone can see the leader key.
+		n.report.update(func(r *api.Report) { r.BootstrappedAt = n.host.Date() })
 	}
 	switchoverFrom := n.switchoverPredecessor()
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)

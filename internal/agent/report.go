@@ -130,7 +130,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
 		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
 	}
-	r.Undetermined = !n.server.HasObservation()
+	r.Undetermined, r.BootstrappedAt = !n.server.HasObservation(), n.report.Load().BootstrappedAt
 	r.ProtectedGeneration = n.appliedProtectedGeneration()
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)

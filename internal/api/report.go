@@ -90,6 +90,8 @@ type Report struct {
 	// Undetermined reports that the agent has just started and has not observed PostgreSQL yet. The server may well be
 	// running, because it outlives a detached agent.
 	Undetermined bool
+	// BootstrappedAt is when this agent asked for the lease of a new cluster, or zero. PostgreSQL starts only afterwards.
+	BootstrappedAt time.Time
 
 	LeaseLeft time.Duration
 	// Operations holds the node's latest state transitions, oldest first.

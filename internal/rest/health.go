@@ -17,15 +17,19 @@ import (
 )
 
 const (
-	// startupGrace is how long after the creation of the handler a health check may wait for the agent.
+	// startupGrace is how long after the start of the agent, or of a new cluster, a health check may wait.
 	startupGrace        = 3 * time.Second
 	startupPollInterval = 10 * time.Millisecond
 )
 
 // awaitDeterminedReport delays a health check until a new agent has observed PostgreSQL. After an agent upgrade, an
 // immediate 503 would make a load balancer close the sessions of a server that has never stopped.
+//
+// It also waits for the first start of a new cluster. Patroni writes the leader key after that start, so scripts expect
+// a running server once they see the key. pgregent needs the lease first (rule R7).
 func (a *API) awaitDeterminedReport(x *exchange) {
-	for x.report.Undetermined && x.now.Sub(a.startedAt) < startupGrace {
+	for x.report.Undetermined && x.now.Sub(a.startedAt) < startupGrace ||
+		x.report.State != cluster.StateRunning && x.now.Sub(x.report.BootstrappedAt) < startupGrace {
 		select {
 		case <-x.req.Context().Done():
 			return

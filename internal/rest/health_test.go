@@ -217,20 +217,27 @@ func TestStatusIsCached(t *testing.T) {
 	require.NotSame(t, other, aged)
 }
 
-// TestHealthCheckAwaitsFirstObservation checks that a new agent delays a health check, for a limited time, instead of
-// reporting a server that it has not observed as down.
+// TestHealthCheckAwaitsFirstObservation checks that a new agent, or the creator of a new cluster, delays a health check
+// for a limited time, instead of reporting a server that it has not observed as down.
 func TestHealthCheckAwaitsFirstObservation(t *testing.T) {
 	for _, c := range []struct {
+		isNewCluster                 bool
 		observedAfter, respondsAfter time.Duration
 		code                         int
 	}{
-		{time.Second, time.Second, http.StatusOK},
-		{time.Hour, startupGrace, http.StatusServiceUnavailable},
+		{false, time.Second, time.Second, http.StatusOK},
+		{false, time.Hour, startupGrace, http.StatusServiceUnavailable},
+		{true, time.Second, time.Second, http.StatusOK},
+		{true, time.Hour, startupGrace, http.StatusServiceUnavailable},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			node := primaryNode()
 			observed := node.report
 			node.report = Report{Undetermined: true}
+			if c.isNewCluster {
+				observed.BootstrappedAt = time.Now()
+				node.report = Report{BootstrappedAt: time.Now()}
+			}
 			defer time.AfterFunc(c.observedAfter, func() {
 				node.mu.Lock()
 				defer node.mu.Unlock()
