@@ -3,8 +3,7 @@
 set -euo pipefail
 read -r _ # The network is ready.
 mount --make-rprivate /
-# Without xino, files and directories have different device numbers, so each file looks like a mount point.
-mount -t overlay overlay -o "xino=on,lowerdir=$1,upperdir=$PWD/upper,workdir=$PWD/work" root
+mount -t overlay overlay -o "lowerdir=$1,upperdir=$PWD/upper,workdir=$PWD/work" root
 cd root
 for ((i = 2; i < $#; i += 3)); do
 	mount --bind --mkdir -o "${@:i+2:1}" "${@:i:1}" ".${@:i+1:1}"

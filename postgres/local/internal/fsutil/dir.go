@@ -107,9 +107,6 @@ func RemoveContent(dir string) error {
 	return err
 }
 
-// IsMountPoint reports whether dir is on a different file system than its parent.
-func IsMountPoint(dir string) bool { return OnDifferentFileSystems(dir, filepath.Dir(dir)) }
-
 // GlobEscape escapes the glob metacharacters in path.
 func GlobEscape(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)

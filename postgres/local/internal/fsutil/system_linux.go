@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -14,6 +15,18 @@ func OnDifferentFileSystems(a, b string) bool {
 	one, err1 := os.Stat(a)
 	other, err2 := os.Stat(b)
 	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev
+}
+
+// IsMountPoint reports whether something is mounted on path, or whether it is a directory on another file system than its
+// parent, like a Btrfs subvolume. Kernels before 5.8 do not reveal a bind mount within one file system.
+func IsMountPoint(path string) bool {
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, 0, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return true
+	}
+	// On an overlay, a file can have the device number of its layer.
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir() && OnDifferentFileSystems(path, filepath.Dir(path))
 }
 
 // File systems that may compress data, which makes their capacity unpredictable.

@@ -13,6 +13,9 @@ import (
 // OnDifferentFileSystems returns false.
 func OnDifferentFileSystems(_, _ string) bool { return false }
 
+// IsMountPoint returns false.
+func IsMountPoint(string) bool { return false }
+
 // FreeSpace is not supported.
 func FreeSpace(string) (uint64, error) { return 0, osproc.ErrUnsupported }
 
