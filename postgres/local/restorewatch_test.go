@@ -69,3 +69,29 @@ func TestSlowArchive(t *testing.T) {
 		return b.sql("SELECT to_regclass('public.t') IS NOT NULL") == "t"
 	})
 }
+
+// TestPromotionWithShortSegmentInArchive checks that a primary that fails in the middle of archive_command does not prevent
+// the promotion of a standby that has the segment.
+//
+//make:test
+func TestPromotionWithShortSegmentInArchive(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	b := newRig(t, "15", nil).follow(a)
+	archive := t.TempDir()
+	s := b.settings()
+	s.RecoveryConf = map[string]string{"restore_command": "cp " + archive + "/%f %p"}
+	_, err := b.Configure(t.Context(), s, postgres.RoleReplica, a.asUpstream())
+	b.must(err)
+
+	a.sql("CREATE TABLE public.t ()")
+	segment := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+	b.eventually("the standby replays", func() bool { return b.sql("SELECT to_regclass('public.t') IS NOT NULL") == "t" })
+	a.sql("SELECT pg_switch_wal()")
+	a.proc.Kill()
+	content, err := os.ReadFile(a.dir.WALFile(segment))
+	a.must(err)
+	a.must(os.WriteFile(filepath.Join(archive, segment), content[:1<<20], 0o600))
+
+	b.must(b.Promote(t.Context(), "test"))
+	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.t"))
+}

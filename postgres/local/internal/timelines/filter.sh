@@ -97,4 +97,11 @@ status=$?
 if [ $status != 0 ] && [ "$(date +%s)" -ge $((began + 3)) ]; then
 	bypass
 fi
+# A primary that fails during archive_command can leave a short file. A standby passes over it, except during its promotion, when it
+# reads its last segment again and would exit.
+if [ $status = 0 ] && [ -f standby.signal ] && [ -f "pg_wal/$file" ] && [ -f pg_wal/RECOVERYXLOG ] &&
+	[ "$(wc -c <pg_wal/RECOVERYXLOG)" -lt "$(wc -c <"pg_wal/$file")" ]; then
+	echo "pgregent: $file is incomplete in the archive; using the file in pg_wal" >&2
+	exit 1
+fi
 exit $status
