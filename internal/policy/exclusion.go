@@ -37,8 +37,6 @@ type operationPhase struct {
 
 const upgradeRefusal = "a major upgrade is in progress; wait for it, or run `pgregent upgrade --cancel`"
 
-const restoreRefusal = "a restore in place is in progress; wait for it, or run `pgregent restore --in-place --cancel`"
-
 // exclusions says which operations may run during which. An operation that a row does not name may run during it, and
 // does not affect it.
 //
@@ -99,7 +97,7 @@ var exclusions = []operationPhase{
 		isUnderWay: func(c cluster.Cluster, _ time.Time) bool { return c.Restore.State == cluster.RestoreStaging },
 		refuses:    []Operation{OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		yieldsTo:   []Operation{OpSwitchover},
-		refusal:    restoreRefusal,
+		refusal:    "a restore in place is in progress and is not confirmed yet; run `pgregent restore --in-place` with --confirm or --cancel",
 	},
 	// A restart or a clone would keep a member from installing its copy in time.
 	{
@@ -109,7 +107,7 @@ var exclusions = []operationPhase{
 		},
 		refuses:  []Operation{OpMemberRestart, OpRollingRestart, OpScheduledRollingRestart, OpUpgrade, OpRestore, OpDCSMove, OpReturnToSite},
 		yieldsTo: []Operation{OpSwitchover},
-		refusal:  restoreRefusal,
+		refusal:  "a restore in place is in progress; wait for it, or run `pgregent restore --in-place --cancel`",
 	},
 	{
 		of:         OpRestore,
