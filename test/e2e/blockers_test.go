@@ -156,8 +156,12 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 
 	require.Same(t, primary, c.AwaitReady())
 	hangConsumer("second")
-	stopped := int(openSession(t, primary, "").PgConn().PID())
+	// The guard resumes a stopped session at once. The agent must find any other stopped process, and name it.
+	session := openSession(t, primary, "")
+	var stopped int
+	require.NoError(t, session.QueryRow(t.Context(), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'").Scan(&stopped))
 	require.NoError(t, syscall.Kill(stopped, syscall.SIGSTOP))
+	require.NoError(t, syscall.Kill(int(session.PgConn().PID()), syscall.SIGSTOP))
 	perform("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))
 	rig.Eventually(t, time.Minute, "the candidate is the primary", standby.IsPrimary)
 	require.Zero(t, w.LostWrites())

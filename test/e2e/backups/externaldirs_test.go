@@ -73,7 +73,7 @@ func (c *cluster) requireExternalDirs() {
 		var left []string
 		require.True(c.T, initrig.Await(func() bool {
 			beside, _ := filepath.Glob(filepath.Join(disksOf(m), "*.copies"))
-			inside, _ := filepath.Glob(filepath.Join(disksOf(m), "*", "*pgregent*"))
+			inside, _ := filepath.Glob(filepath.Join(disksOf(m), "*", "*pgregent-*")) // "pgregent.*" belongs to the archive filter.
 			left = append(beside, inside...)
 			return len(left) == 0
 		}), "left behind: %v", left)
