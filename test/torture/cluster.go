@@ -5,9 +5,7 @@ package main
 import (
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -26,6 +24,7 @@ type cluster struct {
 	members []*machine // the witness, if any, is the last
 	apps    []*machine
 	version string // PostgreSQL's present major version
+	deb     string // the package that the members were last given
 	leader  *machine
 	trusted atomic.Pointer[x509.CertPool] // the clients' CAs
 }
@@ -124,6 +123,16 @@ func (c *cluster) query(m *machine, database string, statements ...string) (stri
 	return m.output(args...)
 }
 
+// queryPrimary runs a statement in the clients' database, on whichever member is the primary.
+func (c *cluster) queryPrimary(statement string) (result string, err error) {
+	for _, m := range c.dataMembers() {
+		if result, err = c.query(m, "app", "SET transaction_read_only = off", statement); err == nil { // A standby refuses that.
+			break
+		}
+	}
+	return result, err
+}
+
 func (c *cluster) sql(database string, statements ...string) error {
 	_, err := c.query(c.leader, database, statements...)
 	return err
@@ -161,36 +170,6 @@ func (c *cluster) awaitHealthy() error {
 // verifyData runs pgregent check --deep and returns its output. Warnings, which have the exit status 1, are no failure.
 func (c *cluster) verifyData() (string, error) {
 	return c.leader.output("sh", "-c", "pgregent check --deep --deep-rate 0 --timeout 30s || [ $? = 1 ]")
-}
-
-// restoreFromRepository destroys all machines, restores the cluster on a new one, and returns its state.
-func (c *cluster) restoreFromRepository() (state string, err error) {
-	segment, err := c.query(c.leader, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")
-	if err != nil {
-		return "", err
-	}
-	err = retry(recoveryTimeout, func() error {
-		return c.leader.run("sh", "-c", `find "$0" -name "$1-*" ! -name '*.tmp' | grep .`, repository+"/archive", segment)
-	})
-	if err != nil {
-		return "", fmt.Errorf("the last WAL segment was not archived: %w", err)
-	}
-	key, err := c.leader.output("pgregent", "backup", "key")
-	if err != nil {
-		return "", err
-	}
-	c.saveLogs()
-	err = os.WriteFile(c.options.scratch+"/shared/key", []byte(key), 0o644)
-	for _, m := range c.members {
-		err = errors.Join(err, m.losePower())
-	}
-	m := c.members[0]
-	err = inOrder(func() error { return err }, m.install,
-		func() error { return c.init(m, "--restore", repository, "--key-file", sharedDir+"/key") })
-	if err != nil {
-		return "", err
-	}
-	return c.query(m, "app", stateSQL)
 }
 
 // saveLogs copies the logs that are not in the journal to the report. It keeps an earlier copy.

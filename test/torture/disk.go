@@ -13,11 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These are FIFREEZE and FITHAW from linux/fs.h, and EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH from linux/ext4.h.
+// These are FIFREEZE and FITHAW from linux/fs.h, and EXT4_IOC_SHUTDOWN with its EXT4_GOING_FLAGS from linux/ext4.h.
 const (
 	ioctlFreeze             = 0xc0045877
 	ioctlThaw               = 0xc0045878
 	ioctlShutdown           = 0x8004587d
+	shutdownFlushingJournal = 1
 	shutdownWithoutFlushing = 2
 )
 
@@ -62,12 +63,16 @@ func (d *disk) unmount() error {
 	})
 }
 
-// cutPower stops all writes to the image, without flushing the page cache or the journal. xfstests simulates power losses this way.
-func (d *disk) cutPower() error {
+// cutPower stops all writes to the image, without flushing the page cache. xfstests simulates power losses this way. If the journal is
+// kept, the latest renames survive, and files that were not synced can be empty.
+func (d *disk) cutPower(keepsJournal bool) error {
 	d.canary = rand.Text()
 	_ = os.Remove(d.canaryPath()) // ext4 flushes a file that replaces another by truncation.
 	if err := os.WriteFile(d.canaryPath(), []byte(d.canary), 0o600); err != nil {
 		return err
+	}
+	if keepsJournal {
+		return d.ioctl(ioctlShutdown, shutdownFlushingJournal)
 	}
 	return d.ioctl(ioctlShutdown, shutdownWithoutFlushing)
 }

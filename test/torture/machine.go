@@ -27,6 +27,12 @@ const (
 	reportDir = "/mnt/report"
 )
 
+// The packages in sharedDir. Without the option -previous-package, they are the same.
+const (
+	testedDeb   = "tested.deb"
+	previousDeb = "previous.deb"
+)
+
 // machine is a Debian system with systemd, in namespaces of its own. The test's network namespace routes between the machines.
 //
 // Its commands may run concurrently with each other and with the other methods. The other methods must not run concurrently.
@@ -48,6 +54,7 @@ func newMachine(o *options, name string, number int) *machine {
 
 func (m *machine) String() string  { return m.name }
 func (m *machine) address() string { return fmt.Sprintf("10.%d.0.1", m.number) }
+func (m *machine) isOn() bool      { return m.initPID.Load() != 0 }
 func (m *machine) unit() string    { return "pgregent@" + m.name }
 
 // port returns the name of the machine's link in the router. Like the cgroup, that of an earlier boot may still exist.
@@ -76,11 +83,11 @@ func (m *machine) install() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(m.installPackage(), m.run("sync", "--file-system", "/"))
+	return errors.Join(m.installPackage(previousDeb), m.run("sync", "--file-system", "/"))
 }
 
-func (m *machine) installPackage() error {
-	return m.run("dpkg", "--install", sharedDir+"/pgregent.deb")
+func (m *machine) installPackage(deb string) error {
+	return m.run("dpkg", "--install", sharedDir+"/"+deb)
 }
 
 func (m *machine) powerOn() error {
@@ -145,9 +152,12 @@ func (m *machine) connect(pid int) error {
 }
 
 // losePower turns the machine off, and discards all writes that it has not synced. No other machine receives a packet about that.
-func (m *machine) losePower() error {
+func (m *machine) losePower() error { return m.losePowerKeeping(false) }
+
+// losePowerKeeping is losePower at a moment when the file system may just have committed its journal.
+func (m *machine) losePowerKeeping(journal bool) error {
 	// The link goes first, so that no process can react to the failure of its disk.
-	err := errors.Join(run("ip", "link", "set", m.port(), "down"), m.disk.cutPower(),
+	err := errors.Join(run("ip", "link", "set", m.port(), "down"), m.disk.cutPower(journal),
 		os.WriteFile(m.cgroup()+"/cgroup.kill", []byte("1"), 0))
 	if err != nil {
 		return err

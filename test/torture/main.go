@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -31,11 +32,12 @@ type options struct {
 	duration           time.Duration
 	seed, firstRound   uint64
 	version, upgradeTo string
-	witness            bool
+	witness, steps     bool
 	overlap            int
 	settings           []string
 	faults, operations regexp.Regexp
 	report             string
+	previousDeb        string
 
 	system, deb, scratch, cgroup string // from .ci/torture
 	cache                        string // holds the programs that Debian 12 lacks
@@ -53,6 +55,7 @@ func parseOptions() (*options, error) {
 	flag.StringVar(&o.version, "pg", "15", "PostgreSQL's major `version`")
 	flag.StringVar(&o.upgradeTo, "upgrade-to", "", "the major `version` to upgrade to after a third of the time")
 	flag.BoolVar(&o.witness, "witness", false, "make the third member a witness")
+	flag.BoolVar(&o.steps, "steps", false, "instead of random faults, cut the power at every step of the operations; ignores -for")
 	flag.IntVar(&o.overlap, "overlap", 3, "the largest `number` of faults at a time, from 1 to 3")
 	flag.Func("set", "`name=value` in the dynamic configuration; repeatable", func(setting string) error {
 		o.settings = append(o.settings, setting)
@@ -61,6 +64,7 @@ func parseOptions() (*options, error) {
 	flag.TextVar(&o.faults, "faults", regexp.MustCompile(""), "a `regexp` that selects faults by name")
 	flag.TextVar(&o.operations, "operations", regexp.MustCompile(""), "a `regexp` that selects operations by name")
 	flag.StringVar(&o.report, "report", "", "the `directory` of the report (default bin/torture/SEED)")
+	flag.StringVar(&o.previousDeb, "previous-package", "", "the deb `file` of another version; package upgrades alternate between the two")
 	flag.StringVar(&o.system, "system", "", "the `directory` of the machines' operating system")
 	flag.StringVar(&o.deb, "package", "", "the deb `file` to test")
 	flag.StringVar(&o.scratch, "scratch", "", "an empty `directory`")
@@ -95,7 +99,8 @@ func parseOptions() (*options, error) {
 func (o *options) arguments() string {
 	text := fmt.Sprint("-seed ", o.seed)
 	flag.Visit(func(f *flag.Flag) {
-		if slices.Contains([]string{"round", "pg", "upgrade-to", "witness", "overlap", "faults", "operations"}, f.Name) {
+		if slices.Contains([]string{"round", "pg", "upgrade-to", "witness", "steps", "overlap", "faults", "operations",
+			"previous-package"}, f.Name) {
 			text += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
 		}
 	})
@@ -116,10 +121,16 @@ func main() {
 	}
 	log.Printf("seed %d; creating the cluster", o.seed)
 	c := newCluster(o)
+	var i *interrupter
+	if o.steps {
+		if i, err = newInterrupter(c); err != nil {
+			log.Fatal(err)
+		}
+	}
 	if err := c.create(); err != nil {
 		log.Fatalf("failed to create the cluster: %v", err)
 	}
-	r := torture(c)
+	r := torture(c, i)
 	c.saveLogs()
 	fmt.Print("\n", r.summary())
 	if err := r.write(o.report); err != nil {
@@ -143,25 +154,29 @@ func prepare(o *options) error {
 	log.SetOutput(io.MultiWriter(os.Stderr, file))
 	return inOrder(
 		func() error { return run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", o.scratch) },
-		func() error { return run("install", "-D", o.deb, o.scratch+"/shared/pgregent.deb") },
+		func() error { return run("install", "-D", o.deb, o.scratch+"/shared/"+testedDeb) },
+		func() error { return run("install", cmp.Or(o.previousDeb, o.deb), o.scratch+"/shared/"+previousDeb) },
 		startRouter)
 }
 
 // torture runs the schedule and the final checks. It checks the history even if the schedule fails, provided that a leader responds.
-func torture(c *cluster) *report {
+// i is nil unless the power fails at steps, instead of the random faults.
+func torture(c *cluster, i *interrupter) *report {
 	w := startWorkload(c)
 	s := &schedule{cluster: c, workload: w}
 	r := &report{options: c.options}
-	r.fail(s.run())
-	r.txns, r.spans, r.duration = w.stop(), s.endedSpans(), w.now()
+	defer func() { r.spans = s.endedSpans() }()
+	if i == nil {
+		r.fail(s.run())
+	} else {
+		i.begin = s.begin
+		r.fail(s.runSteps(i))
+	}
+	r.txns, r.duration = w.stop(), w.now()
 
 	var state string
 	err := retry(resumeTimeout, func() (err error) {
-		for _, m := range c.dataMembers() {
-			if state, err = c.query(m, "app", "SET transaction_read_only = off", stateSQL); err == nil { // A standby refuses that.
-				break
-			}
-		}
+		state, err = c.queryPrimary(stateSQL)
 		return err
 	})
 	var final history.State
@@ -177,13 +192,21 @@ func torture(c *cluster) *report {
 		return r
 	}
 
+	if i != nil && c.options.operations.MatchString("restore in place") {
+		r.fail(i.repeat("restore in place", func() ([]func() error, error) { return c.planRestoreInPlace(state) }))
+	}
 	log.Print("verifying the data files")
 	r.deepCheck, err = c.verifyData()
 	r.fail(err)
 	log.Print("restoring the cluster from the repository")
-	restored, err := c.restoreFromRepository()
-	if err == nil && restored != state {
-		err = errors.New("the restored database differs from the original")
+	err = c.destroy()
+	if err == nil && i != nil && c.options.operations.MatchString("restore of a lost cluster") {
+		err = i.repeat("restore of a lost cluster", func() ([]func() error, error) { return c.planRestoreOfLostCluster(state) })
+	} else if err == nil {
+		var commands []func() error
+		if commands, err = c.planRestoreOfLostCluster(state); err == nil {
+			err = inOrder(commands...)
+		}
 	}
 	r.isRestored = err == nil
 	r.fail(err)

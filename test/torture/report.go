@@ -130,7 +130,7 @@ func (r *report) write(dir string) error {
 func (r *report) plot() string {
 	const left, width, top, decade, decades, rowHeight = 170, 1200, 40, 60, 5, 16
 	const bottom = top + decades*decade
-	x := func(at time.Duration) int { return left + int(width*at/r.duration) }
+	x := func(at time.Duration) int { return left + int(width*min(at, r.duration)/r.duration) } // Restores follow the workload.
 	y := func(latency time.Duration) int {
 		return bottom - int(decade*math.Log10(max(1, float64(latency)/float64(time.Millisecond))))
 	}

@@ -41,6 +41,32 @@ func (s *schedule) run() error {
 	return nil
 }
 
+// runSteps runs each operation until the power has failed at all of its steps. A major upgrade can run only once.
+func (s *schedule) runSteps(i *interrupter) error {
+	c, o := s.cluster, s.cluster.options
+	rng := rand.New(rand.NewPCG(o.seed, 0))
+	recovered := func() error { return errors.Join(s.workload.awaitWrite(resumeTimeout), c.awaitHealthy()) }
+	all := o.selectedOperations()
+	if o.upgradeTo != "" {
+		all = append(all, operation{"major upgrade", func(c *cluster, rng *rand.Rand) ([]func() error, error) {
+			if c.version == o.upgradeTo {
+				return nil, nil
+			}
+			return upgradeMajorVersion(c, rng)
+		}})
+	}
+	for _, op := range all {
+		err := i.repeat(op.name, func() ([]func() error, error) {
+			commands, err := op.plan(c, rng)
+			return append(commands, recovered), err
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", op.name, err)
+		}
+	}
+	return nil
+}
+
 // runRound injects overlapping faults, in half of the rounds during an operation. It returns when the cluster has recovered.
 func (s *schedule) runRound(rng *rand.Rand) error {
 	c := s.cluster
@@ -50,7 +76,7 @@ func (s *schedule) runRound(rng *rand.Rand) error {
 	operationErr := make(chan error, 1)
 	if hasOperation {
 		end := s.begin(op.name, "")
-		steps, err := op.plan(c, rng)
+		commands, err := op.plan(c, rng)
 		if err == nil {
 			err = s.workload.awaitWrite(resumeTimeout)
 		}
@@ -59,7 +85,7 @@ func (s *schedule) runRound(rng *rand.Rand) error {
 		}
 		go func() {
 			defer end()
-			operationErr <- runSteps(steps)
+			operationErr <- runCommands(commands...)
 		}()
 	} else {
 		operationErr <- nil
@@ -107,7 +133,7 @@ func (s *schedule) drawOperation(rng *rand.Rand) (op operation, ok bool) {
 	if o.upgradeTo != "" && s.cluster.version != o.upgradeTo && s.workload.now() > o.duration/3 {
 		return operation{"major upgrade", upgradeMajorVersion}, true
 	}
-	all := slices.DeleteFunc(operations(), func(op operation) bool { return !o.operations.MatchString(op.name) })
+	all := o.selectedOperations()
 	if len(all) == 0 || rng.IntN(2) == 0 {
 		return op, false
 	}

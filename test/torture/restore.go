@@ -1,0 +1,75 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+)
+
+// The restores run after the workload, because they discard commits. Each must yield the workload's final state.
+
+// planRestoreInPlace empties a table, and returns the commands that undo that.
+func (c *cluster) planRestoreInPlace(state string) ([]func() error, error) {
+	target, err := c.queryPrimary("SELECT pg_current_wal_insert_lsn()")
+	if err == nil {
+		_, err = c.queryPrimary("DELETE FROM ledger")
+	}
+	restore := func() error {
+		if c.hasState(state) == nil {
+			return nil // The members have continued a restore whose command was interrupted.
+		}
+		err := c.members[0].run("pgregent", "restore", "--in-place", "--to-lsn", target, "--force")
+		if err != nil && strings.Contains(err.Error(), "--confirm") {
+			return c.members[0].run("pgregent", "restore", "--in-place", "--confirm", "--force")
+		}
+		return err
+	}
+	return []func() error{restore, func() error { return errors.Join(c.awaitHealthy(), c.hasState(state)) }}, err
+}
+
+// destroy waits until all WAL is archived, saves the repository's key, and turns all members off.
+func (c *cluster) destroy() error {
+	segment, err := c.queryPrimary("SELECT pg_walfile_name(pg_switch_wal())")
+	if err != nil {
+		return err
+	}
+	err = retry(recoveryTimeout, func() error {
+		return c.leader.run("sh", "-c", `find "$0" -name "$1-*" ! -name '*.tmp' | grep .`, repository+"/archive", segment)
+	})
+	if err != nil {
+		return fmt.Errorf("the last WAL segment was not archived: %w", err)
+	}
+	key, err := c.leader.output("pgregent", "backup", "key")
+	if err != nil {
+		return err
+	}
+	c.saveLogs()
+	return errors.Join(os.WriteFile(c.options.scratch+"/shared/key", []byte(key), 0o644), onAll(c.members, (*machine).losePower))
+}
+
+// planRestoreOfLostCluster installs a new machine, and returns the commands that restore the cluster on it.
+func (c *cluster) planRestoreOfLostCluster(state string) ([]func() error, error) {
+	m := c.members[0]
+	var err error
+	if m.isOn() {
+		err = m.losePower()
+	}
+	if err == nil {
+		err = m.install()
+	}
+	return []func() error{
+		func() error { return c.init(m, "--restore", repository, "--key-file", sharedDir+"/key") },
+		func() error { return c.hasState(state) },
+	}, err
+}
+
+func (c *cluster) hasState(want string) error {
+	state, err := c.queryPrimary(stateSQL)
+	if err == nil && state != want {
+		err = errors.New("the restored database differs from the original")
+	}
+	return err
+}

@@ -1,0 +1,157 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"errors"
+	"log"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+var (
+	tools = regexp.MustCompile(`^(initdb|pg_(basebackup|verifybackup|rewind|upgrade|resetwal|ctl)|pgbackrest)$`)
+	// variable matches the parts of a path that differ between members, or between runs of an operation.
+	variable = regexp.MustCompile(`[[:alnum:]]*[0-9][[:alnum:]]*|[A-Z]{8,}`)
+	// routine matches the events that occur periodically or at every start, and so have no place in the order of an operation's steps.
+	// All events with the same match are one step.
+	routine = regexp.MustCompile(`pgbackrest|snapshots|pgpass|restore-test|archive_status|\.(conf|conf\.backup|sh|history|nonces)$|` +
+		`(dcs-state|wal-flushed|events|failsafe-peers|voter|settings|dynamic|slots|protected)\.json`)
+)
+
+// interrupter cuts a machine's power at each step of an operation, once.
+//
+// An event is a moment at which the files pass from one state to the next: a program of pgregent is about to rename a file or to sync
+// a file system, or a tool of PostgreSQL or pgBackRest is about to exit. A step is an event together with the machine's previous
+// one, so that the writes of one file differ. The recovery from a power loss has steps too.
+type interrupter struct {
+	cluster *cluster
+	// begin starts a span in the report.
+	begin func(name, machine string) (end func())
+
+	mu        sync.Mutex
+	rng       *rand.Rand
+	previous  map[*machine]string // nil between operations
+	isCovered map[string]bool
+	isCutting bool
+	err       error
+	cutting   sync.WaitGroup
+}
+
+// newInterrupter must be called before any machine boots.
+func newInterrupter(c *cluster) (*interrupter, error) {
+	i := &interrupter{cluster: c, rng: rand.New(rand.NewPCG(c.options.seed, 0)), isCovered: map[string]bool{}}
+	return i, interceptSystemCalls([]uint32{unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_SYNCFS, unix.SYS_EXIT_GROUP}, i.before)
+}
+
+// eventOf describes the event that a system call is, or returns "".
+func eventOf(call systemCall) string {
+	switch program := call.program(); {
+	case call.number == unix.SYS_EXIT_GROUP && tools.MatchString(program):
+		return "the exit of " + program
+	case call.number == unix.SYS_EXIT_GROUP || !strings.HasPrefix(program, "pgregent"):
+		return ""
+	case call.number == unix.SYS_SYNCFS:
+		return "the sync of the file system"
+	}
+	return "the rename to " + variable.ReplaceAllString(call.text(3), "*")
+}
+
+// before cuts the power if a system call is a new step. One machine at a time is off; a step that passes meanwhile stays new.
+func (i *interrupter) before(call systemCall) {
+	event := eventOf(call)
+	if event == "" {
+		return
+	}
+	host := call.hostName()
+	index := slices.IndexFunc(i.cluster.members, func(m *machine) bool { return m.name == host })
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if index < 0 || i.previous == nil {
+		return
+	}
+	m, step := i.cluster.members[index], routine.FindString(event)
+	if step == "" {
+		event, i.previous[m] = event+", after "+i.previous[m], event
+		step = event
+	}
+	if i.isCovered[step] || i.isCutting {
+		return
+	}
+	i.isCovered[step], i.isCutting = true, true
+	i.cutting.Add(1)
+	defer i.cutting.Done()
+	log.Printf("step %d, on %s: %s", len(i.isCovered), m, event)
+	keepsJournal := i.rng.IntN(2) == 0
+
+	i.mu.Unlock()
+	end := i.begin("power loss at a step", m.name)
+	err := m.losePowerKeeping(keepsJournal)
+	i.mu.Lock()
+	if i.previous != nil {
+		i.previous[m] = "the boot"
+	}
+	i.mu.Unlock()
+	if err == nil {
+		err = m.powerOn()
+	}
+	end()
+	i.mu.Lock()
+	i.isCutting, i.err = false, errors.Join(i.err, err)
+}
+
+func (i *interrupter) coveredSteps() int {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return len(i.isCovered)
+}
+
+// repeat runs an operation under power losses, again and again, until it has no new step. It calls plan before each run, without
+// power losses.
+func (i *interrupter) repeat(name string, plan func() (commands []func() error, err error)) error {
+	for {
+		covered := i.coveredSteps()
+		commands, err := plan()
+		if err == nil {
+			err = i.run(name, commands)
+		}
+		if err != nil || i.coveredSteps() == covered {
+			return err
+		}
+	}
+}
+
+// run calls the commands in order, under power losses. The last command is called once more afterwards, so it should be a check.
+func (i *interrupter) run(name string, commands []func() error) (err error) {
+	defer i.begin(name, "")()
+	i.mu.Lock()
+	i.previous = map[*machine]string{}
+	for _, m := range i.cluster.members {
+		i.previous[m] = "the start of the " + name
+	}
+	i.mu.Unlock()
+
+	for next := 0; next < len(commands) && err == nil; {
+		covered := i.coveredSteps()
+		if err = runCommands(commands[next]); err == nil {
+			next++
+		} else if i.coveredSteps() > covered {
+			err = nil // A command's time limit counts from the last power loss.
+		}
+	}
+
+	i.mu.Lock()
+	i.previous = nil
+	i.mu.Unlock()
+	i.cutting.Wait()
+	if err = cmp.Or(i.err, err); err != nil {
+		return err
+	}
+	return runCommands(commands[len(commands)-1])
+}
