@@ -80,6 +80,11 @@ man: ## generate man pages in bin/man; for shell completion, see "pgregent compl
 packages: ## build the deb, rpm and SBOM in bin/packages: make packages VERSION=v0.2.0
 	@.ci/packages '$(VERSION)'
 
+.PHONY: image
+image: ## as root, build and check an OCI image in bin/image: make image VERSION=v0.2.0
+	@.ci/deps image
+	@.ci/image '$(VERSION)'
+
 .PHONY: model
 model: ## check the models of the protocol exhaustively (PROVE=full or short)
 	@.ci/deps model

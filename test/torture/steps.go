@@ -28,8 +28,8 @@ var (
 // interrupter cuts a machine's power at each step of an operation, once.
 //
 // An event is a moment at which the files pass from one state to the next: a program of pgregent is about to rename a file or to sync
-// a file system, or a tool of PostgreSQL or pgBackRest is about to exit. A step is an event together with the machine's previous
-// one, so that the writes of one file differ. The recovery from a power loss has steps too.
+// a file system, or a tool of PostgreSQL or pgBackRest is about to exit. A step is an event together with the machine's
+// position, so that the writes of one file differ. The recovery from a power loss has steps too.
 type interrupter struct {
 	cluster *cluster
 	// begin starts a span in the report.
@@ -37,11 +37,24 @@ type interrupter struct {
 
 	mu        sync.Mutex
 	rng       *rand.Rand
-	previous  map[*machine]string // nil between operations
+	previous  map[*machine]position // nil between operations
 	isCovered map[string]bool
 	isCutting bool
 	err       error
 	cutting   sync.WaitGroup
+}
+
+// position is pgregent's latest event on a machine, and the latest exit of a tool since then. The first tells apart two runs of one
+// tool, such as the rehearsal of pg_upgrade and its real run.
+type position struct{ action, exit string }
+
+const exitPrefix = "the exit of "
+
+func (p position) followedBy(event string) position {
+	if strings.HasPrefix(event, exitPrefix) {
+		return position{p.action, event}
+	}
+	return position{action: event}
 }
 
 // newInterrupter must be called before any machine boots.
@@ -54,7 +67,7 @@ func newInterrupter(c *cluster) (*interrupter, error) {
 func eventOf(call systemCall) string {
 	switch program := call.program(); {
 	case call.number == unix.SYS_EXIT_GROUP && tools.MatchString(program):
-		return "the exit of " + program
+		return exitPrefix + program
 	case call.number == unix.SYS_EXIT_GROUP || !strings.HasPrefix(program, "pgregent"):
 		return ""
 	case call.number == unix.SYS_SYNCFS:
@@ -78,7 +91,9 @@ func (i *interrupter) before(call systemCall) {
 	}
 	m, step := i.cluster.members[index], routine.FindString(event)
 	if step == "" {
-		event, i.previous[m] = event+", after "+i.previous[m], event
+		before := i.previous[m]
+		i.previous[m] = before.followedBy(event)
+		event += ", after " + strings.TrimSuffix(before.action+" and "+before.exit, " and ")
 		step = event
 	}
 	if i.isCovered[step] || i.isCutting {
@@ -95,7 +110,7 @@ func (i *interrupter) before(call systemCall) {
 	err := m.losePowerKeeping(keepsJournal)
 	i.mu.Lock()
 	if i.previous != nil {
-		i.previous[m] = "the boot"
+		i.previous[m] = position{action: "the boot"}
 	}
 	i.mu.Unlock()
 	if err == nil {
@@ -131,9 +146,9 @@ func (i *interrupter) repeat(name string, plan func() (commands []func() error, 
 func (i *interrupter) run(name string, commands []func() error) (err error) {
 	defer i.begin(name, "")()
 	i.mu.Lock()
-	i.previous = map[*machine]string{}
+	i.previous = map[*machine]position{}
 	for _, m := range i.cluster.members {
-		i.previous[m] = "the start of the " + name
+		i.previous[m] = position{action: "the start of the " + name}
 	}
 	i.mu.Unlock()
 
