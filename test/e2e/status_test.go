@@ -75,6 +75,11 @@ func TestLockedOutAgent(t *testing.T) {
 	awaitListed("server refused TLS")
 	node.ReplaceInConfig(", sslmode: require", "")
 	reloadAndAwaitRecovery()
+	// Terminating the connection that creates the roles would undo the bootstrap.
+	rig.Eventually(t, time.Minute, "the bootstrap is complete", func() bool {
+		log, _ := os.ReadFile(node.LogPath())
+		return strings.Contains(string(log), "started PostgreSQL as primary")
+	})
 
 	session := openSession(t, node, "")
 	require.NoError(t, os.WriteFile(filepath.Join(node.DataDir, "pg_hba.conf"), []byte("host all all all reject\n"), 0o600))
