@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -92,9 +93,24 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	deadline, _ := ctx.Deadline()
 	querying, cancelQueries := context.WithDeadline(ctx, deadline.Add(-timeout/10))
 	defer cancelQueries()
+	// The probes wait for the status of every member that responds promptly. Otherwise one could fail because of a planned
+	// operation that has ended by the time its member reports.
+	polling, stopPolling := context.WithTimeout(querying, timeout/8)
+	defer stopPolling()
 	var wg sync.WaitGroup
+	var polled atomic.Int64
 	for i := range facts.Members {
-		wg.Go(func() { facts.Members[i].fetchStatusDiagnosticsAndProbes(querying, source.Client) })
+		wg.Go(func() {
+			m := &facts.Members[i]
+			m.Status, m.Err = source.Client.Status(querying, m.APIURL)
+			if polled.Add(1) == int64(len(facts.Members)) {
+				stopPolling()
+			}
+			if m.Err == nil {
+				<-polling.Done()
+				m.fetchDiagnosticsAndProbes(querying, source.Client)
+			}
+		})
 		wg.Go(func() {
 			facts.Members[i].Comparison = fetchLeaderComparison(querying, source.Client, facts.Members[i].APIURL)
 		})
@@ -181,11 +197,7 @@ func fetchFreshestDCSCopy(ctx context.Context, source Source, urls []string, tim
 	return stale
 }
 
-func (m *Member) fetchStatusDiagnosticsAndProbes(ctx context.Context, client *rest.Client) {
-	m.Status, m.Err = client.Status(ctx, m.APIURL)
-	if m.Err != nil {
-		return
-	}
+func (m *Member) fetchDiagnosticsAndProbes(ctx context.Context, client *rest.Client) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.Diagnostics, m.DiagnosticsErr = client.Diagnostics(ctx, m.APIURL) })
 	// The member must give up first, so that its response can say which probe timed out.

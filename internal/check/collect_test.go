@@ -67,3 +67,32 @@ func TestCollectWithoutDCS(t *testing.T) {
 		require.Equal(t, Unknown, Evaluate(facts, DefaultOptions()).Verdict)
 	})
 }
+
+type roundTripFunc func(*http.Request) (*http.Response, error)
+
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// TestProbesFollowAllStatuses checks that no member probes another one before that has reported its status, unless it hangs.
+func TestProbesFollowAllStatuses(t *testing.T) {
+	for delay, probedAfter := range map[time.Duration]time.Duration{300 * time.Millisecond: 300 * time.Millisecond, 5 * time.Second: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			var probedAt time.Time
+			transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+				switch r.URL.Host + r.URL.Path {
+				case "pg2/patroni":
+					time.Sleep(delay) //nolint:forbidigo // The clock is that of the bubble.
+				case "pg1/probes":
+					probedAt = time.Now()
+				}
+				return network{"pg1": {}, "pg2": {}}.RoundTrip(r)
+			})
+			Collect(t.Context(), Source{
+				Client:   rest.NewClient(rest.ClientOptions{Transport: transport}),
+				ReadDCS:  func(context.Context) (dcs.Snapshot, error) { return dcs.Snapshot{}, nil },
+				Expected: map[string]string{"pg1": "http://pg1/patroni", "pg2": "http://pg2/patroni"},
+			}, 8*time.Second)
+			require.Equal(t, probedAfter, probedAt.Sub(began))
+		})
+	}
+}
