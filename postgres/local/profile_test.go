@@ -26,13 +26,17 @@ func TestProfile(t *testing.T) {
 			b := newRig(t, major, nil).follow(a)
 			a.sql("CREATE EXTENSION citext SCHEMA public")
 			a.sql("CREATE TEXT SEARCH DICTIONARY public.words (TEMPLATE = simple, STOPWORDS = danish)")
-			a.sql(`CREATE TABLE public.names (name text COLLATE "de-x-icu")`)
+			newest := postgres.Dependency{Kind: postgres.DependsOnTextSearchFile, Name: "danish"}
+			if major != "14" && major != "16" { // The builds that .ci/deps installs for these lack ICU.
+				a.sql(`CREATE TABLE public.names (name text COLLATE "de-x-icu")`)
+				newest = postgres.Dependency{Kind: postgres.DependsOnCollations, Name: "icu"}
+			}
 			var standby postgres.Profile
-			b.eventually("the standby knows of the collation", func() bool {
+			b.eventually("the standby knows of the newest dependency", func() bool {
 				var err error
 				standby, err = b.Profile(t.Context())
 				b.must(err)
-				return slices.Contains(standby.Uses, postgres.Dependency{Kind: postgres.DependsOnCollations, Name: "icu"})
+				return slices.Contains(standby.Uses, newest)
 			})
 			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnExtension, Name: "citext"})
 			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnLibrary, Name: "citext"})
