@@ -47,7 +47,7 @@ jobs:
         with: *cache
       # The checkout belongs to the runner's user, and Git refuses to read it as root.
       - run: git config --system --add safe.directory '*'
-      # .ci/deps installs PostgreSQL 14 and 16, and the S3 server of the backup tests, with micromamba.
+      # .ci/deps installs PostgreSQL 16 and the S3 server of the backup tests with micromamba.
       - run: apt-get update && apt-get install -y bzip2
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -34,7 +34,7 @@ postgresql:
   connect_address: 127.0.0.1:5432
   # The user postgres should own the parent directory. Red Hat's packages: /var/lib/pgsql/pg1
   data_dir: /var/lib/postgresql/pg1
-  # The PostgreSQL binaries, version 14 to 19. Red Hat's packages: /usr/bin; postgresql.org's: /usr/pgsql-17/bin
+  # The PostgreSQL binaries, version 15 to 19. Red Hat's packages: /usr/bin; postgresql.org's: /usr/pgsql-17/bin
   bin_dir: /usr/lib/postgresql/15/bin
   # These users are created at bootstrap.
   authentication:

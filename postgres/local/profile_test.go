@@ -27,7 +27,7 @@ func TestProfile(t *testing.T) {
 			a.sql("CREATE EXTENSION citext SCHEMA public")
 			a.sql("CREATE TEXT SEARCH DICTIONARY public.words (TEMPLATE = simple, STOPWORDS = danish)")
 			newest := postgres.Dependency{Kind: postgres.DependsOnTextSearchFile, Name: "danish"}
-			if major != "14" && major != "16" { // The builds that .ci/deps installs for these lack ICU.
+			if major != "16" { // The build that .ci/deps installs lacks ICU.
 				a.sql(`CREATE TABLE public.names (name text COLLATE "de-x-icu")`)
 				newest = postgres.Dependency{Kind: postgres.DependsOnCollations, Name: "icu"}
 			}

@@ -12,14 +12,14 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 )
 
-// Versions returns the PostgreSQL major versions to test: 15, and each of 14 to 19 whose programs are in
+// Versions returns the PostgreSQL major versions to test: 15, and each of 16 to 19 whose programs are in
 // $PGREGENT_PG<major> or in Debian's location. PGREGENT_PG_ONLY limits the list to one version.
 func Versions() []string {
 	if only := os.Getenv("PGREGENT_PG_ONLY"); only != "" {
 		return []string{only}
 	}
 	var versions []string
-	for _, major := range []string{"14", "15", "16", "17", "18", "19"} {
+	for _, major := range []string{"15", "16", "17", "18", "19"} {
 		if _, found := findBinDir(major); found || major == "15" {
 			versions = append(versions, major)
 		}
