@@ -74,7 +74,7 @@ func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { retu
 
 // TestProbesFollowAllStatuses checks that no member probes another one before that has reported its status, unless it hangs.
 func TestProbesFollowAllStatuses(t *testing.T) {
-	for delay, probedAfter := range map[time.Duration]time.Duration{300 * time.Millisecond: 300 * time.Millisecond, 5 * time.Second: time.Second} {
+	for _, delay := range []time.Duration{300 * time.Millisecond, 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			var probedAt time.Time
@@ -92,7 +92,7 @@ func TestProbesFollowAllStatuses(t *testing.T) {
 				ReadDCS:  func(context.Context) (dcs.Snapshot, error) { return dcs.Snapshot{}, nil },
 				Expected: map[string]string{"pg1": "http://pg1/patroni", "pg2": "http://pg2/patroni"},
 			}, 8*time.Second)
-			require.Equal(t, probedAfter, probedAt.Sub(began))
+			require.Equal(t, min(delay, time.Second), probedAt.Sub(began))
 		})
 	}
 }

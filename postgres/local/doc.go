@@ -1,5 +1,5 @@
 // Package local implements postgres.Controller for a data directory on this machine, using the programs of PostgreSQL
-// 14 to 19 (initdb, pg_basebackup, pg_rewind, pg_waldump, pg_verifybackup).
+// 15 to 19 (initdb, pg_basebackup, pg_rewind, pg_waldump, pg_verifybackup).
 //
 // Call [Open] as the user that owns the data directory, and pass the result as ha.Config.Postgres. Open works only on
 // Linux; on other systems the package compiles, and package hatest simulates the servers.

@@ -159,7 +159,8 @@ func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
 	// The guard resumes a stopped session at once. The agent must find any other stopped process, and name it.
 	session := openSession(t, primary, "")
 	var stopped int
-	require.NoError(t, session.QueryRow(t.Context(), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'").Scan(&stopped))
+	row := session.QueryRow(t.Context(), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")
+	require.NoError(t, row.Scan(&stopped))
 	require.NoError(t, syscall.Kill(stopped, syscall.SIGSTOP))
 	require.NoError(t, syscall.Kill(int(session.PgConn().PID()), syscall.SIGSTOP))
 	perform("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))

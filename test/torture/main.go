@@ -210,5 +210,8 @@ func torture(c *cluster, i *interrupter) *report {
 	}
 	r.isRestored = err == nil
 	r.fail(err)
+	if i != nil && i.coveredSteps() == 0 {
+		r.fail(errors.New("no step was seen, so nothing was tested; check -operations"))
+	}
 	return r
 }

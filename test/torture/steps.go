@@ -34,9 +34,9 @@ type interrupter struct {
 	cluster *cluster
 	// begin starts a span in the report.
 	begin func(name, machine string) (end func())
+	rng   *rand.Rand // belongs to whoever has set isCutting
 
 	mu        sync.Mutex
-	rng       *rand.Rand
 	previous  map[*machine]position // nil between operations
 	isCovered map[string]bool
 	isCutting bool
@@ -76,7 +76,7 @@ func eventOf(call systemCall) string {
 	return "the rename to " + variable.ReplaceAllString(call.text(3), "*")
 }
 
-// before cuts the power if a system call is a new step. One machine at a time is off; a step that passes meanwhile stays new.
+// before cuts the power if a system call is a new step, and turns the machine on again.
 func (i *interrupter) before(call systemCall) {
 	event := eventOf(call)
 	if event == "" {
@@ -84,30 +84,13 @@ func (i *interrupter) before(call systemCall) {
 	}
 	host := call.hostName()
 	index := slices.IndexFunc(i.cluster.members, func(m *machine) bool { return m.name == host })
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if index < 0 || i.previous == nil {
+	if index < 0 || !i.claim(i.cluster.members[index], event) {
 		return
 	}
-	m, step := i.cluster.members[index], routine.FindString(event)
-	if step == "" {
-		before := i.previous[m]
-		i.previous[m] = before.followedBy(event)
-		event += ", after " + strings.TrimSuffix(before.action+" and "+before.exit, " and ")
-		step = event
-	}
-	if i.isCovered[step] || i.isCutting {
-		return
-	}
-	i.isCovered[step], i.isCutting = true, true
-	i.cutting.Add(1)
 	defer i.cutting.Done()
-	log.Printf("step %d, on %s: %s", len(i.isCovered), m, event)
-	keepsJournal := i.rng.IntN(2) == 0
-
-	i.mu.Unlock()
-	end := i.begin("power loss at a step", m.name)
-	err := m.losePowerKeeping(keepsJournal)
+	m := i.cluster.members[index]
+	defer i.begin("power loss at a step", m.name)()
+	err := m.losePowerKeeping(i.rng.IntN(2) == 0)
 	i.mu.Lock()
 	if i.previous != nil {
 		i.previous[m] = position{action: "the boot"}
@@ -116,9 +99,33 @@ func (i *interrupter) before(call systemCall) {
 	if err == nil {
 		err = m.powerOn()
 	}
-	end()
 	i.mu.Lock()
+	defer i.mu.Unlock()
 	i.isCutting, i.err = false, errors.Join(i.err, err)
+}
+
+// claim records an event, and reports whether the caller must cut the power. One machine at a time is off; a step that passes
+// meanwhile stays new.
+func (i *interrupter) claim(m *machine, event string) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.previous == nil {
+		return false
+	}
+	step := routine.FindString(event)
+	if step == "" {
+		before := i.previous[m]
+		i.previous[m] = before.followedBy(event)
+		event += ", after " + strings.TrimSuffix(before.action+" and "+before.exit, " and ")
+		step = event
+	}
+	if i.isCovered[step] || i.isCutting {
+		return false
+	}
+	i.isCovered[step], i.isCutting = true, true
+	i.cutting.Add(1)
+	log.Printf("step %d, on %s: %s", len(i.isCovered), m, event)
+	return true
 }
 
 func (i *interrupter) coveredSteps() int {
