@@ -51,8 +51,8 @@ type API struct {
 	topologyStreams  atomic.Int32 // number of open streams
 	startedAt        time.Time
 	inspectionCache  inspectionCache
-	probes           probeRunner
-	linkProbes       probeRunner   // only the replication connections
+	probes           *probeRunner
+	linkProbes       *probeRunner  // only the replication connections
 	eventsSem        chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
 	bulkSem          chan struct{} // limits the memory of large requests to one and the one that replaces it
 	jsonContentType  []string      // the Content-Type header
@@ -71,7 +71,8 @@ type settings struct {
 // NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, routes: buildRoutes(), jsonContentType: []string{"application/json"},
-		eventsSem: make(chan struct{}, 1), bulkSem: make(chan struct{}, 2), startedAt: time.Now()}
+		eventsSem: make(chan struct{}, 1), bulkSem: make(chan struct{}, 2), startedAt: time.Now(),
+		probes: newProbeRunner(), linkProbes: newProbeRunner()}
 	a.uiStreams.ctx, a.uiStreams.cancel = context.WithCancel(context.Background())
 	a.healthEndpoint = Endpoint{Path: "/primary", IsHealthCheck: true, serve: (*API).serveHealthCheck}
 	a.Configure(context.Background(), o)

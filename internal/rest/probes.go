@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
@@ -27,24 +26,37 @@ type prober interface {
 	ProbeReplication(ctx context.Context) api.Probes
 }
 
-// probeRunner runs one set of probes at a time. A request that arrives during a run gets that run's results.
+// probeRunner runs one set of probes at a time. Requests that arrive during a run share the next one, because the current
+// run may have seen a state that ended before they were made, such as a switchover. If the next run could not finish
+// within a request's timeout, usually because a probe hangs, the request gets the results of the current run.
 type probeRunner struct {
-	mu         sync.Mutex
-	finishedAt time.Time
-	last       api.Probes
+	turn chan struct{} // the lock for the other fields
+
+	beganAt, finishedAt time.Time
+	last                api.Probes
+}
+
+func newProbeRunner() *probeRunner {
+	return &probeRunner{turn: make(chan struct{}, 1)}
 }
 
 func (p *probeRunner) run(ctx context.Context, probe func(context.Context) api.Probes, timeout time.Duration) api.Probes {
 	requestedAt := time.Now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.finishedAt.After(requestedAt) {
-		time.Sleep(minProbeInterval - time.Since(p.finishedAt))
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		defer cancel()
-		p.last = probe(ctx)
-		p.finishedAt = time.Now()
+	deadline := requestedAt.Add(timeout)
+	p.turn <- struct{}{}
+	defer func() { <-p.turn }()
+
+	overlapped := p.finishedAt.After(requestedAt)
+	isOutOfTime := time.Until(deadline) < minProbeInterval+p.finishedAt.Sub(p.beganAt)
+	if p.beganAt.After(requestedAt) || overlapped && isOutOfTime {
+		return p.last
 	}
+	time.Sleep(minProbeInterval - time.Since(p.finishedAt))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(time.Until(deadline), minProbeTimeout))
+	defer cancel()
+	p.beganAt = time.Now()
+	p.last = probe(ctx)
+	p.finishedAt = time.Now()
 	return p.last
 }
 
