@@ -199,15 +199,7 @@ func torture(c *cluster, i *interrupter) *report {
 	r.deepCheck, err = c.verifyData()
 	r.fail(err)
 	log.Print("restoring the cluster from the repository")
-	err = c.destroy()
-	if err == nil && i != nil && c.options.operations.MatchString("restore of a lost cluster") {
-		err = i.repeat("restore of a lost cluster", func() ([]func() error, error) { return c.planRestoreOfLostCluster(state) })
-	} else if err == nil {
-		var commands []func() error
-		if commands, err = c.planRestoreOfLostCluster(state); err == nil {
-			err = inOrder(commands...)
-		}
-	}
+	err = inOrder(c.archiveAndPowerOff, func() error { return restoreLostCluster(c, i, state) })
 	r.isRestored = err == nil
 	r.fail(err)
 	if i != nil && i.coveredSteps() == 0 {

@@ -30,8 +30,8 @@ func (c *cluster) planRestoreInPlace(state string) ([]func() error, error) {
 	return []func() error{restore, func() error { return errors.Join(c.awaitHealthy(), c.hasState(state)) }}, err
 }
 
-// destroy waits until all WAL is archived, saves the repository's key, and turns all members off.
-func (c *cluster) destroy() error {
+// archiveAndPowerOff waits until all WAL is archived, saves the repository's key, and turns all members off.
+func (c *cluster) archiveAndPowerOff() error {
 	segment, err := c.queryPrimary("SELECT pg_walfile_name(pg_switch_wal())")
 	if err != nil {
 		return err
@@ -48,6 +48,20 @@ func (c *cluster) destroy() error {
 	}
 	c.saveLogs()
 	return errors.Join(os.WriteFile(c.options.scratch+"/shared/key", []byte(key), 0o644), onAll(c.members, (*machine).losePower))
+}
+
+// restoreLostCluster restores the cluster once, or with a power loss at every step if i is not nil and the options select that.
+func restoreLostCluster(c *cluster, i *interrupter, state string) error {
+	const name = "restore of a lost cluster"
+	plan := func() ([]func() error, error) { return c.planRestoreOfLostCluster(state) }
+	if i != nil && c.options.operations.MatchString(name) {
+		return i.repeat(name, plan)
+	}
+	commands, err := plan()
+	if err != nil {
+		return err
+	}
+	return inOrder(commands...)
 }
 
 // planRestoreOfLostCluster installs a new machine, and returns the commands that restore the cluster on it.

@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"log"
 	"math/rand/v2"
 	"regexp"
@@ -47,6 +48,9 @@ type interrupter struct {
 // position is pgregent's latest event on a machine, and the latest exit of a tool since then. The first tells apart two runs of one
 // tool, such as the rehearsal of pg_upgrade and its real run.
 type position struct{ action, exit string }
+
+// maxSteps ends a run in which new steps appear forever. Since each command has a time limit, it also bounds the run's duration.
+const maxSteps = 1000
 
 const exitPrefix = "the exit of "
 
@@ -120,6 +124,10 @@ func (i *interrupter) claim(m *machine, event string) bool {
 		step = event
 	}
 	if i.isCovered[step] || i.isCutting {
+		return false
+	}
+	if len(i.isCovered) == maxSteps {
+		i.err = cmp.Or(i.err, fmt.Errorf("more than %d steps; look for a varying file name in torture.log", maxSteps))
 		return false
 	}
 	i.isCovered[step], i.isCutting = true, true
