@@ -1,6 +1,7 @@
 package dcstest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,10 +75,13 @@ func testManySessionsAreIndependent(e *env) {
 	s, other := e.open(), e.open()
 	sessions := make([]dcs.Session, e.h.Sessions)
 	key := func(i int) string { return fmt.Sprintf("members/%05d", i) }
+	// The first session must last until all are open, which can take more than a minute on a busy machine.
+	ttl := max(2*time.Minute, s.Limits().MinTTL)
+	ttl = min(ttl, cmp.Or(s.Limits().MaxTTL, ttl))
 	e.forEachSessionIndex(len(sessions), func(i int) (err error) {
 		ctx, cancel := e.callContext()
 		defer cancel()
-		if sessions[i], err = s.OpenSession(ctx, max(time.Minute, s.Limits().MinTTL)); err != nil {
+		if sessions[i], err = s.OpenSession(ctx, ttl); err != nil {
 			return err
 		}
 		_, err = e.tryCommit(s, dcs.Txn{Then: []dcs.Op{dcs.PutSession(key(i), nil, sessions[i].ID())}})
