@@ -27,7 +27,7 @@ type fastShutdown struct {
 func (g *guard) requestFastShutdown() {
 	p := g.rules.State().Postmaster
 	switch {
-	case !p.Running || !p.Primary || p.Adopted:
+	case !p.Running || !p.Primary || p.Adopted || unguarded:
 		g.signalPostmaster(syscall.SIGINT)
 	case g.fastShutdown == nil || g.fastShutdown.delivered.Load():
 		g.fastShutdown = &fastShutdown{sessions: newSessionFreezer()}
