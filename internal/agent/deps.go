@@ -34,9 +34,8 @@ type Deps struct {
 	// Watch starts to report DCS changes until ctx is done. It returns a function that waits until the watch has ended.
 	// The argument of changed is true for a change of the lease record.
 	Watch func(ctx context.Context, changed func(record bool)) (ended func())
-	// Instance uniquely identifies this node. PID is the ID of its process.
+	// Instance uniquely identifies this node.
 	Instance string
-	PID      int
 	// Decide replaces policy.Decide, for example to observe decisions. It may be nil.
 	Decide func(policy.View, policy.Config) policy.Decision
 	// Decode is the Decode method of a Decoder that nodes can share if they never run concurrently, as in a simulation.

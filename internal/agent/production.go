@@ -29,8 +29,8 @@ func newNode(c Config) *Node {
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
 		Machine: &machine{cfg: c}, Scripts: c.Scripts,
 		Disk: dirDisk{c.StateDir, writeDynamicConfigFile}, DataDisk: dirDisk{dataDir, writeDynamicConfigFile},
-		Watch:    func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
-		Instance: rand.Text(), PID: os.Getpid(),
+		Watch:         func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
+		Instance:      rand.Text(),
 		ProbeDataDisk: func() { probeDataDisk(dataDir, c.StateDir) },
 	})
 }

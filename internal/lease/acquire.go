@@ -26,7 +26,7 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 		return Step{}, fmt.Errorf("%w: epoch %d is the highest possible", ErrMayNotAcquire, uint64(math.MaxUint64))
 	}
 	r := Record{
-		Epoch: last + 1, Holder: l.id.Name, Instance: l.id.Instance, Nonce: l.id.Nonce,
+		Epoch: last + 1, Holder: l.id.Name, Nonce: l.id.Nonce,
 		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: StateHeld,
 		Members: l.record.Members, Unanimous: l.record.Unanimous, Metadata: l.record.Metadata,
 		Incarnations: l.record.Incarnations, RestoredAt: l.record.RestoredAt,

@@ -69,9 +69,8 @@ type Lease struct {
 
 // Identity identifies the node that a Lease acts for.
 type Identity struct {
-	Name     string // member name, the value of the leader key
-	Instance string // free-form text that helps an operator find the process
-	Nonce    string // unique to one guard process
+	Name  string // member name, the value of the leader key
+	Nonce string // unique to one guard process
 	// PreviousNonces lists the nonces of this node's previous guards, which have exited along with all of their processes.
 	PreviousNonces []string
 }
@@ -200,7 +199,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	r.Paused = l.paused
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
-	r.TTL, r.Session, r.Instance = Seconds(ttl), session, l.id.Instance
+	r.TTL, r.Session = Seconds(ttl), session
 	if meta != nil {
 		r.Metadata = meta
 	}

@@ -27,7 +27,7 @@ const ttl = 8 * time.Second
 
 func newMember(t *testing.T, clock *memory.ManualClock, srv *memory.Server, name, nonce string) *member {
 	m := &member{t: t, clock: clock, store: srv.Open("/service/test")}
-	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce, Instance: "test"})
+	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce})
 	m.lease.SetConfiguredTTL(ttl)
 	m.open()
 	return m

@@ -63,13 +63,12 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 
 // Record is the value of the lease key. It is changed only by compare-and-swap and is never deleted.
 type Record struct {
-	Epoch    uint64  `json:"epoch"`              // incremented by every acquisition
-	Holder   string  `json:"holder"`             // member name
-	Instance string  `json:"instance,omitempty"` // the process that wrote it, for operators
-	Nonce    string  `json:"nonce"`              // identifies the holder's guard; unlike a name, it is unique
-	Counter  uint64  `json:"counter"`            // incremented by every renewal within the epoch
-	TTL      Seconds `json:"ttl"`                // how long a candidate waits, on its own clock
-	Session  string  `json:"session"`            // the session that this write bound the leader key to
+	Epoch   uint64  `json:"epoch"`   // incremented by every acquisition
+	Holder  string  `json:"holder"`  // member name
+	Nonce   string  `json:"nonce"`   // identifies the holder's guard; unlike a name, it is unique
+	Counter uint64  `json:"counter"` // incremented by every renewal within the epoch
+	TTL     Seconds `json:"ttl"`     // how long a candidate waits, on its own clock
+	Session string  `json:"session"` // the session that this write bound the leader key to
 	// Incarnations holds the IDs of the cluster's most recent incarnations. The last one is current; see Revision.
 	Incarnations []string `json:"incarnations,omitempty"`
 	// RestoredAt is the stamp at which the record was last written back from a member's copy (rule R16).

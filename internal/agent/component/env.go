@@ -16,9 +16,8 @@ type Identity struct {
 	Site    string
 	APIURL  string
 	ConnURL string
-	// Instance uniquely identifies this run of the agent. PID is the ID of its process.
+	// Instance uniquely identifies this run of the agent.
 	Instance string
-	PID      int
 }
 
 // Env holds the services that all components of a node share. It refers to no component. A constructor takes an Env

@@ -70,10 +70,7 @@ const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 // The lease belongs to that nonce, so a new guard is a new holder even under the same member name (rule R11).
 func (l *Holder) ResetFromGuard() {
 	st := l.guard.State
-	l.Lease = lease.NewLease(lease.Identity{
-		Name: l.self.Name, Nonce: st.Nonce,
-		Instance: fmt.Sprintf("%s/%d", st.BootID, l.self.PID), PreviousNonces: st.PreviousNonces,
-	})
+	l.Lease = lease.NewLease(lease.Identity{Name: l.self.Name, Nonce: st.Nonce, PreviousNonces: st.PreviousNonces})
 	l.SetConfiguredTTL(l.config.TTL)
 	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
 	l.resumeFromGuardMemo()

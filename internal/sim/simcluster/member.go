@@ -77,7 +77,7 @@ func (n *Node) startAgent() {
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: hostProcesses{a},
 		Scripts: scripts{n}, Disk: stateFiles{n}, DataDisk: dataFiles{stateFiles{n}}, Trusted: true,
 		Decide: a.decide, Decode: n.w.decoder.Decode,
-		Instance: n.host + "#" + strconv.Itoa(n.agentCount), PID: n.agentCount,
+		Instance: n.host + "#" + strconv.Itoa(n.agentCount),
 		Watch: func(_ context.Context, changed func(bool)) func() {
 			a.onDCSChange = changed
 			return func() {}
