@@ -3,5 +3,6 @@
 package fence
 
 // unguarded is true only with the build tag pgregent_unguarded, which tests use to show what happens without a guard:
-// no deadline, no kernel timer, no parent-death signal, and no signals to sessions or orphans.
+// such a build has no deadline, kernel timer or parent-death signal. It leaves the ending of sessions to the postmaster,
+// and does not kill orphans.
 const unguarded = false

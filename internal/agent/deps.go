@@ -34,7 +34,7 @@ type Deps struct {
 	// Watch starts to report DCS changes until ctx is done. It returns a function that waits until the watch has ended.
 	// The argument of changed is true for a change of the lease record.
 	Watch func(ctx context.Context, changed func(record bool)) (ended func())
-	// Instance uniquely identifies this node.
+	// Instance uniquely identifies this run of the agent.
 	Instance string
 	// Decide replaces policy.Decide, for example to observe decisions. It may be nil.
 	Decide func(policy.View, policy.Config) policy.Decision
