@@ -77,7 +77,7 @@ type holder struct {
 func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	t.Helper()
 	h = &holder{t: t, store: dcs.NewClient(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
-		lease: lease.NewLease(lease.Identity{Name: "pg1", Instance: "test", Nonce: "nonce-1"})}
+		lease: lease.NewLease(lease.Identity{Name: "pg1", Nonce: "nonce-1"})}
 	if err := h.step(); err != nil {
 		t.Fatalf("the lease was not acquired: %v", err)
 	}
