@@ -15,11 +15,11 @@ import (
 // including one that is being forked (kernel commit 661ee6281820). It requires cgroup v2, Linux 5.14, and a cgroup
 // delegated to the guard's user (systemd: Delegate=yes). A nil cgroup does nothing.
 //
-// A killed cgroup is not reused. Since 6.12 (observed on 6.18), Linux immediately kills a process that later enters it
-// with CLONE_INTO_CGROUP, because it compares the cgroup's kill counter with that of the parent's cgroup.
+// Each postmaster gets a new cgroup, for two reasons. systemd removes an empty one when it restarts the agent's unit. And
+// since 6.12 (observed on 6.18), Linux immediately kills a process that enters a killed cgroup with CLONE_INTO_CGROUP,
+// because it compares the cgroup's kill counter with that of the parent's cgroup.
 type cgroup struct {
 	path     string
-	killed   bool
 	dir      *os.File // for CLONE_INTO_CGROUP
 	killFile *os.File // cgroup.kill
 }
@@ -89,7 +89,6 @@ func ownCgroupDir() (string, error) {
 func (c *cgroup) kill() {
 	if c != nil {
 		_, _ = c.killFile.WriteAt([]byte("1"), 0)
-		c.killed = true
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -251,6 +252,38 @@ func TestPrivilegedCgroup(t *testing.T) {
 	require.NoError(t, err)
 	d.connect("tcp")
 	require.Contains(t, state(t, g).Mechanisms, fence.MechanismCgroup, "the next server gets a group that was not killed")
+}
+
+// When systemd restarts the agent's unit, it removes the unit's empty cgroups, although the guard continues to run.
+func TestPrivilegedCgroupRemoved(t *testing.T) {
+	require.True(t, postgrestest.IsPrivilegedRun())
+	d := newDatabase(t)
+	g, _, _ := openFor(t, d.data, fence.Options{Cgroup: true}, time.Hour)
+	pid, err := g.Start(ctx(t), d.start(false, 0))
+	require.NoError(t, err)
+	d.connect("tcp")
+	group := cgroupDir(t, pid)
+	require.NoError(t, syscall.Kill(pid, syscall.SIGINT))
+	require.Eventually(t, func() bool { return running(d.data) == 0 && !state(t, g).Postmaster.Running }, time.Minute, 10*time.Millisecond)
+	require.NoError(t, os.Remove(group))
+
+	_, err = g.Start(ctx(t), d.start(false, 0))
+	require.NoError(t, err)
+	s := state(t, g)
+	require.Contains(t, s.Mechanisms, fence.MechanismCgroup, s.Problem)
+}
+
+// cgroupDir returns the directory of a process's cgroup in the v2 hierarchy.
+func cgroupDir(t *testing.T, pid int) string {
+	t.Helper()
+	groups, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
+	require.NoError(t, err)
+	_, path, _ := strings.Cut(string(groups), "0::")
+	mounts, err := os.ReadFile("/proc/mounts")
+	require.NoError(t, err)
+	mount := regexp.MustCompile(`(\S+) cgroup2 `).FindSubmatch(mounts)
+	require.NotNil(t, mount, "cgroup v2 is not mounted")
+	return filepath.Join(string(mount[1]), strings.TrimSpace(path))
 }
 
 func nice(t *testing.T, pid int) string {

@@ -67,11 +67,9 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 
 // prepareFencingMechanisms sets up the cgroup and admission control for a new server. No earlier server process remains.
 func (g *guard) prepareFencingMechanisms() {
-	if g.cgroup != nil && g.cgroup.killed {
-		g.cgroup.remove()
-		g.cgroup = nil
-	}
-	if g.options.Cgroup && g.cgroup == nil {
+	g.cgroup.remove()
+	g.cgroup = nil
+	if g.options.Cgroup {
 		g.cgroupSequence++
 		c, err := newCgroup(g.stateDir, fmt.Sprintf("%s-%d", g.state.Nonce, g.cgroupSequence))
 		g.cgroup, g.problems.cgroup = c, errorText(err)
@@ -112,12 +110,12 @@ func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 	if fd, ok := g.cgroup.descriptor(); ok {
 		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, fd
 		pid, err := syscall.ForkExec(req.Path, argv, attr)
-		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			return pid, err
+		if err == nil {
+			return pid, nil
 		}
-		// The kernel refuses to start a child in the cgroup. Continue without it.
+		// The error does not say whether the cgroup or the program is at fault. Only the latter fails again.
 		g.cgroup.remove()
-		g.cgroup = nil
+		g.cgroup, g.problems.cgroup = nil, "cannot start PostgreSQL in its cgroup: "+err.Error()
 		attr.Sys.UseCgroupFD = false
 	}
 	pid, err := syscall.ForkExec(req.Path, argv, attr)
