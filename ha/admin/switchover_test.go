@@ -214,6 +214,9 @@ func TestFailoverWithoutLeaderFollowsItsPlan(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, plan.Warnings, impact.Warnings)
 		require.Contains(t, plan.Warnings, plan.Loss.String())
+		impact, err = c.client.LeaderChangeImpact(t.Context(), admin.SwitchoverOptions{})
+		require.NoError(t, err)
+		require.Nil(t, impact.Loss, "without a candidate, this is a switchover whose leader has just failed")
 
 		change, err := c.client.Failover(t.Context(), o)
 		require.NoError(t, err)

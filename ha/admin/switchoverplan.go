@@ -81,7 +81,7 @@ func (c *Client) LeaderChangeImpact(ctx context.Context, o SwitchoverOptions) (L
 		return LeaderChangePlan{}, err
 	}
 	var plan LeaderChangePlan
-	if s.Leader.Name == "" {
+	if s.Leader.Name == "" && o.Candidate != "" {
 		plan.setLoss(failoverLoss(s, o.Candidate, c.pollIncludingFailsafeMembers(ctx, s)))
 	}
 	c.addPrimaryShutdownImpact(ctx, s, o.request(s.Leader.Name).Failover, &plan)
