@@ -5,6 +5,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/failsafe"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 // cannotAcknowledge reports whether the server's commits wait for standbys, and so many of those will not stream from
@@ -20,6 +21,9 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	for _, names := range waitFor {
 		left := 0
 		for _, name := range names.acks.Members {
+			if name == syncrep.StrictPlaceholder {
+				continue // No standby has this name.
+			}
 			streaming, disconnected := 0, false
 			for _, m := range n.w.nodes {
 				if m.name == name && m.pg.streaming && m.pg.streamSource == n {
