@@ -254,7 +254,8 @@ func TestPrivilegedCgroup(t *testing.T) {
 	require.Contains(t, state(t, g).Mechanisms, fence.MechanismCgroup, "the next server gets a group that was not killed")
 }
 
-// When systemd restarts the agent's unit, it removes the unit's empty cgroups, although the guard continues to run.
+// When systemd restarts the agent's unit, it removes the unit's empty cgroups, although they are delegated and the guard
+// continues to run (observed with systemd 252).
 func TestPrivilegedCgroupRemoved(t *testing.T) {
 	require.True(t, postgrestest.IsPrivilegedRun())
 	d := newDatabase(t)

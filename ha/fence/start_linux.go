@@ -113,7 +113,7 @@ func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 		if err == nil {
 			return pid, nil
 		}
-		// The error does not say whether the cgroup or the program is at fault. Only the latter fails again.
+		// The error does not say whether the cgroup or the program is at fault, so try again without the cgroup.
 		g.cgroup.remove()
 		g.cgroup, g.problems.cgroup = nil, "cannot start PostgreSQL in its cgroup: "+err.Error()
 		attr.Sys.UseCgroupFD = false
