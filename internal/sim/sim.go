@@ -126,7 +126,9 @@ func (g *generator) runSchedule() {
 
 // injectRandomFault injects one random fault. It also occasionally restarts nodes and heals the network.
 func (g *generator) injectRandomFault() {
-	if g.hasFailed() {
+	// Some faults inject a further one. If the seed has drawn no other kind, only this limit ends the chain.
+	const maxOverrun = 3 * time.Minute
+	if g.hasFailed() || g.scenario.World().Now() > g.profile.faultDuration+maxOverrun {
 		return
 	}
 	if g.profile.hasWitness && g.rng.IntN(3) == 0 {

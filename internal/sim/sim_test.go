@@ -77,6 +77,13 @@ func TestReplay(t *testing.T) {
 	})
 }
 
+// TestScheduleEnds generates a schedule in which every fault injects another one.
+func TestScheduleEnds(t *testing.T) {
+	r := sim.Run(1, sim.Options{Init: true, Only: true, Focus: []string{"rolling-restart"}})
+	require.NoError(t, r.Err)
+	require.Contains(t, r.Commands, "end-faults")
+}
+
 // TestMinimize checks that everything that does not contribute to a failure is dropped.
 func TestMinimize(t *testing.T) {
 	r := sim.Replay([]string{"model seed=1 jitter=5ms bug=the_guard_has_no_deadline", "cluster a b c:patroni loop_wait=1",
