@@ -130,7 +130,7 @@ func TestLockoutIsReverted(t *testing.T) {
 			r.refused(r.configure(good))
 			bad := good
 			bad.HBA = []string{"host app app 0.0.0.0/0 scram-sha-256"}
-			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
+			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect", "from 127.0.0.1")
 			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
 			r.sql("SELECT 1")
 			r.restart(bad)

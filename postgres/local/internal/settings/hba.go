@@ -35,8 +35,12 @@ func (m *Manager) checkHBALockout(p configItems) string {
 		return pghba.Allows(hba, pghba.Login{User: m.client.WorkingCredentials(pgclient.Superuser).Username, Database: m.cfg.Database, From: from})
 	}
 	if len(here) > 0 && !slices.ContainsFunc(here, enters) {
-		return fmt.Sprintf("pg_hba.conf has no entry that allows the agent to connect as user %s from this host",
-			m.client.WorkingCredentials(pgclient.Superuser).Username)
+		route := "through the Unix socket"
+		if here[0].IsValid() {
+			route = "from " + here[0].String()
+		}
+		return fmt.Sprintf("pg_hba.conf has no entry that allows the agent to connect as user %s %s",
+			m.client.WorkingCredentials(pgclient.Superuser).Username, route)
 	}
 	replicas := m.cfg.ReplicaAddresses()
 	for _, text := range replicas {
