@@ -32,7 +32,7 @@ func recordRelease(e fence.ClosedEpoch) {
 	if os.WriteFile("ended", []byte(text), 0o600) != nil {
 		os.Exit(1)
 	}
-	select {}
+	<-time.After(time.Hour) // Without cgo, the runtime would take an empty select for a deadlock.
 }
 
 // If a killed agent does not return, the epoch closes before its deadline and the release program starts. The guard
