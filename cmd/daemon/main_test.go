@@ -17,10 +17,12 @@ import (
 )
 
 // TestMan checks that every visible command has a man page with its options.
+//
+//make:ci
 func TestMan(t *testing.T) {
 	dir := t.TempDir()
 	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
-	out, err := exec.CommandContext(t.Context(), "go", "run", "-tags", "man", "../pgregent", "man", dir).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", "run", "-tags", "man,grpcnotrace", "../pgregent", "man", dir).CombinedOutput()
 	require.NoError(t, err, string(out))
 	for _, c := range root.Commands() {
 		if c.Hidden || c.Name() == "help" {

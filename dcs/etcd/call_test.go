@@ -1,4 +1,4 @@
-//make:test
+//make:ci
 
 package etcd
 

@@ -39,7 +39,7 @@ func logger(t testing.TB) *slog.Logger {
 
 // The three-member suite is in package threemembers, so that both slow suites run in parallel.
 //
-//make:test
+//make:ci
 func TestConformanceOneMember(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	h := dcstest.NewProxyHarness(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {

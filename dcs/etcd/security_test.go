@@ -375,7 +375,7 @@ func TestAuth(t *testing.T) {
 
 // An idle token expires and is replaced.
 //
-//make:test
+//make:ci
 func TestTokenExpires(t *testing.T) {
 	c, _ := secured(t, "--auth-token-ttl=1")
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: "app", Password: "apppw"})

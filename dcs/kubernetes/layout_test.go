@@ -471,7 +471,7 @@ func serviceFollows(w *world) {
 
 // A large log is compressed and decodes to the same value.
 //
-//make:test
+//make:ci
 func TestTxnLog(t *testing.T) {
 	value := []byte(strings.Repeat("x", 2*compressThreshold))
 	b := txnLog{Last: 7, Keys: map[string]txnLogEntry{"k": {Version: 7, Value: &value}}}

@@ -13,8 +13,6 @@ import (
 
 // TestPollAfterWrites checks that the condition is evaluated only after a write, and periodically if writes cannot be
 // watched.
-//
-//make:test
 func TestPollAfterWrites(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -47,8 +47,6 @@ func (allCapabilities) AppendWAL(context.Context, wal.Position, wal.LSN, []byte)
 
 // TestAdaptersReleaseTheLock checks that no adapter embeds what it wraps, and that every method that takes a context
 // goes through Host.Call.
-//
-//make:test
 func TestAdaptersReleaseTheLock(t *testing.T) {
 	host := &recordingHost{}
 	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},

@@ -512,6 +512,8 @@ func TestDecoratedController(t *testing.T) {
 }
 
 // Routine renewals do not push older decisions out of the ring.
+//
+//make:ci
 func TestRenewalsAreNotRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")

@@ -69,6 +69,8 @@ func TestRaisedPaceKeepsThePrimary(t *testing.T) {
 }
 
 // No change of the timing settings stops a healthy primary.
+//
+//make:ci
 func TestAnyPaceKeepsThePrimary(t *testing.T) {
 	for seed := range uint64(25) {
 		synctest.Test(t, func(t *testing.T) {

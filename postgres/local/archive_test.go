@@ -19,7 +19,7 @@ import (
 // TestArchiveOfALostPrimary checks that a new primary archives what the old one did not, even if archive_command
 // rejects duplicates (hazard B12).
 //
-//make:test
+//make:ci
 func TestArchiveOfALostPrimary(t *testing.T) {
 	dir := t.TempDir()
 	archive, gate := filepath.Join(dir, "archive"), filepath.Join(dir, "open")

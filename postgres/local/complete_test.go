@@ -37,7 +37,7 @@ func relocate(t *testing.T, dir, target, link string) {
 
 // A server without its tablespace is not started or promoted, and nothing is rewound or cloned from it.
 //
-//make:test
+//make:ci
 func TestUnmountedTablespace(t *testing.T) {
 	ctx := t.Context()
 	major := postgrestest.NewestVersion()
@@ -102,7 +102,7 @@ func TestUnmountedTablespace(t *testing.T) {
 
 // A clone keeps pg_wal on its own disk, and preserves what it finds there.
 //
-//make:test
+//make:ci
 func TestCloneKeepsWALDirectory(t *testing.T) {
 	ctx := t.Context()
 	major := postgrestest.NewestVersion()

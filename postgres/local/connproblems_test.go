@@ -42,7 +42,7 @@ func (r *rig) replaceFile(name, content string) (restore func()) {
 	return func() { write(original) }
 }
 
-//make:test
+//make:ci
 func TestLockoutIsReported(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), nil)
 	r.must(r.Initdb(t.Context(), nil))
@@ -94,7 +94,7 @@ func TestLockoutIsReported(t *testing.T) {
 
 // A lock on a catalog is reported with its holder while the agent has a session, and without it afterwards.
 //
-//make:test
+//make:ci
 func TestCatalogLockIsReported(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	require.True(t, r.Observe(t.Context()).Responding)
@@ -112,7 +112,7 @@ func TestCatalogLockIsReported(t *testing.T) {
 
 // The data directory is not ready during bootstrap, which must not hide the problem.
 //
-//make:test
+//make:ci
 func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.Superuser.SSLMode = "require" })
 	r.must(r.Initdb(t.Context(), nil))
@@ -126,7 +126,7 @@ func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 	})
 }
 
-//make:test
+//make:ci
 func TestStreamErrorIsReported(t *testing.T) {
 	primary := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	replica := newRig(t, postgrestest.NewestVersion(), nil)
@@ -148,7 +148,7 @@ func TestStreamErrorIsReported(t *testing.T) {
 	replica.awaitStatus("cleared", func(st postgres.Status) bool { return st.Streaming && len(st.Problems) == 0 })
 }
 
-//make:test
+//make:ci
 func TestUnknownParameters(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	unknown := map[string]bool{}

@@ -19,7 +19,7 @@ import (
 // TestForcedParameters checks that neither the settings, the base file nor ALTER SYSTEM can override a forced parameter,
 // in ordinary sessions or in WAL senders.
 //
-//make:test
+//make:ci
 func TestForcedParameters(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {

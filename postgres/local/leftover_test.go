@@ -17,7 +17,7 @@ import (
 
 // Recovery settings left in postgresql.auto.conf, as by pg_createsubscriber, neither promote nor stall a member.
 //
-//make:test
+//make:ci
 func TestLeftoverRecoverySettings(t *testing.T) {
 	ctx := t.Context()
 	major := postgrestest.NewestVersion()

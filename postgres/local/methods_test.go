@@ -87,7 +87,7 @@ func (r *rig) eventually(what string, ok func() bool) {
 // TestReplicaFromBackRest checks that a replica is restored from the repository and catches up from the archive and the
 // primary.
 //
-//make:test
+//make:ci
 func TestReplicaFromBackRest(t *testing.T) {
 	a, repo := archived(t)
 	a.sql("INSERT INTO public.t SELECT 'after', g FROM generate_series(1, 1000) g")
@@ -156,7 +156,7 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 
 // TestMethodFallback checks that a failed method reports its reason, destroys nothing, and falls back to the next.
 //
-//make:test
+//make:ci
 func TestMethodFallback(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) { c.CopyIdle = time.Second })
@@ -225,7 +225,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 // TestClusterFromBackRest bootstraps a cluster by point-in-time recovery, and checks that it is independent of the
 // original's archive and members.
 //
-//make:test
+//make:ci
 func TestClusterFromBackRest(t *testing.T) {
 	a, repo := archived(t)
 	a.sql("SELECT pg_create_restore_point('here')")
@@ -302,7 +302,7 @@ func TestNewClusterIdentity(t *testing.T) {
 // TestClusterFromScript bootstraps from a script's backup, with recovery parameters from the configuration or from the
 // script.
 //
-//make:test
+//make:ci
 func TestClusterFromScript(t *testing.T) {
 	a, repo := archived(t)
 	a.sql("INSERT INTO public.t SELECT 'after', g FROM generate_series(1, 1000) g")

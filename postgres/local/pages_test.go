@@ -54,7 +54,7 @@ func (r *rig) requireStartRefused(role postgres.Role, up postgres.Upstream) {
 // TestPagesAheadOfWAL rolls back only the WAL of a primary, to a position that no standby has reached. The server is
 // neither started nor rewound.
 //
-//make:test
+//make:ci
 func TestPagesAheadOfWAL(t *testing.T) {
 	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)

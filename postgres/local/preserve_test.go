@@ -20,7 +20,7 @@ import (
 // TestRewindPreservesFiles checks that a rewind keeps the server's logs and exactly those files whose removal the WAL
 // does not explain. A base backup takes the place of pg_rewind unless the source is damaged.
 //
-//make:test damaged
+//make:ci damaged
 func TestRewindPreservesFiles(t *testing.T) {
 	for name, damaged := range map[string]bool{"damaged": true, "intact": false} {
 		t.Run(name, func(t *testing.T) {

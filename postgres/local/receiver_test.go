@@ -50,7 +50,7 @@ func TestStopReceiving(t *testing.T) {
 // TestStopReceivingWithoutReplay checks that a standby whose replay is paused or delayed can join a quorum (rule R15). Its
 // replay stays where it is, and it starts no WAL receiver when replay continues.
 //
-//make:test
+//make:ci
 func TestStopReceivingWithoutReplay(t *testing.T) {
 	for _, waitEvent := range []string{"RecoveryPause", "RecoveryApplyDelay"} {
 		t.Run(waitEvent, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // TestBlockedReplay checks that nothing that holds up replay on a standby holds up its promotion, or StopReceiving in
 // the case of a recovery conflict. An idle session survives.
 //
-//make:test
+//make:ci
 func TestBlockedReplay(t *testing.T) {
 	const (
 		read   = "BEGIN; SELECT * FROM public.t"

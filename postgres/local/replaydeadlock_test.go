@@ -14,7 +14,7 @@ import (
 // TestLoginYieldsToReplay checks that a waiting login is terminated and repeated while replay waits too. Here replay only waits
 // for an ordinary transaction, which must not be disturbed.
 //
-//make:test
+//make:ci
 func TestLoginYieldsToReplay(t *testing.T) {
 	ctx := t.Context()
 	a := newRig(t, "15", nil).primary()
@@ -54,7 +54,7 @@ func TestLoginYieldsToReplay(t *testing.T) {
 // TestQueryYieldsToReplay checks that a query on a standby does not keep its snapshot while it waits for a replayed lock, and
 // that it still succeeds, or fails at the timeout of its session.
 //
-//make:test
+//make:ci
 func TestQueryYieldsToReplay(t *testing.T) {
 	ctx := t.Context()
 	a := newRig(t, "15", nil).primary()

@@ -40,7 +40,7 @@ func newStandbyOfSlowArchive(t *testing.T, delay string) (standby, primary *rig)
 // TestStopReceivingDuringRestore checks that a slow archive does not keep a standby out of a quorum (rule R15), and that the
 // promotion still replays its WAL.
 //
-//make:test
+//make:ci
 func TestStopReceivingDuringRestore(t *testing.T) {
 	b, _ := newStandbyOfSlowArchive(t, "touch requested && { test -e repaired || sleep 600; }")
 	b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(t.Context()) == nil })
@@ -53,7 +53,7 @@ func TestStopReceivingDuringRestore(t *testing.T) {
 // TestNewUpstreamIsAskedBeforeArchive checks that an archive that hangs does not delay streaming from a new leader, on which its
 // commits wait.
 //
-//make:test
+//make:ci
 func TestNewUpstreamIsAskedBeforeArchive(t *testing.T) {
 	b, a := newStandbyOfSlowArchive(t, "touch requested && sleep 600")
 	_, err := b.Configure(t.Context(), b.conf.LastApplied().Settings(), postgres.RoleReplica, a.asUpstream())
@@ -73,7 +73,7 @@ func TestSlowArchive(t *testing.T) {
 // TestPromotionWithShortSegmentInArchive checks that a primary that fails in the middle of archive_command does not prevent
 // the promotion of a standby that has the segment.
 //
-//make:test
+//make:ci
 func TestPromotionWithShortSegmentInArchive(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)

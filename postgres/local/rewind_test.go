@@ -70,7 +70,7 @@ func TestArchiveBeforeRewind(t *testing.T) {
 
 // TestStalledRewind checks that neither an archive command nor pg_rewind can make a rewind wait forever.
 //
-//make:test
+//make:ci
 func TestStalledRewind(t *testing.T) {
 	hang := filepath.Join(t.TempDir(), "hang")
 	require.NoError(t, os.WriteFile(hang, []byte("#!/bin/sh\nexec sleep 600\n"), 0o700))
@@ -312,7 +312,7 @@ func TestRewindWithDamagedWAL(t *testing.T) {
 // TestPromotionIDTravelsWithData checks that PostgreSQL itself carries the ID of a promotion to clones, standbys and later
 // timelines, and that an aborted promotion leaves nothing behind (hazards B10, D4).
 //
-//make:test
+//make:ci
 func TestPromotionIDTravelsWithData(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	promoteAgain := func(id string) {

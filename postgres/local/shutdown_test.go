@@ -99,7 +99,7 @@ func (r *rig) queueKeepalives(standby *pgconn.PgConn) {
 // TestExpediteShutdown checks that a fast shutdown reaches its checkpoint despite clients that would each block it, that
 // a healthy standby still receives the checkpoint, and that a hung archiver is reported.
 //
-//make:test
+//make:ci
 func TestExpediteShutdown(t *testing.T) {
 	a := newRig(t, postgrestest.NewestVersion(), nil)
 	a.must(a.Initdb(t.Context(), nil))
@@ -146,7 +146,7 @@ func TestExpediteShutdown(t *testing.T) {
 // TestExpediteShutdownKeepsTheCandidate freezes the candidate and another standby. Only the other one is disconnected,
 // and the candidate receives the shutdown checkpoint when it continues.
 //
-//make:test
+//make:ci
 func TestExpediteShutdownKeepsTheCandidate(t *testing.T) {
 	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)

@@ -31,7 +31,7 @@ func TestSocketFallback(t *testing.T) {
 
 // TestSocketInDataDirectory checks that a dry run does not collide with the lock file of the running server's socket.
 //
-//make:test
+//make:ci
 func TestSocketInDataDirectory(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(r.Initdb(t.Context(), nil))

@@ -1,6 +1,6 @@
 //go:build linux
 
-//make:test
+//make:ci
 
 package local
 

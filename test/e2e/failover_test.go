@@ -34,7 +34,7 @@ const fastConfig = `
 // TestDaemons runs three daemons through bootstrap, switchovers, a killed postmaster, DCS faults, and the failure and
 // return of a node.
 //
-//make:test pg15-etcd
+//make:ci pg15-etcd
 func TestDaemons(t *testing.T) {
 	for _, o := range worlds {
 		t.Run(o.name, func(t *testing.T) { testDaemons(t, o) })

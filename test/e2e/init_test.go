@@ -28,7 +28,7 @@ import (
 // TestInitAndJoin creates a cluster of two data members and a witness, and checks its security and the refusal of joins
 // that cannot succeed. The witness joins through the second member.
 //
-//make:ci
+//make:test
 func TestInitAndJoin(t *testing.T) {
 	c := initrig.New(t)
 	pg1 := c.Init("pg1", "--set", "ttl=60") // no failover on a slow machine

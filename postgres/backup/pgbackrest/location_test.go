@@ -11,7 +11,7 @@ import (
 
 type values = map[string]string
 
-//make:test
+//make:ci
 func TestLocationDefaults(t *testing.T) {
 	for _, c := range []struct {
 		url           string
@@ -36,7 +36,7 @@ func TestLocationDefaults(t *testing.T) {
 	}
 }
 
-//make:test
+//make:ci
 func TestInvalidLocations(t *testing.T) {
 	const secret = "hunter2"
 	for _, c := range []struct {
@@ -70,7 +70,7 @@ func TestInvalidLocations(t *testing.T) {
 	}
 }
 
-//make:test
+//make:ci
 func TestMissingProgram(t *testing.T) {
 	if !osproc.Supported {
 		t.Skip(osproc.ErrUnsupported)

@@ -17,7 +17,7 @@ import (
 // TestRunbook runs the documentation's operator commands on a cluster that matches the text. A test in cmd/daemon
 // checks that the other documented commands exist.
 //
-//make:test
+//make:ci
 func TestRunbook(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastTimes, Scope: "demo", ExtraConfig: fastCopy})
 	c.StartAll()

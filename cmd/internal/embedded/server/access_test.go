@@ -88,7 +88,7 @@ func (n certifiedNode) putThroughGateway(server certifiedNode, version string) i
 
 func errorOf[T any](_ T, err error) error { return err }
 
-//make:test
+//make:ci
 func TestWitnessCannotWrite(t *testing.T) {
 	t.Parallel()
 	_, a, b, witness := newCertifiedCluster(t)

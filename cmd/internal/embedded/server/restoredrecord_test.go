@@ -17,7 +17,7 @@ import (
 
 // A restore must fail if it cannot mark the lease record.
 //
-//make:test
+//make:ci
 func TestRestoreRefusesUnsupportedLeaseRecord(t *testing.T) {
 	dir, log := t.TempDir(), zap.NewNop()
 	file := datadir.ToBackendFileName(dir)

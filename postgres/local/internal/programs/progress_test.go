@@ -11,8 +11,6 @@ import (
 )
 
 // The estimate follows from the rate of the copy, without the wait that precedes it.
-//
-//make:test
 func TestProgressEstimate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got postgres.Progress
