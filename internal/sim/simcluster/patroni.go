@@ -253,7 +253,7 @@ func (p *patroni) publishMemberKey() {
 	}
 	n := p.n
 	value := string(n.memberKeyValue())
-	if value == p.publishedMemberValue {
+	if _, exists := p.clusterState.Member(n.name); exists && value == p.publishedMemberValue {
 		return
 	}
 	ops := []dcs.Op{dcs.PutSession(cluster.MembersPrefix+n.name, []byte(value), p.session.ID())}
