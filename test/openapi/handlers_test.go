@@ -205,9 +205,12 @@ func upgrade(c *client) {
 	c.expect(412, "pg1", "POST /upgrade", `{"cleanup": true}`)
 	c.cluster.WaitForReplicas()
 	c.expect(412, "pg1", "POST /upgrade", `{"revert_to": "pg3", "allow_lag": true}`)
+	c.cluster.Partition("pg2") // The dry run waits for this member, so it is still in progress when it is canceled.
 	c.expect(202, "pg1", "POST /upgrade", `{"to": 19, "bin_dir": "/opt/19/bin", "dry_run": true, "keep": "pg3"}`)
+	synctest.Wait()
 	c.expect(200, "pg1", "GET /upgrade", "")
 	c.expect(202, "pg1", "DELETE /upgrade", "")
+	c.cluster.Heal("pg2")
 	c.cluster.WaitForReplicas()
 	c.expect(200, "pg1", "GET /upgrade", "")
 }
