@@ -39,10 +39,13 @@ test: ## install missing dependencies and run the most important tests, in minut
 	@.ci/deps test
 	@.ci/test quick
 
+# The parts that "make test-all" runs, such as PARTS='units ./test/e2e'. The default is all that ".ci/test parts" lists.
+PARTS ?=
+
 .PHONY: test-all
 test-all: ## install missing dependencies and run every test against every server version
 	@.ci/deps all
-	@.ci/test all
+	@.ci/test all $(PARTS)
 
 # The time budget of "make explore" and "make torture", and further arguments such as EXPLORE='-config default' or TORTURE='-pg 18'.
 # See docs/simulation.md and docs/torture.md.
