@@ -71,9 +71,8 @@ func newBackedUpRig(t *testing.T, major string, change func(*Config)) *backedUpR
 func (r *backedUpRig) run(scripts ...string) {
 	r.t.Helper()
 	for _, script := range scripts {
-		conn, err := r.client.ConnectLocal(r.t.Context(), map[string]string{"search_path": "public"})
-		r.must(err)
-		err = pgsql.Exec(r.t.Context(), conn, script)
+		conn := r.session("", map[string]string{"search_path": "public"})
+		err := pgsql.Exec(r.t.Context(), conn, script)
 		pgsql.Close(conn)
 		r.must(err)
 	}

@@ -19,8 +19,7 @@ import (
 // sqlIn runs a script in a database and returns the first column of its last result.
 func (r *rig) sqlIn(database, script string) (values []string) {
 	r.t.Helper()
-	conn, err := r.client.ConnectLocalWithoutFallback(r.t.Context(), database, map[string]string{"search_path": "public"})
-	r.must(err)
+	conn := r.session(database, map[string]string{"search_path": "public"})
 	defer pgsql.Close(conn)
 	results, err := conn.Exec(r.t.Context(), script).ReadAll()
 	r.must(err)
@@ -130,8 +129,7 @@ func testPrewarm(t *testing.T, major string) {
 		small.Parameters["shared_buffers"] = "4MB"
 		b.proc.Stop(syscall.SIGINT)
 		b.start(postgres.RoleReplica, small, a.asUpstream())
-		locker, err := a.client.ConnectLocalWithoutFallback(ctx, "one", nil)
-		require.NoError(t, err)
+		locker := a.session("one", nil)
 		defer pgsql.Close(locker)
 		require.NoError(t, pgsql.Exec(ctx, locker, "BEGIN; LOCK TABLE public.hot; SELECT pg_switch_wal()"))
 		b.eventually("the standby has the lock", func() bool {

@@ -3,9 +3,14 @@
 package local
 
 import (
+	"context"
+	"errors"
 	"net"
 	"strconv"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -90,10 +95,29 @@ func (r *rig) slotsAt(at map[string]wal.LSN) error {
 	return err
 }
 
+// session opens a session for the test itself, in the given database or, if that is "", in the agent's. The agent's
+// logins give up after three seconds, which a busy machine can exceed, so this tries again.
+func (r *rig) session(database string, params map[string]string) *pgconn.PgConn {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
+	defer cancel()
+	connect := r.client.ConnectLocal
+	if database != "" {
+		connect = func(ctx context.Context, params map[string]string) (*pgconn.PgConn, error) {
+			return r.client.ConnectLocalWithoutFallback(ctx, database, params)
+		}
+	}
+	for {
+		if conn, err := connect(ctx, params); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			r.must(err)
+			return conn
+		}
+	}
+}
+
 func (r *rig) sql(statement string) string {
 	r.t.Helper()
-	conn, err := r.client.ConnectLocal(r.t.Context(), nil)
-	r.must(err)
+	conn := r.session("", nil)
 	defer pgsql.Close(conn)
 	value, err := pgsql.QueryText(r.t.Context(), conn, statement)
 	r.must(err)

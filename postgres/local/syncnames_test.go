@@ -49,12 +49,11 @@ func TestSyncStandbys(t *testing.T) {
 // commitWaits reports whether a commit blocks on a standby for the given duration.
 func (r *rig) commitWaits(long time.Duration) bool {
 	r.t.Helper()
+	conn := r.session("", map[string]string{"synchronous_commit": "on"})
+	defer pgsql.Close(conn)
 	ctx, cancel := context.WithTimeout(r.t.Context(), long)
 	defer cancel()
-	conn, err := r.client.ConnectLocal(r.t.Context(), map[string]string{"synchronous_commit": "on"})
-	r.must(err)
-	defer pgsql.Close(conn)
-	_, err = pgsql.QueryText(ctx, conn, emitMessageSQL)
+	_, err := pgsql.QueryText(ctx, conn, emitMessageSQL)
 	return err != nil
 }
 

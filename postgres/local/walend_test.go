@@ -188,8 +188,7 @@ func (r *rig) fillTo(size int) wal.LSN {
 	r.t.Helper()
 	at := r.flushed("SELECT 1")
 	overhead := 150 // of a message and its commit; adjusted by measurement
-	conn, err := r.client.ConnectLocal(r.t.Context(), nil)
-	r.must(err)
+	conn := r.session("", nil)
 	defer pgsql.Close(conn)
 	for range 1000 {
 		left, inPage := size-int(at)%size, datadir.PageSize-int(at)%datadir.PageSize
