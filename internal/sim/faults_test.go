@@ -151,7 +151,7 @@ func codeBugs() []codeBug {
 			sim.Options{Focus: []string{"cut-dcs"}}},
 		{"the guard releases a lease that was acquired again", "internal/agent/guardrelease.go",
 			"if !l.NeedsRelease() || record.Epoch != ended.Epoch {", "if !l.NeedsRelease() {",
-			sim.Options{Focus: []string{"kill-agent"}, Only: true}},
+			scenario("guard_release_arrives_late.txt")},
 		{"an epoch is closed while orphaned backends run", "internal/fencerules/stop.go", "if m.serverPresent && !m.HasLiveProcesses() {",
 			"if m.serverPresent && !m.state.Postmaster.Running {",
 			sim.Options{Focus: []string{"kill-postmaster"}}},
