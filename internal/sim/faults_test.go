@@ -154,7 +154,7 @@ func codeBugs() []codeBug {
 			scenario("guard_release_arrives_late.txt")},
 		{"an epoch is closed while orphaned backends run", "internal/fencerules/stop.go", "if m.serverPresent && !m.HasLiveProcesses() {",
 			"if m.serverPresent && !m.state.Postmaster.Running {",
-			sim.Options{Focus: []string{"kill-postmaster"}}},
+			scenario("postmaster_killed_during_shutdown.txt")},
 		{"standbys keep streaming from an expired leader", "internal/policy/revoke.go", "return v.Lease.Held && hasStandbys &&",
 			"return false && hasStandbys &&", sim.Options{Unfenced: true, Synchronous: "synchronous_mode=quorum", Only: true,
 				Focus: []string{"freeze", "drift", "slow-wal"}}},
