@@ -68,3 +68,13 @@ jobs:
         with:
           name: scenarios
           path: bin/explore/
+
+  # A change of the agent can keep the simulation from detecting an injected bug, and nothing else would notice.
+  injected-bugs:
+    if: github.event_name != 'push'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: *debian
+    steps:
+      - uses: actions/checkout@v5
+      - run: PROVE=full go test ./internal/sim -run CodeBugs -timeout 0 -v
