@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pghba"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -103,6 +104,10 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	}
 	defer pgsql.Close(conn)
 	ownHost, _, _ := splitHostPort(s.cfg.Connect) // Open has validated it.
+	wasRestricted, err := isHBARestricted(ctx, conn)
+	if err != nil {
+		return postgres.Profile{}, err
+	}
 	text, err := pgsql.QueryText(ctx, conn, profileSQL, ownHost, s.client.WorkingCredentials(pgclient.Replication).Username)
 	if err != nil {
 		return postgres.Profile{}, err
@@ -118,7 +123,12 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	}
 	p := row.Profile
 	maps.DeleteFunc(p.Settings, func(name string, _ postgres.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
-	if conf := s.conf.LastApplied(); conf == nil || conf.Settings().RejectClients {
+	// Configure can replace the file at any time, so the query may have seen its state from before or after.
+	isRestricted, err := isHBARestricted(ctx, conn)
+	if err != nil {
+		return postgres.Profile{}, err
+	}
+	if wasRestricted || isRestricted || s.conf.LastApplied() == nil {
 		p.HBA = nil
 	}
 	if p.BrokenCommands, err = s.findBrokenCommands(ctx, row.Commands); err != nil {
@@ -131,6 +141,13 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	p.Uses = slices.Compact(p.Uses)
 	p.MissingLocales, err = missingLocales(ctx, conn, p.Uses)
 	return p, err
+}
+
+// isHBARestricted reports whether pg_hba.conf currently keeps applications out because of Settings.RejectClients.
+func isHBARestricted(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
+	head, err := pgsql.QueryText(ctx, conn,
+		"SELECT coalesce(encode(pg_read_binary_file(current_setting('hba_file'), 0, 1024, true), 'escape'), '')")
+	return pghba.IsRestricted(head), err
 }
 
 // missingLocales asks the server to load each locale, because its environment can differ from the agent's.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -72,5 +73,38 @@ func TestProfile(t *testing.T) {
 			a.must(os.WriteFile(a.dir.Join("pg_ident.conf"), []byte("staff alice app\n"), 0o600))
 			require.NotEqual(t, unmapped, digestWith("map=staff"))
 		})
+	}
+}
+
+// TestProfileWhileClientsAreRejected checks that a profile never describes the rules that keep clients out of a new
+// primary, even if they are installed or removed during the call.
+func TestProfileWhileClientsAreRejected(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	began := time.Now()
+	usual, err := a.Profile(t.Context())
+	took := time.Since(began)
+	require.NoError(t, err)
+	require.NotEmpty(t, usual.HBA)
+
+	for i := range 40 {
+		s := a.settings()
+		s.RejectClients = i%2 == 0
+		configured := make(chan error, 1)
+		// The delays spread the change over the phases of a call.
+		time.AfterFunc(took*time.Duration(i)/40, func() {
+			_, err := a.Configure(t.Context(), s, postgres.RolePrimary, postgres.Upstream{})
+			configured <- err
+		})
+		var hba []string
+		for isSettled := false; !isSettled; {
+			isSettled = len(configured) > 0
+			p, err := a.Profile(t.Context())
+			require.NoError(t, err)
+			if hba = p.HBA; hba != nil {
+				require.Equal(t, usual.HBA, hba)
+			}
+		}
+		require.NoError(t, <-configured)
+		require.Equal(t, s.RejectClients, hba == nil)
 	}
 }
