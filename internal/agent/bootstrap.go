@@ -20,6 +20,7 @@ type bootstrap struct {
 	FailureReason  string        // why this node has given up creating a cluster; empty if it has not
 	WroteConfigKey bool          // this node's bootstrap wrote the config key
 	Epoch          uint64        // the epoch in which this process created the cluster; 0 if it did not
+	AbandonedEpoch uint64        // the epoch that the rollback of a failed bootstrap closes; 0 if there is none
 	GuardNonce     string        // identifies the guard in which Epoch was opened
 	NextAttemptAt  time.Duration // time of the next attempt to create the users of an earlier bootstrap
 	backoff        time.Duration
@@ -117,7 +118,7 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	var nonce string
 	if err := n.inbox.RunInLoop(ctx, func() error {
 		n.server.ExpectExit(true)
-		nonce = n.bootstrap.GuardNonce
+		nonce, n.bootstrap.AbandonedEpoch = n.bootstrap.GuardNonce, epoch
 		return nil
 	}); err != nil {
 		return errors.Join(why, err)

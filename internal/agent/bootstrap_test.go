@@ -40,6 +40,18 @@ func (b *bubble) absent(keys ...string) bool {
 	return true
 }
 
+// The rollback closes the epoch itself, and takes long enough for the loop to notice that first.
+func TestFailedBootstrapIsNotLoggedAsFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := failingBootstrap(t, nil)
+		defer b.stop()
+		a := b.nodes["a"]
+		b.until("the keys are removed", 10*time.Second, func() bool { return b.absent(lease.KeyLeader, "initialize") })
+		require.Contains(t, a.logged.String(), "bootstrap failed and was rolled back")
+		require.NotContains(t, a.logged.String(), "guard fenced PostgreSQL")
+	})
+}
+
 // The response to the removal of a failed bootstrap's keys is lost, and the next read resolves that. Another member
 // creates the cluster, and the failed one joins it.
 func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {

@@ -125,7 +125,9 @@ func (n *Node) refreshGuardState(ctx context.Context) {
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
 			return // The demotion or fence task asked the guard to close the epoch.
 		}
-		n.log.Warn("guard fenced PostgreSQL because the lease was not renewed in time or the agent was down", "epoch", epoch)
+		if epoch != n.bootstrap.AbandonedEpoch { // The rollback of a bootstrap closes the epoch too, and logs why.
+			n.log.Warn("guard fenced PostgreSQL because the lease was not renewed in time or the agent was down", "epoch", epoch)
+		}
 		n.publisher.notifyLeaseReleased(epoch)
 	}
 }
