@@ -123,7 +123,7 @@ func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
 	}
 	p := row.Profile
 	maps.DeleteFunc(p.Settings, func(name string, _ postgres.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
-	// Configure can replace the file at any time, so the query may have seen its state from before or after.
+	// Configure can replace pg_hba.conf at any time, so the file is checked both before and after the query.
 	isRestricted, err := isHBARestricted(ctx, conn)
 	if err != nil {
 		return postgres.Profile{}, err
