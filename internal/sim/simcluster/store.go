@@ -272,6 +272,9 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 		s.a.w.oracle.applyingStep = on
 		s.a.w.writeHistory.recordDeadAgentWrite(s.a)
 		r.result, r.err = s.dcs.commit(s.a.n, txn)
+		if r.err == nil {
+			s.checkSyncKeyWriter(txn)
+		}
 		s.a.w.oracle.applyingStep = nil
 		r.stateAfter = s.dcs.currentState()
 		return r

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
@@ -21,6 +23,23 @@ type syncStandbyNames struct {
 type waitingCommit struct {
 	record *walRecord
 	epoch  uint64
+}
+
+// checkSyncKeyWriter checks, after the DCS has applied txn, that a pgregent member changes the sync key only while the
+// lease record is its own (rule R15), or as part of writing its copy of the record back (rule R16). The loss of a commit
+// is too rare a consequence to reveal a breach of that rule.
+func (s *storeClient) checkSyncKeyWriter(txn dcs.Txn) {
+	writes := func(key string) bool {
+		return slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == key })
+	}
+	if s.a.patroni != nil || !writes(cluster.KeySync) {
+		return
+	}
+	r, err := s.a.w.parseLeaseRecord(s.dcs.item(lease.KeyLease).Value)
+	isWriteBack := writes(lease.KeyLease) && r.IsRestored()
+	if err != nil || r.Holder != s.a.n.name && !isWriteBack {
+		s.a.w.reportViolation("R15", "%s changed the sync key although the lease record is not its own", s.a.n.host)
+	}
 }
 
 // SetSyncStandbys sets synchronous_standby_names. The change takes effect for all sessions at once, at some time during
