@@ -42,10 +42,9 @@ func newThreeSites(t *testing.T, network *rig.Net, settings string) threeSites {
 		machines = append(machines, network.Namespace(place))
 	}
 	c := threeSites{network: network, Cluster: rig.New(t, rig.Options{PGVersion: "18", Nodes: len(machines), Machines: machines,
-		EtcdServers: etcd, BootstrapDCS: settings + "\n    synchronous_mode: quorum\n    synchronous_mode_strict: true"})}
+		SmallWALFiles: true, EtcdServers: etcd, BootstrapDCS: settings + "\n    synchronous_mode: quorum\n    synchronous_mode_strict: true"})}
 	for _, d := range c.Nodes {
 		d.WriteConfig("site: " + c.siteOf(d))
-		d.ReplaceInConfig("- data-checksums", "- data-checksums\n  - wal-segsize: '1'") // pg_rewind copies whole segments
 	}
 	return c
 }

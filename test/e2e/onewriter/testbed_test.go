@@ -107,7 +107,7 @@ func (f variant) options(t *testing.T) rig.Options {
 	o := rig.Options{
 		PGVersion: pgVersion(), Nodes: 3, BootstrapDCS: dcsConfig + "false", StoreType: f.store,
 		EtcdArgs: []string{"--heartbeat-interval=50", "--election-timeout=300"}, ProxyDCS: true,
-		MaxConnections: 300, ExtraConfig: f.extra, CommandPrefix: f.prefix,
+		MaxConnections: 300, SmallWALFiles: true, ExtraConfig: f.extra, CommandPrefix: f.prefix,
 		Parameters: []string{"log_min_messages: log", "max_wal_size: 128MB", "min_wal_size: 32MB"},
 	}
 	if f.store == rig.EmbeddedStore {

@@ -45,6 +45,7 @@ type Options struct {
 	Kubernetes      *Kubernetes         // shared API servers; nil starts private ones
 	ProxyDCS        bool                // put a proxy between each daemon and the DCS
 	MaxConnections  int                 // default: 50
+	SmallWALFiles   bool                // use WAL segments of 1 MB: each promotion adds a segment, and pg_rewind copies them all
 	Parameters      []string            // lines of postgresql.parameters
 	ExtraRESTConfig string              // appended to restapi; each line starts with a newline and is indented
 	ExtraConfig     string              // appended to each configuration file

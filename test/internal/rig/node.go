@@ -49,6 +49,10 @@ func (d *Node) WriteConfig(extra string) {
 		require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(text), 0o600))
 		return
 	}
+	segmentSize := ""
+	if c.options.SmallWALFiles {
+		segmentSize = "\n  - wal-segsize: '1'"
+	}
 	require.NoError(c.T, os.WriteFile(d.ConfigFile, []byte(fmt.Sprintf(`scope: %s
 name: %s
 restapi:
@@ -62,7 +66,7 @@ bootstrap:
       parameters: {max_connections: %d}
   initdb:
   - encoding: UTF8
-  - data-checksums
+  - data-checksums%s
 postgresql:
   listen: %s
   connect_address: %s
@@ -82,7 +86,8 @@ postgresql:
   - local all all trust
   - host all all %s scram-sha-256
   - host replication replicator %s scram-sha-256
-%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, d.dcsSection(), c.BootstrapDCS, c.options.MaxConnections, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
+%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, d.dcsSection(), c.BootstrapDCS, c.options.MaxConnections,
+		segmentSize, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
 		filepath.Join(c.RootDir, d.id+".pgpass"), d.SocketDir(), formatParameters(c.options.Parameters), d.clientCIDR(),
 		d.clientCIDR(), extra)), 0o600))
 }
