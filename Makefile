@@ -17,8 +17,9 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 # full runs the documented number of seeds and takes minutes; short is sized for CI.
 PROVE ?= full
 PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./internal/policy ./internal/sim/...
-# Tests on real servers, run after the simulation. "make test-all" includes their short form.
-PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate
+# Tests on real servers, run after the simulation. "make test-all" includes their short form. The timeout applies to
+# each package; onewriter injects more than 1,200 faults, which take about 9 s each.
+PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 4h ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate
 
 # Extra arguments for the benchmarks, such as BENCH='-run switchover -n 20'. See docs/performance.md.
 BENCH ?=
