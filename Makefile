@@ -14,7 +14,7 @@ LDFLAGS := -s -w -X main.version=$(patsubst v%,%,$(VERSION))
 # Omitting gRPC's HTML trace pages lets the linker remove unused code, which makes the daemon a quarter smaller.
 GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAGS)'
 
-# full runs the documented number of seeds and takes minutes; short is sized for CI.
+# full runs the documented number of seeds and takes hours; short is sized for CI.
 PROVE ?= full
 PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./internal/policy ./internal/sim/...
 # Tests on real servers, run after the simulation. "make test-all" includes their short form. The timeout applies to
