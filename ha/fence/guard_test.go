@@ -230,6 +230,7 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	t.Cleanup(func() { _ = g.Shutdown(ctx(t)); _ = g.Close() })
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && s.Open, "the guard and its child outlive the agent: %+v", s)
+	require.True(t, await(t, g, fence.EventExit).Fenced)
 	await(t, g, fence.EventFenced)
 	require.GreaterOrEqual(t, time.Since(began), time.Second, "not before the head start")
 	require.Less(t, time.Since(ready), 2*time.Second)
@@ -245,7 +246,7 @@ func TestOrphans(t *testing.T) {
 	require.Eventually(t, func() bool { return len(childPIDs(pid)) == 1 }, 5*time.Second, 5*time.Millisecond)
 	orphan := childPIDs(pid)[0]
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	await(t, g, fence.EventExit)
+	require.False(t, await(t, g, fence.EventExit).Fenced)
 	await(t, g, fence.EventEmpty)
 	require.ErrorIs(t, syscall.Kill(orphan, 0), syscall.ESRCH)
 	s := state(t, g)

@@ -118,7 +118,8 @@ func (m *Machine) CleanShutdownObserved(now time.Duration) []Effect {
 func (m *Machine) PostmasterExited(e Exit) []Effect {
 	m.state.Postmaster.Running = false
 	m.state.LastExit = e
-	m.emit(PushEvent{Event{Kind: guardapi.EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal}})
+	fenced := m.IsFencing() && m.state.Open && m.state.Postmaster.Primary
+	m.emit(PushEvent{Event{Kind: guardapi.EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal, Fenced: fenced}})
 	return m.takeEffects()
 }
 

@@ -98,4 +98,6 @@ type Event struct {
 	Signal int           `json:"signal,omitempty"`
 	Epoch  uint64        `json:"epoch,omitempty"`
 	By     time.Duration `json:"by,omitempty"`
+	// Fenced is set in an EventExit if the guard was stopping the primary to enforce its deadline or to kill it on request.
+	Fenced bool `json:"fenced,omitempty"`
 }

@@ -200,7 +200,10 @@ func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status
 	if err := sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error {
 		return g.Adopt(ctx, pid)
 	}); err != nil {
-		g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
+		// ErrRunning means that the guard has a server of its own, which it started after its state was read.
+		if !errors.Is(err, fence.ErrRunning) {
+			g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
+		}
 		return false
 	}
 	g.log.Warn("adopted postmaster started outside pgregent; fencing is weaker until it is restarted", "pid", pid)

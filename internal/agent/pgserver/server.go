@@ -98,9 +98,12 @@ func (s *Server) RecordExit(e fence.Event) bool {
 		return false
 	}
 	s.RecentCrashTimes = append(s.RecentCrashTimes, s.host.Now())
-	if e.Signal != 0 {
+	switch {
+	case e.Fenced:
+		s.log.Warn("guard stopped PostgreSQL because the lease was about to expire")
+	case e.Signal != 0:
 		s.log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
-	} else {
+	default:
 		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
 	}
 	s.LastCrashSignal = e.Signal

@@ -1,0 +1,24 @@
+package pgserver
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/fence"
+)
+
+// The guard can stop a primary while the loop waits for the DCS, so that the agent has not expected the exit.
+func TestExitByFenceIsNotLoggedAsCrash(t *testing.T) {
+	for fenced, want := range map[bool]string{
+		false: "PostgreSQL exited unexpectedly",
+		true:  "guard stopped PostgreSQL because the lease was about to expire",
+	} {
+		var log strings.Builder
+		s := &Server{host: &manualClock{}, log: slog.New(slog.NewTextHandler(&log, nil))}
+		s.RecordExit(fence.Event{Kind: fence.EventExit, PID: 7, Code: 1, Fenced: fenced})
+		require.Contains(t, log.String(), want)
+	}
+}
