@@ -42,6 +42,7 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 	if !l.NeedsRelease() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
 		return nil
 	}
+	keys := cluster.FromSnapshot(snap)
 	metadata, err := cluster.ParseLeaseMetadata(record.Metadata)
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
@@ -51,6 +52,7 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint
 		}
+		metadata = withoutSupersededEnd(metadata, keys.History)
 		if b, err = json.Marshal(metadata); err != nil {
 			return fmt.Errorf("ha: encode lease metadata: %w", err)
 		}
@@ -59,11 +61,23 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	addFinalOptime(&step, cluster.FromSnapshot(snap).Status, metadata.End.LSN, control)
+	addFinalOptime(&step, keys.Status, metadata.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
 		return fmt.Errorf("ha: release lease: %w", err)
 	}
 	return nil
+}
+
+// withoutSupersededEnd removes the end of the WAL from the metadata of a release if the history key shows a later timeline.
+//
+// Safety (invariant I5): a member that reaches the recorded end counts as having every commit, whatever the sync key says,
+// and the end replaces the optime from which lag is computed. Both are right only if the holder was the last primary. A
+// Patroni member can have been the leader since without changing the lease record, but it has written the history key.
+func withoutSupersededEnd(metadata cluster.LeaseMetadata, history cluster.History) cluster.LeaseMetadata {
+	if end := metadata.End; end.Timeline != 0 && end.Timeline < history.Timeline() {
+		metadata.End, metadata.Crashed = wal.Position{}, false
+	}
+	return metadata
 }
 
 // addFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their

@@ -69,6 +69,34 @@ func TestRelease(t *testing.T) {
 	}
 }
 
+// A Patroni member has been the leader since, which leaves the lease record unchanged. The end of the former leader's WAL
+// must not pass for the cluster's, because a member that reaches it is promoted regardless of the sync key and its lag.
+func TestReleaseAfterALaterPromotion(t *testing.T) {
+	store := memory.NewServer(memory.NewManualClock()).Open("")
+	record, err := lease.Record{Epoch: 7, Nonce: "n", State: lease.StateHeld, TTL: lease.Seconds(8 * time.Second), Holder: "a",
+		Metadata: json.RawMessage(`{"promotion":{"timeline":2,"lsn":"0/9","id":"p"}}`)}.Encode()
+	require.NoError(t, err)
+	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, record),
+		dcs.Put(cluster.KeyHistory, []byte(`[[1,9,"no recovery target specified"],[2,200,"no recovery target specified"]]`)),
+		dcs.Put(cluster.KeyStatus, []byte(`{"optime":900}`))}})
+	require.NoError(t, err)
+
+	control := postgres.Control{State: postgres.ControlShutDown, Checkpoint: wal.Position{Timeline: 2, LSN: 80}}
+	require.NoError(t, agent.ReleaseLeaseForGuard(t.Context(), store, control,
+		fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}))
+
+	snap, err := store.Read(t.Context())
+	require.NoError(t, err)
+	item, _ := snap.Item(lease.KeyLease)
+	after, err := lease.ParseRecord(item.Value)
+	require.NoError(t, err)
+	require.Equal(t, lease.StateReleased, after.State)
+	metadata, err := cluster.ParseLeaseMetadata(after.Metadata)
+	require.NoError(t, err)
+	require.Zero(t, metadata.End)
+	require.EqualValues(t, 900, cluster.FromSnapshot(snap).Status.Optime)
+}
+
 // archiving is a server whose shutdown switches to a new WAL segment for archiving.
 type archiving struct{ *fakepg.Fake }
 

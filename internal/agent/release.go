@@ -48,6 +48,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 		metadata.End = n.server.Control.Checkpoint
 	}
 	metadata = n.rollback.MetadataForRelease(metadata, policy.IsRolledBack(n.buildPolicyView()))
+	metadata = withoutSupersededEnd(metadata, n.store.History)
 	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
