@@ -52,7 +52,9 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint
 		}
-		metadata = withoutSupersededEnd(metadata, keys.History)
+		if hasLaterTimeline(metadata, keys.History) {
+			metadata.End = wal.Position{}
+		}
 		if b, err = json.Marshal(metadata); err != nil {
 			return fmt.Errorf("ha: encode lease metadata: %w", err)
 		}
@@ -68,16 +70,14 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 	return nil
 }
 
-// withoutSupersededEnd removes the end of the WAL from the metadata of a release if the history key shows a later timeline.
+// hasLaterTimeline reports whether the cluster has had a promotion after the end of the WAL in the metadata of a release.
+// A Patroni member leaves the lease record unchanged, but writes the history key.
 //
 // Safety (invariant I5): a member that reaches the recorded end counts as having every commit, whatever the sync key says,
-// and the end replaces the optime from which lag is computed. Both are right only if the holder was the last primary. A
-// Patroni member can have been the leader since without changing the lease record, but it has written the history key.
-func withoutSupersededEnd(metadata cluster.LeaseMetadata, history cluster.History) cluster.LeaseMetadata {
-	if end := metadata.End; end.Timeline != 0 && end.Timeline < history.Timeline() {
-		metadata.End, metadata.Crashed = wal.Position{}, false
-	}
-	return metadata
+// and the end replaces the optime from which lag is computed. Only the last primary may therefore record one.
+func hasLaterTimeline(metadata cluster.LeaseMetadata, history cluster.History) bool {
+	end := metadata.End.Timeline
+	return end != 0 && end < max(metadata.Promotion.Timeline, history.Timeline())
 }
 
 // addFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // releaseLease marks the lease as released in the DCS, with the end of the WAL from pg_control. Another member may then
@@ -48,7 +49,12 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 		metadata.End = n.server.Control.Checkpoint
 	}
 	metadata = n.rollback.MetadataForRelease(metadata, policy.IsRolledBack(n.buildPolicyView()))
-	metadata = withoutSupersededEnd(metadata, n.store.History)
+	// Safety (invariant I5): a standby that was never promoted does not know where the last primary's WAL ends. A member
+	// with more WAL would make it a voter (see syncrep.Votes.AfterTakeover), and let clients read rows that it lacks.
+	wasOnlyStandby := n.store.Sync.Leader != "" && !n.wasLastPrimary()
+	if wasOnlyStandby || hasLaterTimeline(metadata, n.store.History) {
+		metadata.End, metadata.Crashed = wal.Position{}, false
+	}
 	b, err := json.Marshal(metadata)
 	if err != nil {
 		return err
