@@ -1,7 +1,6 @@
 package simcluster
 
 import (
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -16,32 +15,17 @@ type leaseObservation struct {
 	firstSeenAt  time.Duration // when this version, or the key's absence, was first observed
 	epoch        uint64
 	highestEpoch uint64 // of all records that it has seen
-	ttls         []observedTTL
+	newest       lease.Record
+	newestSeenAt time.Duration
 }
 
-// observedTTL is a ttl that the record had, and when it was last observed.
-type observedTTL struct{ ttl, lastSeenAt time.Duration }
-
-// missingRecordWait returns how long rule R4d must wait for a missing record: the longest ttl under which a holder may
-// still serve. It excludes a ttl that was last seen more than twice its length before the record vanished.
-func (s *leaseObservation) missingRecordWait() (longest time.Duration) {
-	for _, t := range s.ttls {
-		if s.firstSeenAt-t.lastSeenAt <= 2*t.ttl {
-			longest = max(longest, t.ttl)
-		}
+// missingRecordWait returns how long rule R4d must wait for a missing record: the ttl of the newest record, unless that was
+// seen more than twice its ttl before it vanished. No holder serves under the ttl of an older record (R10).
+func (s *leaseObservation) missingRecordWait() time.Duration {
+	if ttl := time.Duration(s.newest.TTL); s.firstSeenAt-s.newestSeenAt <= 2*ttl {
+		return ttl
 	}
-	return longest
-}
-
-func (s *leaseObservation) observeTTL(ttl, now time.Duration) {
-	s.ttls = slices.Clone(s.ttls) // steps in flight hold copies of s
-	for i := range s.ttls {
-		if s.ttls[i].ttl == ttl {
-			s.ttls[i].lastSeenAt = now
-			return
-		}
-	}
-	s.ttls = append(s.ttls, observedTTL{ttl, now})
+	return 0
 }
 
 func (s *leaseObservation) observe(snap dcs.Snapshot, parse func([]byte) (lease.Record, error), now time.Duration) {
@@ -61,5 +45,7 @@ func (s *leaseObservation) observe(snap dcs.Snapshot, parse func([]byte) (lease.
 func (s *leaseObservation) observeOwnWrite(version dcs.Version, rec lease.Record, now time.Duration) {
 	s.wasObserved, s.version, s.firstSeenAt, s.epoch = true, version, now, rec.Epoch
 	s.highestEpoch = max(s.highestEpoch, rec.Epoch)
-	s.observeTTL(time.Duration(rec.TTL), now)
+	if rec.Stamp().Compare(s.newest.Stamp()) >= 0 {
+		s.newest, s.newestSeenAt = rec, now
+	}
 }
