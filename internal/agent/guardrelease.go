@@ -52,7 +52,7 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			metadata.End = control.Checkpoint
 		}
-		if hasLaterTimeline(metadata, keys.History) {
+		if hasLaterTimeline(metadata, &keys) {
 			metadata.End = wal.Position{}
 		}
 		if b, err = json.Marshal(metadata); err != nil {
@@ -75,9 +75,14 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 //
 // Safety (invariant I5): a member that reaches the recorded end counts as having every commit, whatever the sync key says,
 // and the end replaces the optime from which lag is computed. Only the last primary may therefore record one.
-func hasLaterTimeline(metadata cluster.LeaseMetadata, history cluster.History) bool {
-	end := metadata.End.Timeline
-	return end != 0 && end < max(metadata.Promotion.Timeline, history.Timeline())
+func hasLaterTimeline(metadata cluster.LeaseMetadata, keys *cluster.Cluster) bool {
+	latest := keys.History.Timeline()
+	if keys.Sync.Leader != "" {
+		// The promotion in the record may never have happened. Without synchronous standbys, only the recorded end keeps
+		// a lagging member from taking over (invariant I15), so it is not given up on a suspicion.
+		latest = max(latest, metadata.Promotion.Timeline)
+	}
+	return metadata.End.Timeline != 0 && metadata.End.Timeline < latest
 }
 
 // addFinalOptime adds the end of the WAL to a release as the status key's optime, from which replicas compute their

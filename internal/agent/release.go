@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -51,8 +52,8 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	metadata = n.rollback.MetadataForRelease(metadata, policy.IsRolledBack(n.buildPolicyView()))
 	// Safety (invariant I5): a standby that was never promoted does not know where the last primary's WAL ends. A member
 	// with more WAL would make it a voter (see syncrep.Votes.AfterTakeover), and let clients read rows that it lacks.
-	wasOnlyStandby := n.store.Sync.Leader != "" && !n.wasLastPrimary()
-	if wasOnlyStandby || hasLaterTimeline(metadata, n.store.History) {
+	wasOnlyStandby := n.store.Sync.Leader != "" && !n.wroteEndOfWAL()
+	if wasOnlyStandby || hasLaterTimeline(metadata, &n.store.Cluster) {
 		metadata.End, metadata.Crashed = wal.Position{}, false
 	}
 	b, err := json.Marshal(metadata)
@@ -78,4 +79,19 @@ func (n *Node) recordEpochClosed() {
 	n.lease.MarkEpochClosed()
 	n.store.ExpectOwnRenewalEvent(false)
 	n.report.update(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
+}
+
+// wroteEndOfWAL reports whether this node is known to have written the last records of its WAL as a primary. The sync key
+// decides only for a timeline whose creator is unknown, because it can still name the leader from before a promotion.
+func (n *Node) wroteEndOfWAL() bool {
+	b := n.lineage.LocalBranch()
+	if flushed := n.rollback.View().Flushed; flushed.LSN != 0 && flushed.Timeline == b.End.Timeline {
+		return true // It ran as primary in this epoch.
+	}
+	for _, p := range b.Promotions {
+		if p.Timeline == b.End.Timeline && p.Member() != "" {
+			return p.Member() == n.cfg.Name
+		}
+	}
+	return strings.EqualFold(n.store.Sync.Leader, n.cfg.Name)
 }

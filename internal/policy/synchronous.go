@@ -22,11 +22,12 @@ func syncKeyRestrictsPromotion(s cluster.Sync, c Config) bool {
 
 // hasAllWALOfLastLeader reports whether a member whose WAL ends at the given position has every commit, because the
 // previous leader recorded the end of its WAL when it released the lease. A Patroni member that has been the leader
-// since leaves the lease record unchanged, but updates the status key.
+// since leaves the lease record unchanged, but updates the status key, and before that may replace the sync key.
 func hasAllWALOfLastLeader(v View, at wal.LSN) bool {
 	end := v.Lease.Metadata.End.LSN
 	isLastWAL := v.Lease.isReleased() && end != 0 && lagBehindLeader(v, end) == 0
-	return isLastWAL && at >= end
+	wasReplaced := v.Cluster.Sync.Leader != "" && !isInSyncKey(v.Cluster.Sync, v.Lease.Holder)
+	return isLastWAL && !wasReplaced && at >= end
 }
 
 // LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
