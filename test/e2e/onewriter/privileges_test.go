@@ -154,15 +154,16 @@ func (p *privileges) cgroups() error {
 }
 
 // memory creates a cgroup for triggering the OOM killer: next to the others with cgroup v2, or else in the v1 memory
-// hierarchy.
+// hierarchy. The limit is set only once: killed processes leave charges behind, and v1 rejects a limit below the usage.
 func (p *privileges) memory() error {
+	onePage := []byte("4096")
 	if nodes := os.Getenv(nodesEnv); nodes != "" {
 		top := filepath.Dir(nodes)
 		oom := filepath.Join(top, "oom")
 		err := errors.Join(os.WriteFile(filepath.Join(filepath.Dir(top), "cgroup.subtree_control"), []byte("+memory"),
 			0),
 			os.WriteFile(filepath.Join(top, "cgroup.subtree_control"), []byte("+memory"), 0), os.Mkdir(oom, 0o755),
-			p.chown(oom+"/cgroup.procs", oom+"/memory.max"))
+			os.WriteFile(oom+"/memory.max", onePage, 0), p.chown(oom+"/cgroup.procs"))
 		if err == nil {
 			return os.Setenv(oomEnv, oom)
 		}
@@ -180,7 +181,7 @@ func (p *privileges) memory() error {
 		return err
 	}
 	p.onCleanup(func() { removeGroups(oom) })
-	if err := p.chown(oom+"/cgroup.procs", oom+"/memory.limit_in_bytes"); err != nil {
+	if err := errors.Join(os.WriteFile(oom+"/memory.limit_in_bytes", onePage, 0), p.chown(oom+"/cgroup.procs")); err != nil {
 		return err
 	}
 	return os.Setenv(oomEnv, oom)

@@ -57,12 +57,7 @@ func agentOOM(r *run) error {
 		r.note("no memory cgroup; using SIGKILL instead of the OOM killer")
 		return agentKilled(r)
 	}
-	limit := filepath.Join(group, "memory.limit_in_bytes")
-	if _, err := os.Stat(limit); err != nil {
-		limit = filepath.Join(group, "memory.max")
-	}
-	if err := errors.Join(os.WriteFile(limit, []byte("4096"), 0),
-		os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(fmt.Sprint(r.agent())), 0)); err != nil {
+	if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(fmt.Sprint(r.agent())), 0); err != nil {
 		return err
 	}
 	r.markFault()
