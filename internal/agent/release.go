@@ -52,7 +52,7 @@ func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.P
 	metadata = n.rollback.MetadataForRelease(metadata, policy.IsRolledBack(n.buildPolicyView()))
 	// Safety (invariant I5): a standby that was never promoted does not know where the last primary's WAL ends. A member
 	// with more WAL would make it a voter (see syncrep.Votes.AfterTakeover), and let clients read rows that it lacks.
-	wasOnlyStandby := n.store.Sync.Leader != "" && !n.wroteEndOfWAL()
+	wasOnlyStandby := metadata.End.LSN != 0 && n.store.Sync.Leader != "" && !n.wroteTimeline(metadata.End.Timeline)
 	if wasOnlyStandby || hasLaterTimeline(metadata, &n.store.Cluster) {
 		metadata.End, metadata.Crashed = wal.Position{}, false
 	}
@@ -81,15 +81,14 @@ func (n *Node) recordEpochClosed() {
 	n.report.update(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
 }
 
-// wroteEndOfWAL reports whether this node is known to have written the last records of its WAL as a primary. The sync key
-// decides only for a timeline whose creator is unknown, because it can still name the leader from before a promotion.
-func (n *Node) wroteEndOfWAL() bool {
-	b := n.lineage.LocalBranch()
-	if flushed := n.rollback.View().Flushed; flushed.LSN != 0 && flushed.Timeline == b.End.Timeline {
+// wroteTimeline reports whether this node is known to have been the primary on a timeline. The sync key decides only if the
+// timeline's creator is unknown, because it can still name the leader from before a promotion.
+func (n *Node) wroteTimeline(timeline wal.Timeline) bool {
+	if flushed := n.rollback.View().Flushed; flushed.LSN != 0 && flushed.Timeline == timeline {
 		return true // It ran as primary in this epoch.
 	}
-	for _, p := range b.Promotions {
-		if p.Timeline == b.End.Timeline && p.Member() != "" {
+	for _, p := range n.lineage.LocalBranch().Promotions {
+		if p.Timeline == timeline && p.Member() != "" {
 			return p.Member() == n.cfg.Name
 		}
 	}
