@@ -82,7 +82,7 @@ func (n *Node) recordEpochClosed() {
 }
 
 // wroteTimeline reports whether this node is known to have been the primary on a timeline. The sync key decides only if the
-// timeline's creator is unknown, because it can still name the leader from before a promotion.
+// timeline's creator is unknown, because the key can still name the leader from before a promotion.
 func (n *Node) wroteTimeline(timeline wal.Timeline) bool {
 	if flushed := n.rollback.View().Flushed; flushed.LSN != 0 && flushed.Timeline == timeline {
 		return true // It ran as primary in this epoch.

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 )
 
-// The guard can stop a primary while the loop waits for the DCS, so that the agent has not expected the exit.
+// The guard can stop a primary while the loop waits for the DCS. The agent does not expect that exit, but it is no crash.
 func TestExitByFenceIsNotLoggedAsCrash(t *testing.T) {
 	for fenced, want := range map[bool]string{
 		false: "PostgreSQL exited unexpectedly",

@@ -154,7 +154,8 @@ func (p *privileges) cgroups() error {
 }
 
 // memory creates a cgroup for triggering the OOM killer: next to the others with cgroup v2, or else in the v1 memory
-// hierarchy. The limit is set only once: killed processes leave charges behind, and v1 rejects a limit below the usage.
+// hierarchy. The limit is set only once, because killed processes leave some memory in use, and cgroup v1 rejects a
+// limit below the current usage.
 func (p *privileges) memory() error {
 	onePage := []byte("4096")
 	if nodes := os.Getenv(nodesEnv); nodes != "" {
