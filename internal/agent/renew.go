@@ -122,6 +122,10 @@ func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage 
 	if announce.ID != "" {
 		n.lineage.RecordPromotionAnnounced(announce.ID)
 		metadata, changed = ancestry.WithPromotion(metadata, announce, n.lineage.LocalBranch()), true
+		metadata.IgnoredSyncVersion = 0
+		if key := n.store.Sync; !key.Names(n.cfg.Name) {
+			metadata.IgnoredSyncVersion = key.Version
+		}
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
 		actual := ancestry.MetadataForPrimary(metadata, n.lineage.LocalBranch())

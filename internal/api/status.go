@@ -233,6 +233,7 @@ func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 	p.RolledBack = g.RolledBack
 	p.DiskStalled = g.DiskStalled
 	p.Superseded = g.Superseded
+	p.Restored = g.Reason == string(policy.ReasonRestored)
 	p.HoldsLease = g.LeaseLeft > 0
 	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.CanVote()
 	p.Streaming = s.ReplicationState == cluster.ReplicationStreaming

@@ -331,6 +331,9 @@ type LeaseMetadata struct {
 	Promotion Promotion `json:"promotion,omitzero"`
 	// Promotions holds at most ancestry.MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
+	// IgnoredSyncVersion is the version of the sync key when Promotion was published, if that key did not name the promoted
+	// member, as in a forced failover. Otherwise it is 0.
+	IgnoredSyncVersion uint64 `json:"ignored_sync_version,omitempty"`
 	// End is the end of WAL if the holder knew it when it released the lease, usually after a clean shutdown.
 	End wal.Position `json:"end,omitzero"`
 	// Crashed reports whether the holder released the lease after its PostgreSQL had crashed, instead of recovering.

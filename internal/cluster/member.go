@@ -76,6 +76,9 @@ func (s Sync) IsVoter(name string) bool {
 	return slices.ContainsFunc(s.Standbys, func(n string) bool { return strings.EqualFold(n, name) })
 }
 
+// Names reports whether name is the leader or one of the synchronous standbys in the key. The comparison is case-insensitive.
+func (s Sync) Names(name string) bool { return s.IsVoter(name) || strings.EqualFold(s.Leader, name) }
+
 // WaitsForStandbys reports whether commits wait for synchronous standbys under the given value of synchronous_commit.
 func WaitsForStandbys(synchronousCommit any) bool {
 	switch strings.ToLower(fmt.Sprint(synchronousCommit)) {

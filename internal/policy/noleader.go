@@ -180,6 +180,7 @@ func waitUnlessElectionWon(v View, c Config, isForced bool) (Decision, bool) {
 		case !p.Eligible, isForced, compareCandidates(p.Peer, me, site) > 0:
 		case failoverNamesThisNode(v) && p.End.LSN <= local.LSN: // The operator's choice wins unless it costs WAL.
 		case lacksQuorum(v, c, p.Peer): // It could not acquire the lease, so deferring to it would block the failover.
+		case p.Restored && p.End == local: // It waits for an operator, and has nothing that this node lacks.
 		case mayNeverAct && (p.End == local || hasWaitedLong):
 		default:
 			return lost(p, "another member is a better candidate: "+describePreference(p.Peer, me, site, "this node"))

@@ -99,6 +99,3 @@ func (c Config) isSynchronous() bool { return c.Dynamic.SynchronousMode != "" }
 
 // isSyncLeader reports whether the sync key names the member as the leader. Like PostgreSQL, it ignores case.
 func isSyncLeader(s cluster.Sync, name string) bool { return strings.EqualFold(s.Leader, name) }
-
-// isInSyncKey reports whether the sync key names the member, as the leader or as a synchronous standby.
-func isInSyncKey(s cluster.Sync, name string) bool { return s.IsVoter(name) || isSyncLeader(s, name) }

@@ -29,7 +29,7 @@ const maxDisconnectFailures = 2
 // running, it could otherwise acknowledge commits during the election, and the winner would lack them.
 func disconnectFromExpiredLeader(v View, c Config) (Decision, bool) {
 	s := v.Server
-	isNeeded := SyncStandbysMustDisconnect(v, c) && isInSyncKey(v.Cluster.Sync, v.Self.Name) && !s.Disconnected
+	isNeeded := SyncStandbysMustDisconnect(v, c) && v.Cluster.Sync.Names(v.Self.Name) && !s.Disconnected
 	isRunningStandby := s.isRunningReplica()
 	hasPosition := isRunningStandby || s.isStoppedWithData()
 	if !isNeeded || !hasPosition || !leaseExpiredWithoutFailsafe(v) {

@@ -26,8 +26,15 @@ func syncKeyRestrictsPromotion(s cluster.Sync, c Config) bool {
 func hasAllWALOfLastLeader(v View, at wal.LSN) bool {
 	end := v.Lease.Metadata.End.LSN
 	isLastWAL := v.Lease.isReleased() && end != 0 && lagBehindLeader(v, end) == 0
-	wasReplaced := v.Cluster.Sync.Leader != "" && !isInSyncKey(v.Cluster.Sync, v.Lease.Holder)
-	return isLastWAL && !wasReplaced && at >= end
+	wasReplaced := v.Cluster.Sync.Leader != "" && !v.Cluster.Sync.Names(v.Lease.Holder)
+	return isLastWAL && !wasReplaced && !followedLaterLeader(v) && at >= end
+}
+
+// followedLaterLeader reports whether this node has WAL of a timeline that began after the release of the lease. In quorum
+// mode, a Patroni member accepts writes before it changes any key that outlasts it, so that can be the only trace of it.
+func followedLaterLeader(v View) bool {
+	released := v.Lease.Metadata.End.Timeline
+	return released != 0 && v.Server.Branch.End.Timeline > released
 }
 
 // LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
@@ -72,7 +79,7 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
 	switch {
-	case !syncKeyRestrictsPromotion(s, c), isInSyncKey(s, name), hasAllWALOfLastLeader(v, at):
+	case !syncKeyRestrictsPromotion(s, c), s.Names(name), hasAllWALOfLastLeader(v, at):
 		return noCause
 	case name == v.Self.Name && wasPromotedByForce(v):
 		return noCause
@@ -87,7 +94,7 @@ func whyNoQuorum(v View, c Config) Cause {
 	s := v.Cluster.Sync
 	// The leader in the sync key has every commit only if it was also the last lease holder. Otherwise another member may
 	// have become the leader and failed before updating the key, and its commits are then on the other standbys.
-	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name
+	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name && !followedLaterLeader(v)
 	hasEveryCommit := wasLastPrimary || hasAllWALOfLastLeader(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
 	if !syncKeyRestrictsPromotion(s, c) || hasEveryCommit {
 		return noCause
@@ -98,7 +105,7 @@ func whyNoQuorum(v View, c Config) Cause {
 	}
 	have, unusable := 0, 0
 	for _, p := range v.Peers {
-		if !p.Reachable || !isInSyncKey(s, p.Name) {
+		if !p.Reachable || !s.Names(p.Name) {
 			continue
 		}
 		mayStillStream := !p.Disconnected && !peerHasNoData(v, p) && !p.Superseded
@@ -146,10 +153,12 @@ func hasNoCommitMissingHere(v View, p Peer) bool {
 // between a forced failover and its first write of the key. Without this exception, it could not resume as the leader.
 //
 // Safety: the operator gave up the commits that it lacked at its promotion. All later ones are its own, because no
-// other member has acquired the lease since. A Patroni member could have been the leader without doing so.
+// other member has acquired the lease since. A Patroni member could have been the leader without doing so. Once its member
+// key has expired, only the changed sync key shows that.
 func wasPromotedByForce(v View) bool {
 	s, own, last := v.Cluster.Sync, v.Server.Branch, v.Lease.Metadata.Promotion
-	if isInSyncKey(s, v.Self.Name) || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
+	isIgnoredKey := s.Present && s.Version == v.Lease.Metadata.IgnoredSyncVersion
+	if !isIgnoredKey || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
 	}
 	return lastLeader(v) == v.Self.Name && last.Member() == v.Self.Name && promotionID(own.Promotions, own.End.Timeline) == last.ID
@@ -187,7 +196,7 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
 	self := Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End, Promotions: v.Server.Branch.Promotions}
 	for _, o := range append(slices.Clip(v.Peers), self) {
-		isOtherVoter := o.Name != p.Name && o.Reachable && isInSyncKey(s, o.Name)
+		isOtherVoter := o.Name != p.Name && o.Reachable && s.Names(o.Name)
 		mayHaveLostCommits := o.RolledBack || peerHasNoData(v, o) && !wasLastHolder(v, p.Name)
 		isNotAhead := o.End.LSN <= p.End.LSN && !mayHaveNewerBranch(v, o, branch)
 		if isOtherVoter && !mayHaveLostCommits && isNotAhead {

@@ -324,6 +324,7 @@ type Peer struct {
 	Granting          bool            // it has promised a leader in failsafe mode not to help replace it
 	RolledBack        bool            // it reports that it has lost WAL; see IsRolledBack
 	Superseded        bool            // it reports that its data is from before the cluster's major upgrade
+	Restored          bool            // it reports that it keeps a restored backup until an operator acts
 	Record            RecordFreshness // the newest lease record that it has read, compared with this node's
 	MayHaveCopy       bool            // the DCS has lost the lease record, and this member may have a saved copy
 	MayBeReplacement  bool            // it has no saved state and no data, so it may be a new machine under an old name
