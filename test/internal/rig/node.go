@@ -240,6 +240,9 @@ func (d *Node) awaitKilled() {
 // KillMachine simulates a machine failure by killing the agent, the guard, PostgreSQL and the embedded etcd.
 func (d *Node) KillMachine() {
 	_ = d.Cmd.Process.Kill()
+	// No session outlives the postmaster on a machine that fails. One that did would end its wait for a standby, and others could
+	// read its commit.
+	d.suspendServers()
 	var all []int
 	for { // repeat to catch processes forked in the meantime
 		pids := append(d.GuardAndServerPIDs(), d.EtcdPIDs()...)
