@@ -31,7 +31,8 @@ func hasAllWALOfLastLeader(v View, at wal.LSN) bool {
 }
 
 // followedLaterLeader reports whether this node has WAL of a timeline that began after the release of the lease. In quorum
-// mode, a Patroni member accepts writes before it changes any key that outlasts it, so that can be the only trace of it.
+// mode, a Patroni leader accepts writes before it updates the sync key or the history. If it fails in between, the DCS does
+// not show that it was promoted.
 func followedLaterLeader(v View) bool {
 	released := v.Lease.Metadata.End.Timeline
 	return released != 0 && v.Server.Branch.End.Timeline > released
@@ -153,8 +154,8 @@ func hasNoCommitMissingHere(v View, p Peer) bool {
 // between a forced failover and its first write of the key. Without this exception, it could not resume as the leader.
 //
 // Safety: the operator gave up the commits that it lacked at its promotion. All later ones are its own, because no
-// other member has acquired the lease since. A Patroni member could have been the leader without doing so. Once its member
-// key has expired, only the changed sync key shows that.
+// other member has acquired the lease since. A Patroni member could have been the leader without doing so. Its member key
+// may have expired since, so the sync key must also be unchanged since this node's promotion.
 func wasPromotedByForce(v View) bool {
 	s, own, last := v.Cluster.Sync, v.Server.Branch, v.Lease.Metadata.Promotion
 	isIgnoredKey := s.Present && s.Version == v.Lease.Metadata.IgnoredSyncVersion

@@ -240,8 +240,8 @@ func (d *Node) awaitKilled() {
 // KillMachine simulates a machine failure by killing the agent, the guard, PostgreSQL and the embedded etcd.
 func (d *Node) KillMachine() {
 	_ = d.Cmd.Process.Kill()
-	// No session outlives the postmaster on a machine that fails. One that did would end its wait for a standby, and others could
-	// read its commit.
+	// A real machine failure stops all processes at once. If the postmaster died first, sessions would stop waiting for the
+	// synchronous standbys, and other sessions could read their commits.
 	d.suspendServers()
 	var all []int
 	for { // repeat to catch processes forked in the meantime
