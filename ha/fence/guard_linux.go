@@ -84,6 +84,7 @@ type guard struct {
 	fastShutdown         *fastShutdown      // the latest request to the running server; nil if there is none
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
 	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child
+	releaseDeathWatch    context.CancelFunc // see reconcileDeathWatchPipe; nil unless the pipe is to be held
 	serverCtx            context.Context    // canceled when the server is gone
 	cancelServerCtx      context.CancelFunc
 	completions          chan func() // results of background work, run on the main goroutine
@@ -270,6 +271,7 @@ func (g *guard) loop() {
 	var tick <-chan time.Time
 	for ended, iteration := false, 1; !ended; iteration++ {
 		g.armTimers()
+		g.reconcileDeathWatchPipe()
 		if tick == nil && g.needsPeriodicChecks() {
 			tick = time.After(periodicCheckInterval)
 		}

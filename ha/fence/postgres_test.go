@@ -449,11 +449,7 @@ func TestFastShutdownRevealsNoWaitingCommit(t *testing.T) {
 		writer := d.connect("socket")
 		var sessions sync.WaitGroup
 		sessions.Go(func() { _, _ = writer.Exec(ctx(t), "insert into "+table+" default values") })
-		require.Eventually(t, func() bool {
-			var waits bool
-			err := admin.QueryRow(ctx(t), "select count(*) = 1 from pg_stat_activity where wait_event = 'SyncRep'").Scan(&waits)
-			return err == nil && waits
-		}, 10*time.Second, time.Millisecond)
+		awaitSession(t, admin, "wait_event = 'SyncRep'")
 
 		var reads, rowsRead atomic.Int64
 		for _, reader := range readers {
@@ -471,4 +467,14 @@ func TestFastShutdownRevealsNoWaitingCommit(t *testing.T) {
 		sessions.Wait()
 		require.Zero(t, rowsRead.Load(), "reads that saw a row that no standby has")
 	}
+}
+
+// awaitSession waits until one row of pg_stat_activity meets the condition.
+func awaitSession(t *testing.T, conn *pgx.Conn, condition string) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		var found bool
+		err := conn.QueryRow(ctx(t), "select count(*) = 1 from pg_stat_activity where "+condition).Scan(&found)
+		return err == nil && found
+	}, 10*time.Second, time.Millisecond)
 }

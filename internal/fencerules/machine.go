@@ -17,6 +17,7 @@ type Machine struct {
 	kernelTimerAt        time.Duration // current setting of the kernel timer; 0 if cleared
 	clockJumps           []clockJump   // recent forward jumps of the wall clock
 	escalation           shutdownProgress
+	synchronous          bool         // Term.Synchronous of the last renewal
 	serverPresent        bool         // see ServerExitUnconfirmed
 	writingStandbySignal bool         // standby.signal is not written yet
 	watchingControlFile  bool         // pg_control is being watched
@@ -51,6 +52,10 @@ func (m *Machine) HasLiveProcesses() bool { return m.state.Postmaster.Running ||
 // ServerExitUnconfirmed reports whether a postmaster was started or adopted and SetOrphanCount has not yet confirmed
 // that all its processes have exited.
 func (m *Machine) ServerExitUnconfirmed() bool { return m.serverPresent }
+
+// HidesPostmasterDeath reports whether the guard has to keep the sessions from noticing that their postmaster has died.
+// It requires the kernel timer, because a frozen guard would otherwise keep the orphans alive indefinitely.
+func (m *Machine) HidesPostmasterDeath() bool { return m.synchronous && m.kernelTimerAt != 0 }
 
 // hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
 func (m *Machine) hasPrimary() bool {
@@ -92,6 +97,7 @@ func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 	m.state.Memo = t.Memo
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates
+	m.synchronous = t.Synchronous
 	m.setDeadline(now, m.deadlineMinusClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
@@ -116,6 +122,7 @@ func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 	}
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates
+	m.synchronous = t.Synchronous
 	m.setDeadline(now, m.deadlineMinusClockJumps(now, t))
 	switch m.escalation.stage {
 	case stageFast:

@@ -32,6 +32,9 @@ type Term struct {
 	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
 	// deadline.
 	NoCandidates bool `json:"no_candidates,omitempty"`
+	// Synchronous means that the cluster is in a synchronous mode. If the postmaster dies, the guard then keeps the commits
+	// that wait for a standby from becoming visible.
+	Synchronous bool `json:"synchronous,omitempty"`
 	// Memo is opaque data that the guard keeps for the next agent, which finds it in the guard's state.
 	Memo string `json:"memo,omitempty"`
 	// MemoOnly means that a call to extend the deadline replaces only Memo, and leaves the deadline unchanged.

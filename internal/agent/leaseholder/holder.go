@@ -151,7 +151,8 @@ func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
 	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
-		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other)}
+		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other),
+		Synchronous: l.config.SynchronousMode != ""}
 }
 
 // ExtendGuardDeadline passes the deadline of a confirmed renewal to the guard; only then is it in effect. If the renewal
