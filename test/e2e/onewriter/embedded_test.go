@@ -41,12 +41,30 @@ func TestPrivilegedDefaultCluster(t *testing.T) {
 	all := []scenario{
 		{name: "A1-agent-killed", inject: agentKilled},
 		{name: "A4-postmaster-killed", inject: postmasterKilled},
+		{name: "A4-orphans-of-frozen-guard", inject: orphansOfFrozenGuard},
 		{name: "E1-partitioned", inject: partitioned},
 		{name: "E2-partitioned-as-raft-leader", inject: partitionedAsRaftLeader},
 		{name: "E3-revoked-and-partitioned", inject: revokedAndPartitioned},
 	}
 	f := variant{name: "init", store: rig.EmbeddedStore, defaults: true}
 	prove(t, f, 1, selectedScenarios(t, all), requiredRuns(t, 5, 1))
+}
+
+// orphansOfFrozenGuard kills the postmaster while the agent and the guard are frozen. In a synchronous mode, the sessions
+// do not notice that, and keep committing.
+func orphansOfFrozenGuard(r *run) error {
+	guards, err := r.guards()
+	if err != nil {
+		return err
+	}
+	postmaster, err := r.postmaster()
+	if err != nil {
+		return err
+	}
+	r.markFault()
+	r.freeze(append(guards, r.agent())...)
+	r.kill(postmaster)
+	return nil
 }
 
 func partitioned(r *run) error {
