@@ -25,6 +25,9 @@ func parseStderrLog(text string) []logEntry {
 		if line[0] == '\t' && len(all) > 0 {
 			continue // continuation of a message or statement
 		}
+		if strings.ContainsRune(line, 0) {
+			continue // After a power loss, the part of the file that was not synced can read as zeros.
+		}
 		// Each backend that is terminated while it waits for a synchronous standby prints the prompt of single-user mode,
 		// without a newline.
 		line = strings.TrimSpace(strings.ReplaceAll(line, "backend> ", ""))

@@ -33,6 +33,7 @@ STATEMENT:  insert into t select 1
 LOG:  server process (PID 42) was terminated by signal 6: Aborted
 LOG:  shutting down because restart_after_crash is off`,
 			want: `PANIC: could not write to file "pg_wal/xlogtemp": No space left on device`},
+		"zeros after a power loss":        {served: true, text: "LOG:  checkpoint starting: time\n2026-12-\x00\x00\x00\x00"},
 		"a client error is not the cause": {served: true, text: `FATAL:  unrecognized configuration parameter "x"`},
 		"replay stops a standby": {text: `LOG:  database system is ready to accept read-only connections
 FATAL:  could not receive data from WAL stream: server closed the connection unexpectedly
