@@ -54,6 +54,15 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 	return c
 }
 
+// CopyConnInfo returns the connection string for a program that copies data from another server. The connection fails
+// when that machine has been silent for a minute, which is also the default of wal_sender_timeout. A machine that loses
+// power does not close its connections, and with the kernel's defaults, a program that only reads waits for two hours.
+func (cl *Client) CopyConnInfo(w Account, from postgres.Source) ConnInfo {
+	return cl.ConnInfo(cl.WorkingCredentials(w), from.Host, from.Port, "").
+		With("keepalives_idle", "10").With("keepalives_interval", "5").With("keepalives_count", "10").
+		With("tcp_user_timeout", "60000") // TCP sends no keepalives while a request is unacknowledged.
+}
+
 // LocalConnParams returns the connection keywords of an account on the local server, with its password. They suit a program
 // whose libpq is older than the server, unless the account requires a newer one.
 func (cl *Client) LocalConnParams(w Account) map[string]string {

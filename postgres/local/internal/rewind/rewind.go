@@ -289,7 +289,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 		return err
 	}
 	args := []string{"--target-pgdata=" + r.dir.Path,
-		"--source-server=" + r.client.ConnInfo(r.client.WorkingCredentials(pgclient.Rewind), from.Host, from.Port, "").String(), "--progress"}
+		"--source-server=" + r.client.CopyConnInfo(pgclient.Rewind, from).String(), "--progress"}
 	args = append(args, r.archiveFetchOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
