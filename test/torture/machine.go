@@ -210,7 +210,9 @@ func (m *machine) output(args ...string) (string, error) {
 	if pid == 0 {
 		return "", fmt.Errorf("%s is off", m)
 	}
-	enter := []string{"--all", "--target", strconv.FormatInt(pid, 10),
+	// A shell waits for the command instead of nsenter, which suspends itself when its child is suspended. systemd briefly
+	// suspends all processes during a shutdown, and the machine could not turn off while nobody reaps the command.
+	enter := []string{"--all", "--target", strconv.FormatInt(pid, 10), "--no-fork", "sh", "-c", `"$@"; exit`, "sh",
 		"env", "-i", "HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	out, err := output("nsenter", append(enter, args...)...)
 	if err != nil {
