@@ -168,10 +168,16 @@ func parentPID(pid int) (parent int, ok bool) {
 	return parent, err == nil
 }
 
-// Alive reports whether a process exists and is not a zombie.
+// Alive reports whether a process exists and has not begun to exit. The kernel closes the descriptors of a process
+// before that becomes a zombie, and Alive is already false by then.
 func Alive(pid int) bool {
-	_, ok := parentPID(pid)
-	return ok
+	const exiting = 0x4 // PF_EXITING in linux/sched.h
+	f := procStatFields(pid)
+	if f == nil || f[0] == "Z" || f[0] == "X" {
+		return false
+	}
+	flags, _ := strconv.ParseUint(f[6], 10, 32)
+	return flags&exiting == 0
 }
 
 // postmasterIDFileName is the file in the guard's directory that identifies its postmaster, for the next guard.
