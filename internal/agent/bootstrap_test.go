@@ -2,6 +2,8 @@ package agent_test
 
 import (
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/rest"
 )
 
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
@@ -161,4 +164,24 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			abandoned(b)
 		})
 	})
+}
+
+// Clients must not be routed to a new cluster while a failure of post_bootstrap would still discard it.
+func TestPrimaryCheckAwaitsBootstrap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.make("a").DelayMethod("PrepareCluster", time.Minute)
+		b.start("a")
+		a := b.nodes["a"]
+		b.until("PostgreSQL runs", 20*time.Second, func() bool { return a.node.Report().Writable })
+		require.False(t, passesPrimaryCheck(a))
+		b.until("the check passes", 2*time.Minute, func() bool { return passesPrimaryCheck(a) })
+	})
+}
+
+func passesPrimaryCheck(n *bubbleNode) bool {
+	response := httptest.NewRecorder()
+	rest.Handler(n.node).ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/primary", nil))
+	return response.Code == http.StatusOK
 }

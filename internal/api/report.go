@@ -92,6 +92,8 @@ type Report struct {
 	Undetermined bool
 	// BootstrappedAt is when this agent asked for the lease of a new cluster, or zero. PostgreSQL starts only afterwards.
 	BootstrappedAt time.Time
+	// Bootstrapping reports whether this leader is creating the cluster, and would discard it if that failed.
+	Bootstrapping bool
 
 	LeaseLeft time.Duration
 	// Operations holds the node's latest state transitions, oldest first.

@@ -29,7 +29,7 @@ const (
 // a running server once they see the key. pgregent needs the lease first (rule R7).
 func (a *API) awaitDeterminedReport(x *exchange) {
 	for x.report.Undetermined && x.now.Sub(a.startedAt) < startupGrace ||
-		x.report.State != cluster.StateRunning && x.now.Sub(x.report.BootstrappedAt) < startupGrace {
+		(x.report.State != cluster.StateRunning || x.report.Bootstrapping) && x.now.Sub(x.report.BootstrappedAt) < startupGrace {
 		select {
 		case <-x.req.Context().Done():
 			return
@@ -96,7 +96,7 @@ func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCh
 	j.sync, j.quorum = isSyncOrQuorumStandby(r)
 	standby := r.Cluster.Config.StandbyCluster
 	isLeader := r.IsLeader && now.Before(r.LeaderUntil)
-	isPrimary := s.RunsAsPrimary()
+	isPrimary := s.RunsAsPrimary() && !r.Bootstrapping
 	isReplica := s.Responding && s.Role == postgres.RoleReplica
 	switch {
 	case !r.ClusterFresh && r.Paused:

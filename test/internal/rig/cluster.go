@@ -151,16 +151,7 @@ func (c *Cluster) StartAll() time.Duration {
 	if c.Witness != nil {
 		c.Witness.Start()
 	}
-	took := c.AwaitHealthy(settleTimeout)
-	// A new primary passes its health check while it still creates the users, and a fault would then undo the bootstrap. In
-	// a larger cluster, the streaming replicas show that the users exist.
-	if len(c.Nodes) == 1 {
-		took += Eventually(c.T, settleTimeout, "the bootstrap is complete", func() bool {
-			s, ok := c.Nodes[0].status()
-			return ok && s.Pgregent.Task == ""
-		})
-	}
-	return took
+	return c.AwaitHealthy(settleTimeout)
 }
 
 // AwaitHealthy waits until the cluster is healthy, and returns how long that took.
