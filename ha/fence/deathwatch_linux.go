@@ -19,9 +19,10 @@ import (
 //
 // Safety: a running guard kills orphans at once, but under a frozen one they keep serving their clients. The pipe is
 // therefore held only while the kernel timer is set. The timer kills a frozen guard within the fencing bound, which
-// closes the pipe. A statement that is running then may still finish, but its commit gets no acknowledgment from a
-// standby once the leader has been replaced (rule R15). Asynchronous mode lacks that protection and has no waiting
-// commits, so the pipe is not held there.
+// closes the pipe, and the agent then kills the orphans. If the agent has failed too, a statement that is running may
+// still finish, which is the exception for three failures in docs/safety.md. Rule R15 denies its commit the
+// acknowledgment of a standby, but does nothing for a commit that waits for none, in a forced failover, or with a
+// Patroni member. Asynchronous mode has no waiting commits to hide, so the pipe is not held there.
 func (g *guard) reconcileDeathWatchPipe() {
 	shouldHold := g.rules.HidesPostmasterDeath() && g.problems.kernelTimer == "" && !unguarded
 	switch isHeld := g.releaseDeathWatch != nil; {

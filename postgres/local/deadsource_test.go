@@ -39,7 +39,7 @@ func TestSourceLosesPower(t *testing.T) {
 // packets of its clients, including TCP keepalives.
 func vanishingSource(t *testing.T, source postgres.Source) postgres.Source {
 	config := net.ListenConfig{KeepAlive: -1}
-	config.SetMultipathTCP(false) // It lacks the socket option that goSilent needs.
+	config.SetMultipathTCP(false) // It lacks the socket option that dropAllPackets needs.
 	listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	powered, losePower := context.WithCancel(t.Context())
@@ -54,7 +54,7 @@ func vanishingSource(t *testing.T, source postgres.Source) postgres.Source {
 		}
 		context.AfterFunc(powered, func() {
 			_ = server.Close()
-			goSilent(t, client)
+			dropAllPackets(t, client)
 		})
 		go func() { _, _ = io.Copy(server, client) }()
 		if _, err := io.CopyN(client, server, 4<<20); err == nil {
@@ -77,9 +77,9 @@ func vanishingSource(t *testing.T, source postgres.Source) postgres.Source {
 	return source
 }
 
-// goSilent makes a socket discard every packet. It first waits until its data is acknowledged, because retransmissions
+// dropAllPackets makes a socket discard every packet. It first waits until its data is acknowledged, because retransmissions
 // would show the peer that it is alive.
-func goSilent(t *testing.T, conn *net.TCPConn) {
+func dropAllPackets(t *testing.T, conn *net.TCPConn) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return

@@ -55,7 +55,7 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 }
 
 // CopyConnInfo returns the connection string for a program that copies data from another server. The connection fails
-// when that machine has been silent for a minute, which is also the default of wal_sender_timeout. A machine that loses
+// when that machine has been unreachable for a minute, which is also the default of wal_sender_timeout. A machine that loses
 // power does not close its connections, and with the kernel's defaults, a program that only reads waits for two hours.
 func (cl *Client) CopyConnInfo(w Account, from postgres.Source) ConnInfo {
 	return cl.ConnInfo(cl.WorkingCredentials(w), from.Host, from.Port, "").
