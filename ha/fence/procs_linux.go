@@ -168,8 +168,8 @@ func parentPID(pid int) (parent int, ok bool) {
 	return parent, err == nil
 }
 
-// Alive reports whether a process exists and has not begun to exit. The kernel closes the descriptors of a process
-// before that becomes a zombie, and Alive is already false by then.
+// Alive reports whether a process exists and has not begun to exit. It is therefore false as soon as a peer sees
+// the sockets of a dying process close, which happens before the process becomes a zombie.
 func Alive(pid int) bool {
 	const exiting = 0x4 // PF_EXITING in linux/sched.h
 	f := procStatFields(pid)
