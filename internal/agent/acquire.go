@@ -45,9 +45,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if err != nil {
 		return err
 	}
-	if a.Bootstrap {
-		n.bootstrap.recordStart(n.lease.Epoch(), n.guard.Nonce, !configured)
-	}
+	n.bootstrap.recordAcquisition(a, n.lease.Epoch(), n.guard.Nonce, !configured)
 	n.counters["lease_acquisitions_total"]++
 	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
 	n.store.MarkLeaseAcquired()

@@ -24,11 +24,23 @@ type bootstrap struct {
 	GuardNonce     string        // identifies the guard in which Epoch was opened
 	NextAttemptAt  time.Duration // time of the next attempt to create the users of an earlier bootstrap
 	backoff        time.Duration
+	isDataNew      bool // this process has created the data directory, and has not held the lease since
 }
 
-// recordStart records that this node has acquired the lease to create a cluster.
-func (b *bootstrap) recordStart(epoch uint64, nonce string, seeded bool) {
-	b.Epoch, b.GuardNonce, b.WroteConfigKey = epoch, nonce, seeded
+// recordAcquisition records that this node has acquired the lease. That creates a cluster only if the data is new: older data
+// can initialize an empty DCS too, but may have been in use.
+func (b *bootstrap) recordAcquisition(a policy.Acquire, epoch uint64, nonce string, seeded bool) {
+	if a.Bootstrap && b.isDataNew {
+		b.Epoch, b.GuardNonce, b.WroteConfigKey = epoch, nonce, seeded
+	}
+	b.isDataNew = false
+}
+
+// isBootstrapping reports whether this leader is creating the cluster, and would discard it if that failed. Clients must not
+// be routed to it meanwhile.
+func (n *Node) isBootstrapping() bool {
+	epoch, open := n.lease.LatestEpoch()
+	return open && n.lineage.BootstrapIncomplete && n.bootstrap.Epoch == epoch
 }
 
 // recordFailure records why the bootstrap failed.
@@ -60,7 +72,10 @@ func (n *Node) initdb(ctx context.Context, t *task) error {
 	if control.SystemID == "" {
 		return errors.New("cannot read the system identifier of the new cluster")
 	}
-	return n.inbox.RunInLoop(ctx, func() error { return n.lineage.RecordClusterCreated(control.SystemID, control.TimelineHistory.Tip) })
+	return n.inbox.RunInLoop(ctx, func() error {
+		n.bootstrap.isDataNew = true
+		return n.lineage.RecordClusterCreated(control.SystemID, control.TimelineHistory.Tip)
+	})
 }
 
 // Backoff between attempts to create the users of a cluster that an earlier process created.

@@ -167,16 +167,43 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 }
 
 // Clients must not be routed to a new cluster while a failure of post_bootstrap would still discard it.
-func TestPrimaryCheckAwaitsBootstrap(t *testing.T) {
+func TestRoutingAwaitsBootstrap(t *testing.T) {
+	for name, startup := range map[string]time.Duration{"fast start": time.Second, "start outlasts its task": 10 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBubble(t)
+				defer b.stop()
+				b.make("a").DelayMethod("PrepareCluster", time.Minute)
+				a := b.nodes["a"]
+				a.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = startup })
+				b.start("a")
+				b.until("user creation starts", startup+time.Minute, func() bool { return calls(a, "PrepareCluster") == 1 })
+				<-time.After(30 * time.Second)
+				require.False(t, passesPrimaryCheck(a), "load balancers")
+				require.Empty(t, a.events, "callbacks")
+				b.until("clients are routed", time.Minute, func() bool { return passesPrimaryCheck(a) && len(a.events) > 0 })
+			})
+		})
+	}
+}
+
+// Initializing an empty DCS from existing data creates no cluster, so a failure of post_bootstrap must not discard the data.
+func TestAdoptedClusterIsNotUndone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t)
+		b := newBubble(t, "a")
 		defer b.stop()
-		b.make("a").DelayMethod("PrepareCluster", time.Minute)
-		b.start("a")
 		a := b.nodes["a"]
-		b.until("PostgreSQL runs", 20*time.Second, func() bool { return a.node.Report().Writable })
-		require.False(t, passesPrimaryCheck(a))
-		b.until("the check passes", 2*time.Minute, func() bool { return passesPrimaryCheck(a) })
+		b.until("clients are routed", 20*time.Second, func() bool { return passesPrimaryCheck(a) })
+		a.cancel()
+		require.NoError(t, <-a.done)
+		a.through = b.server.Open("/emptied/demo")
+		withStateFile(t, a, `{"format":1,"system_id":"7000000000000000001","bootstrap_incomplete":true}`)
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: the table exists"))
+		b.start("a")
+		b.until("post_bootstrap runs again", time.Minute, func() bool { return calls(a, "PrepareCluster") > 1 })
+		<-time.After(time.Minute)
+		require.Zero(t, calls(a, "AbandonCluster"))
+		require.True(t, passesPrimaryCheck(a))
 	})
 }
 

@@ -156,7 +156,9 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		}
 	}
 	if epoch, isLeader := n.lease.LatestEpoch(); n.tasks.Current == nil && n.server.Responding {
-		n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)
+		if !n.isBootstrapping() {
+			n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)
+		}
 		n.resumeBootstrap(ctx)
 	}
 	n.lineage.RetryFailedSave()

@@ -185,7 +185,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
 		r.Writable = s.RunsAsPrimary()
-		r.Bootstrapping = n.lineage.BootstrapIncomplete && n.bootstrap.Epoch == v.Lease.Epoch
+		r.Bootstrapping = n.isBootstrapping()
 		r.Backups = n.cfg.BackupStatus
 	}
 	n.report.planned.update(r)
