@@ -185,7 +185,7 @@ func checkCluster(c cluster.Cluster, s protected.Settings) error {
 	if c.HasPatroniMember() {
 		return refuse("a member runs Patroni, which would not archive to the repository; migrate it first")
 	}
-	const remedy = "every member must be checked, so start it or run `pgregent member remove`"
+	const remedy = "every member must be checked, so start it or run `pgregent member remove NAME`"
 	if why := policy.WhyAnyMemberDown(c); why != "" && s.Backups == nil {
 		return refuse("%s; %s", why, remedy)
 	}

@@ -159,7 +159,7 @@ func (e *evaluation) checkMissingMembers() {
 	for _, slot := range e.clusterState.Status.RetainSlots {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
 			e.addFinding(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
-				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove`")
+				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove NAME`")
 		}
 	}
 }
@@ -168,7 +168,7 @@ func (e *evaluation) checkMissingMembers() {
 func (e *evaluation) checkDCSVoters() {
 	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
 	for _, name := range voters.Unreachable {
-		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove`"
+		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove " + name + "`"
 		if _, responds := e.respondingMember(name); responds {
 			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
 				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"

@@ -175,7 +175,7 @@ func markUsageErrors(cmds []*cobra.Command) {
 		if args := c.Args; args != nil {
 			c.Args = func(c *cobra.Command, given []string) error {
 				if err := args(c, given); err != nil {
-					return usageError{err}
+					return usageError{fmt.Errorf("%w; usage: %s", err, c.UseLine())}
 				}
 				return nil
 			}

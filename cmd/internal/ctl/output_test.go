@@ -239,6 +239,8 @@ func TestFailedRequestFailsCommand(t *testing.T) {
 	}
 	_, err := f.run("reinit --force")
 	require.Equal(t, 2, ctl.ExitCode(err), "no member is named")
+	_, err = f.run("member remove")
+	require.ErrorContains(t, err, "member remove [CLUSTER] ")
 
 	reason = "restart conditions are not satisfied"
 	out, err := f.run("restart --pg-version 10.1 --force")

@@ -89,10 +89,13 @@ func (m *machine) runStep(ctx context.Context, at backup.Location, s step) error
 	if err := decodeStepMessage(bytes.NewReader(response), &message); err != nil {
 		return fmt.Errorf("read the output of %s: %w", cmd, err)
 	}
-	if message.Error != "" {
-		return errors.New(message.Error)
+	switch {
+	case message.Error == "":
+		return nil
+	case m.account.switches: // Root would not understand why a permission is denied.
+		return fmt.Errorf("%s (running as user %s)", message.Error, m.account.name)
 	}
-	return nil
+	return errors.New(message.Error)
 }
 
 func decodeStepMessage(r io.Reader, into *stepMessage) error {
