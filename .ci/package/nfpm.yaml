@@ -48,6 +48,8 @@ contents:
 - {src: bin/package/zsh, dst: /usr/share/zsh/site-functions/_pgregent, packager: rpm, file_info: {mode: 0644}}
 - {dst: /usr/share/doc/pgregent, type: dir, file_info: {mode: 0755}}
 - {src: LICENSE, dst: /usr/share/doc/pgregent/copyright, file_info: {mode: 0644}}
+- {src: README.md, dst: /usr/share/doc/pgregent/README.md, file_info: {mode: 0644}}
+- {src: SECURITY.md, dst: /usr/share/doc/pgregent/SECURITY.md, file_info: {mode: 0644}}
 - {src: bin/package/docs, dst: /usr/share/doc/pgregent/docs, type: tree}
 - {src: bin/package/sbom.cdx.json, dst: /usr/share/doc/pgregent/sbom.cdx.json, file_info: {mode: 0644}}
 - {src: bin/package/sbom-etcd.cdx.json, dst: /usr/share/doc/pgregent/sbom-etcd.cdx.json, file_info: {mode: 0644}}
