@@ -112,34 +112,43 @@ func (o *options) arguments() string {
 
 func main() {
 	log.SetFlags(log.Ltime | log.Lmicroseconds)
+	if err := runTest(); err != nil {
+		log.Print(err)
+		exit(1)
+	}
+	exit(0)
+}
+
+func runTest() error {
 	o, err := parseOptions()
 	if err == nil {
 		err = prepare(o)
 	}
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
 	log.Printf("seed %d; creating the cluster", o.seed)
 	c := newCluster(o)
 	var i *interrupter
 	if o.steps {
 		if i, err = newInterrupter(c); err != nil {
-			log.Fatal(err)
+			return err
 		}
 	}
 	if err := c.create(); err != nil {
-		log.Fatalf("failed to create the cluster: %v", err)
+		return fmt.Errorf("create the cluster: %w", err)
 	}
 	r := torture(c, i)
 	c.saveLogs()
 	fmt.Print("\n", r.summary())
 	if err := r.write(o.report); err != nil {
-		log.Fatal(err)
+		return err
 	}
 	log.Printf("the report is in %s", o.report)
 	if !r.passed() {
-		os.Exit(1)
+		return errors.New("the test has failed")
 	}
+	return nil
 }
 
 // prepare creates the directories, the log and the router. The disks are in memory, so that the host's disk is not the bottleneck.

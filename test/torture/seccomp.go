@@ -66,6 +66,10 @@ func interceptSystemCalls(numbers []uint32, before func(systemCall)) error {
 	return nil
 }
 
+// exit is like os.Exit, but safe if exit_group is intercepted. os.Exit does not tell the scheduler that it blocks, so a garbage
+// collection would wait for it while the goroutine that must let it continue is stopped.
+func exit(status uintptr) { _, _, _ = unix.Syscall(unix.SYS_EXIT_GROUP, status, 0, 0) }
+
 // The following methods return "" if the thread has exited.
 
 func (c systemCall) program() string  { return c.readFile("comm") }
