@@ -102,7 +102,7 @@ func TestOpenRefuses(t *testing.T) {
 			c.DataDir = c.BinDir + "/postgres"
 		}, []string{"not a directory"}},
 		{"data directory of another user", func(c *Config) {
-			c.DataDir, c.StateDir = "/etc", "/tmp/x"
+			c.DataDir, c.StateDir = "/etc", t.TempDir()
 		}, []string{"DataDir /etc is owned by uid 0"}},
 	}
 	for _, c := range cases {
