@@ -66,8 +66,8 @@ func interceptSystemCalls(numbers []uint32, before func(systemCall)) error {
 	return nil
 }
 
-// exit is like os.Exit, but safe if exit_group is intercepted. os.Exit does not tell the scheduler that it blocks, so a garbage
-// collection would wait for it while the goroutine that must let it continue is stopped.
+// exit is like os.Exit, but cannot deadlock if exit_group is intercepted. os.Exit blocks without telling the Go scheduler. A
+// garbage collection then stops the goroutine that resumes intercepted calls, and waits forever for os.Exit to yield.
 func exit(status uintptr) { _, _, _ = unix.Syscall(unix.SYS_EXIT_GROUP, status, 0, 0) }
 
 // The following methods return "" if the thread has exited.
