@@ -25,6 +25,8 @@ type State struct {
 	Keys     map[string]string `json:"keys"`              // the keys that decide durability and elections; an absent key has no entry
 	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
+	// ErasedEpoch is the last epoch that this member has read, if the lease record has been erased since and was not written back.
+	ErasedEpoch uint64 `json:"erased_epoch,omitempty"`
 	// PatroniLed reports whether the last leader ran Patroni, so that Lease is obsolete.
 	PatroniLed bool `json:"patroni_led,omitempty"`
 	// MembersComplete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that

@@ -49,6 +49,8 @@ type KnownStateTracker struct {
 	// later record is due to be saved.
 	lastChangeStamp lease.Stamp
 
+	startupEpoch uint64 // the epoch that Store.ReadCluster has read, until Observe records the state
+
 	logLimiter     component.LogLimiter
 	hasClusterData bool // the data directory belongs to the saved cluster; see SetHasClusterData
 	dirty          bool
@@ -110,6 +112,12 @@ func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, recor
 		t.PatroniLed = !t.PatroniLed
 		changed = true
 	}
+	erasedEpoch := uint64(0)
+	if record.Epoch == 0 {
+		erasedEpoch = t.LastEpoch()
+	}
+	changed = changed || erasedEpoch != t.ErasedEpoch
+	t.ErasedEpoch, t.startupEpoch = erasedEpoch, 0
 	t.Lease.Counter = record.Counter
 	changed = changed || !reflect.DeepEqual(t.Lease, record)
 	t.Lease = record
@@ -123,12 +131,17 @@ func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, recor
 	}
 }
 
+// LastEpoch returns the last epoch that this member has read, even if the lease record has been erased since (rule R4d).
+func (t *KnownStateTracker) LastEpoch() uint64 {
+	return max(t.Lease.Epoch, t.ErasedEpoch, t.startupEpoch)
+}
+
 // ForgetSavedKeys discards the saved copy of the DCS keys, because the cluster is being created again. It keeps the
 // last epoch and the IDs of the cluster's earlier incarnations. The new cluster's lease record then counts as newer
 // than the other members' copies, so they do not write theirs back.
 func (t *KnownStateTracker) ForgetSavedKeys() {
 	t.dirty = t.dirty || t.SystemID != ""
-	t.State = knownstate.State{Lease: lease.Record{Epoch: t.Lease.Epoch, Incarnations: t.Lease.Incarnations, Void: true}}
+	t.State = knownstate.State{Lease: lease.Record{Epoch: t.LastEpoch(), Incarnations: t.Lease.Incarnations, Void: true}}
 }
 
 // SetHasClusterData sets whether the local data directory still belongs to the cluster whose DCS keys were saved. Only

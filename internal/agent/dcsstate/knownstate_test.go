@@ -3,12 +3,15 @@ package dcsstate
 import (
 	"encoding/json"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // A leader that abandons its promotion may have replaced its WAL. One that is promoted again has only continued it.
@@ -29,3 +32,22 @@ func TestWALMayBeReplaced(t *testing.T) {
 		Promotions: []cluster.Promotion{first}}
 	require.False(t, tracker.LeaderMayHaveRewound(record(5, nextTimeline)))
 }
+
+// Under a Patroni leader, an erased lease record is not written back. Its epoch must outlast a restart of the agent (I4).
+func TestErasedEpochIsSaved(t *testing.T) {
+	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize, Value: []byte("7000000000000000001"), Version: 1}})
+	state := knownstate.State{SystemID: c.Initialize.SystemID, Lease: lease.Record{Epoch: 4}}
+	for range 2 {
+		tracker := KnownStateTracker{host: stoppedClock{}, State: state}
+		tracker.Observe(dcs.Snapshot{}, &c, lease.Record{}, false)
+		require.EqualValues(t, 4, tracker.LastEpoch())
+		saved, err := knownstate.Format.Marshal(tracker.State)
+		require.NoError(t, err)
+		state = knownstate.State{}
+		require.NoError(t, knownstate.Format.Unmarshal(saved, &state))
+	}
+}
+
+type stoppedClock struct{ sched.Host }
+
+func (stoppedClock) Now() time.Duration { return 0 }

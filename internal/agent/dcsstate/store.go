@@ -245,11 +245,14 @@ func (s *Store) MarkLeaseAcquired() { s.JustAcquired = true }
 // for this node's own renewal.
 func (s *Store) ForceReadNextCycle() { s.onlyOwnRenewalSeen = false }
 
-// ReadCluster reads and decodes the current content of the DCS. It does not change the result of the last read.
+// ReadCluster reads and decodes the current content of the DCS before the first HA cycle. Only the epoch is remembered.
 func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	snap, err := s.Read(ctx)
 	if err != nil {
 		return cluster.Cluster{}, err
+	}
+	if record, err := parseLeaseRecord(snap); err == nil {
+		s.Tracker.startupEpoch = record.Epoch
 	}
 	return cluster.FromSnapshot(snap), nil
 }

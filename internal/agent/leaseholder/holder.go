@@ -92,6 +92,7 @@ func (l *Holder) guardHasNoDeadline() bool {
 func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion) {
 	l.Observe(snap, l.host.Now())
 	known := l.store.Tracker.Lease.Revision()
+	known.Stamp.Epoch = l.store.Tracker.LastEpoch()
 	for _, p := range promotions {
 		known.Stamp.Epoch = max(known.Stamp.Epoch, p.Epoch())
 	}
