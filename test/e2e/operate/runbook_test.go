@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -87,7 +88,7 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 			c.AwaitReady()
 		}
 	}
-	if m := regexp.MustCompile(`--leader (\w+)`).FindStringSubmatch(line); m != nil {
+	if m := regexp.MustCompile(`(?:--leader|restart demo) (\w+)`).FindStringSubmatch(line); m != nil {
 		lead(m[1])
 	} else if strings.Contains(line, "failover") || strings.Contains(line, "reinit") {
 		lead("pg2") // not the member that the command names
@@ -103,6 +104,11 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	if strings.Contains(line, "detach") {
 		c.Nodes[1].Wait(time.Minute)
 		c.Nodes[1].Start()
+	}
+	if strings.HasPrefix(line, "pgregent restart") {
+		// If the primary has raised max_connections, the standbys restart by themselves before they can replay that.
+		c.AwaitReplayed()
+		rig.Eventually(t, 2*time.Minute, "all members are up", func() bool { return policy.WhyAnyMemberDown(*c.State()) == "" })
 	}
 	if !strings.Contains(line, "pause") {
 		c.AwaitReady()

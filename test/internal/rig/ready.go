@@ -51,6 +51,20 @@ func (c *Cluster) AwaitReady() *Node {
 	return leader
 }
 
+// AwaitReplayed waits until every standby has replayed the WAL that the leader has written so far.
+func (c *Cluster) AwaitReplayed() {
+	c.T.Helper()
+	leader := c.AwaitReady()
+	primary, ok := leader.status()
+	require.True(c.T, ok, "%s does not respond", leader.Name)
+	for _, d := range c.OtherNodes(leader) {
+		Eventually(c.T, settleTimeout, d.Name+" has replayed the leader's WAL", func() bool {
+			s, _ := d.status()
+			return s.Pgregent.Replayed >= primary.Pgregent.End.LSN
+		})
+	}
+}
+
 // State reads the leader, config, sync and member keys from the DCS. A key that cannot be read counts as absent.
 func (c *Cluster) State() *cluster.Cluster {
 	keys := []string{cluster.KeyLeader, cluster.KeyConfig, cluster.KeySync, cluster.KeyFailsafe}
