@@ -49,7 +49,8 @@ type Status struct {
 	Leader string
 	// IsLeader reports whether this node holds an unexpired lease.
 	IsLeader bool
-	// Writable reports whether this node is the leader and its server accepts writes.
+	// Writable reports whether this node is the leader and its server accepts writes. It is false while the bootstrap of a new
+	// cluster can still be undone.
 	Writable bool
 	// Streaming reports whether the server is a standby that is receiving WAL.
 	Streaming bool

@@ -24,7 +24,7 @@ type bootstrap struct {
 	GuardNonce     string        // identifies the guard in which Epoch was opened
 	NextAttemptAt  time.Duration // time of the next attempt to create the users of an earlier bootstrap
 	backoff        time.Duration
-	isDataNew      bool // this process has created the data directory, and has not held the lease since
+	isDataNew      bool // this process has created the data directory, and no cluster has been initialized since
 }
 
 // recordAcquisition records that this node has acquired the lease. That creates a cluster only if the data is new: older data
@@ -128,10 +128,15 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 // abandonBootstrap undoes a bootstrap whose user creation or post_bootstrap script failed. It stops PostgreSQL, moves
 // the data directory away and removes the cluster's keys from the DCS, so that another member can create the cluster.
 // This node does not try again until it is restarted.
+//
+// Nothing is undone if the guard has died or is fencing PostgreSQL, because that explains the failure.
 func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) error {
 	why = fmt.Errorf("bootstrap failed: %w", why)
 	var nonce string
 	if err := n.inbox.RunInLoop(ctx, func() error {
+		if !n.guard.AllowsPrimary(ctx, n.bootstrap.GuardNonce, epoch, lease.FenceHeadStart(n.lease.TTL())) {
+			return errors.New("the lease or the guard was lost meanwhile, so the bootstrap will be resumed")
+		}
 		n.server.ExpectExit(true)
 		nonce, n.bootstrap.AbandonedEpoch = n.bootstrap.GuardNonce, epoch
 		return nil

@@ -124,8 +124,17 @@ func TestStopAfterFailedBootstrapDuringDCSOutage(t *testing.T) {
 // retrying and logs how to remove them.
 func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 	const waits = "failed to remove DCS keys"
-	abandoned := func(b *bubble) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := failingBootstrap(t, nil)
+		defer b.stop()
 		a := b.nodes["a"]
+		a.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
+		b.until("the agent waits for the DCS", 20*time.Second, func() bool {
+			return strings.Contains(a.logged.String(), waits)
+		})
+		a.guard.SimulateRestart("nonce-a2")
+		<-time.After(2500 * time.Millisecond) // The loop notices the new guard.
+		a.store.Clear()
 		b.until("the remedy is logged", 10*time.Second, func() bool {
 			return strings.Contains(a.logged.String(), "`pgregent remove demo`")
 		})
@@ -134,35 +143,23 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 		require.Equal(t, tries, strings.Count(a.logged.String(), waits), "the agent must stop retrying")
 		require.NotEqual(t, "busy", a.node.Report().Reason)
 		require.False(t, b.absent(lease.KeyLease, "initialize"), "nothing was deleted")
-	}
-	t.Run("guard replaced before the failure", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			b := newBubble(t)
-			defer b.stop()
-			b.make("a")
-			a := b.nodes["a"]
-			a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
-			a.fake.DelayMethod("PrepareCluster", 3*time.Second)
-			b.start("a")
-			b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
-			a.guard.SimulateRestart("nonce-a2")
-			abandoned(b)
-		})
 	})
-	t.Run("guard replaced during a DCS outage", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			b, _ := failingBootstrap(t, nil)
-			defer b.stop()
-			a := b.nodes["a"]
-			a.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
-			b.until("the agent waits for the DCS", 20*time.Second, func() bool {
-				return strings.Contains(a.logged.String(), waits)
-			})
-			a.guard.SimulateRestart("nonce-a2")
-			<-time.After(2500 * time.Millisecond) // The loop notices the new guard.
-			a.store.Clear()
-			abandoned(b)
-		})
+}
+
+// PostgreSQL dies with its guard, which makes post_bootstrap fail. That is no reason to discard the cluster.
+func TestBootstrapSurvivesItsGuard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.make("a")
+		a := b.nodes["a"]
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+		a.fake.DelayMethod("PrepareCluster", 3*time.Second)
+		b.start("a")
+		b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
+		a.guard.SimulateRestart("nonce-a2")
+		b.until("post_bootstrap runs again", 2*time.Minute, func() bool { return calls(a, "PrepareCluster") > 1 })
+		require.Zero(t, calls(a, "AbandonCluster"))
 	})
 }
 
@@ -179,9 +176,12 @@ func TestRoutingAwaitsBootstrap(t *testing.T) {
 				b.start("a")
 				b.until("user creation starts", startup+time.Minute, func() bool { return calls(a, "PrepareCluster") == 1 })
 				<-time.After(30 * time.Second)
-				require.False(t, passesPrimaryCheck(a), "load balancers")
+				for _, path := range []string{"/primary", "/leader", "/readiness"} {
+					require.False(t, passesHealthCheck(a, path), path)
+				}
+				require.False(t, a.node.Report().Writable)
 				require.Empty(t, a.events, "callbacks")
-				b.until("clients are routed", time.Minute, func() bool { return passesPrimaryCheck(a) && len(a.events) > 0 })
+				b.until("clients are routed", time.Minute, func() bool { return passesHealthCheck(a, "/primary") && len(a.events) > 0 })
 			})
 		})
 	}
@@ -193,7 +193,7 @@ func TestAdoptedClusterIsNotUndone(t *testing.T) {
 		b := newBubble(t, "a")
 		defer b.stop()
 		a := b.nodes["a"]
-		b.until("clients are routed", 20*time.Second, func() bool { return passesPrimaryCheck(a) })
+		b.until("clients are routed", 20*time.Second, func() bool { return passesHealthCheck(a, "/primary") })
 		a.cancel()
 		require.NoError(t, <-a.done)
 		a.through = b.server.Open("/emptied/demo")
@@ -203,12 +203,34 @@ func TestAdoptedClusterIsNotUndone(t *testing.T) {
 		b.until("post_bootstrap runs again", time.Minute, func() bool { return calls(a, "PrepareCluster") > 1 })
 		<-time.After(time.Minute)
 		require.Zero(t, calls(a, "AbandonCluster"))
-		require.True(t, passesPrimaryCheck(a))
+		require.True(t, passesHealthCheck(a, "/primary"))
 	})
 }
 
-func passesPrimaryCheck(n *bubbleNode) bool {
+// New data can join a cluster that another member has restored from the same backup. It then counts as adopted.
+func TestDataThatJoinedIsNotUndone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		write := func(op dcs.Op) {
+			_, err := b.server.Open("/service/demo").Commit(t.Context(), dcs.Txn{Then: []dcs.Op{op}})
+			require.NoError(t, err)
+		}
+		b.make("a").DelayMethod("Initdb", time.Second)
+		a := b.nodes["a"]
+		a.fake.FailMethod("PrepareCluster", errors.New("post_bootstrap: the table exists"))
+		b.start("a")
+		b.until("initdb starts", 20*time.Second, func() bool { return calls(a, "Initdb") == 1 })
+		write(dcs.Put("initialize", []byte("7000000000000000001")))
+		<-time.After(3 * time.Second)
+		write(dcs.Delete("initialize"))
+		b.until("post_bootstrap is retried", 2*time.Minute, func() bool { return calls(a, "PrepareCluster") > 1 })
+		require.Zero(t, calls(a, "AbandonCluster"))
+	})
+}
+
+func passesHealthCheck(n *bubbleNode, path string) bool {
 	response := httptest.NewRecorder()
-	rest.Handler(n.node).ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/primary", nil))
+	rest.Handler(n.node).ServeHTTP(response, httptest.NewRequest(http.MethodGet, path, nil))
 	return response.Code == http.StatusOK
 }

@@ -148,7 +148,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.lease = leaseholder.New(env, n.store, n.config, n.guard)
 
 	n.report = newReport(env)
-	n.publisher = newPublisher(env, callbackrunner.New(c.Callbacks, env.Log))
+	n.publisher = newPublisher(env, callbackrunner.New(c.Callbacks, env.Log), n.isBootstrapping)
 	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
 
 	n.peers = peers.NewPoller(env, n.store, n.config, n.postgres, n.server, n.lease, deps.Peers)

@@ -150,6 +150,9 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 		n.peers.DiscardResponses()
 		n.server.ResumePolling()
 	}
+	if n.store.Initialize.Valid() {
+		n.bootstrap.isDataNew = false // It can join a cluster that another member has restored from the same backup.
+	}
 	n.store.Tracker.DiscardFormerScope(&n.store.Cluster, n.config.Dynamic)
 	n.lease.ApplySnapshot(snap, n.lineage.LocalBranch().Promotions)
 	me, _ := n.store.Member(n.cfg.Name)

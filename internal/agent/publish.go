@@ -28,6 +28,8 @@ type publisher struct {
 	host     sched.Host
 	problems *component.Problems
 
+	isBootstrapping func() bool // see Node.isBootstrapping
+
 	lastWriteByKey    map[string]dcs.Op // the last write of each key
 	callbacks         *callbackrunner.Runner
 	callbacksNotified bool   // the callbacks have been notified of this server
@@ -38,13 +40,14 @@ type publisher struct {
 	WasPrimary bool
 }
 
-func newPublisher(env component.Env, runner *callbackrunner.Runner) *publisher {
+func newPublisher(env component.Env, runner *callbackrunner.Runner, isBootstrapping func() bool) *publisher {
 	return &publisher{
-		self:           env.Self,
-		host:           env.Host,
-		problems:       env.Problems,
-		callbacks:      runner,
-		lastWriteByKey: map[string]dcs.Op{},
+		self:            env.Self,
+		host:            env.Host,
+		problems:        env.Problems,
+		isBootstrapping: isBootstrapping,
+		callbacks:       runner,
+		lastWriteByKey:  map[string]dcs.Op{},
 	}
 }
 
@@ -69,6 +72,9 @@ const callbackGrace = 5 * time.Second
 
 // notifyCallbacks sends an event to the callbacks. They run asynchronously and never delay fencing (hazard E4).
 func (t *publisher) notifyCallbacks(action callbacks.Action, role string, epoch uint64) {
+	if role == cluster.RolePrimary && t.isBootstrapping() {
+		return // notifyCurrentRole announces the primary afterwards.
+	}
 	if action != callbacks.OnReload {
 		t.callbacksNotified = true
 		t.notifiedRole = role
@@ -156,9 +162,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		}
 	}
 	if epoch, isLeader := n.lease.LatestEpoch(); n.tasks.Current == nil && n.server.Responding {
-		if !n.isBootstrapping() {
-			n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)
-		}
+		n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)
 		n.resumeBootstrap(ctx)
 	}
 	n.lineage.RetryFailedSave()

@@ -178,14 +178,14 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			r.Detail = cmp.Or(t.cause, r.Detail)
 		}
 	}
+	r.Bootstrapping = n.isBootstrapping()
 	// The lease may have been released during this cycle.
 	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.OwnershipHeld && v.Lease.Remaining > 0 {
 		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
-		r.Writable = s.RunsAsPrimary()
-		r.Bootstrapping = n.isBootstrapping()
+		r.Writable = s.RunsAsPrimary() && !r.Bootstrapping
 		r.Backups = n.cfg.BackupStatus
 	}
 	n.report.planned.update(r)

@@ -80,7 +80,7 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 		require.Same(t, a, b.leader())
 		require.Equal(t, postgres.DataReady, a.node.Report().Server.Data)
 		require.Zero(t, calls(a, "AbandonCluster"))
-		require.True(t, passesPrimaryCheck(a))
+		require.True(t, passesHealthCheck(a, "/primary"))
 		tries := calls(a, "PrepareCluster")
 		require.Greater(t, tries, 2)
 		require.LessOrEqual(t, tries, 5, "retries must back off")

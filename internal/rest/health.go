@@ -109,7 +109,7 @@ func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCh
 	default:
 		j.primary = isLeader && isPrimary
 	}
-	j.leader = isLeader
+	j.leader = isLeader && !r.Bootstrapping
 	want := query.Get("replication_state")
 	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&

@@ -177,6 +177,15 @@ func (g *Guard) RefreshState(ctx context.Context, onEvent func(fence.Event)) (ot
 	return other
 }
 
+// AllowsPrimary reports whether the guard with the given nonce responds, has epoch open, and is more than headStart away from its
+// deadline. Unlike RefreshState, it changes nothing, so a task may call it.
+func (g *Guard) AllowsPrimary(ctx context.Context, nonce string, epoch uint64, headStart time.Duration) bool {
+	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	st, err := g.Client.State(call)
+	return err == nil && st.Nonce == nonce && st.Open && st.Epoch == epoch && st.Deadline-g.host.Now() > headStart
+}
+
 // MarkConnectionLost sets Err, and logs whether the guard process is still alive and enforcing the deadline.
 func (g *Guard) MarkConnectionLost() {
 	g.Err = errors.New("lost connection to the guard")
