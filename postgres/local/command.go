@@ -81,6 +81,11 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := s.dir.SetStandbySignal(role == postgres.RoleReplica); err != nil {
 		return postgres.Command{}, err
 	}
+	if role == postgres.RoleReplica {
+		if err := s.wal.CompleteFirstSegments(control); err != nil {
+			return postgres.Command{}, err
+		}
+	}
 	s.serverLog.MarkServerStart(role)
 	return postgres.Command{Path: s.programs.Paths()["postgres"],
 		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,

@@ -3,6 +3,8 @@
 package local
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"syscall"
@@ -215,4 +217,26 @@ func (r *rig) fillTo(size int) wal.LSN {
 	}
 	r.t.Fatalf("no record ended at a multiple of %d", size)
 	return 0
+}
+
+// TestCommandCompletesFirstSegments uses a segment far beyond the end of the WAL, which no server reads (hazard B17).
+func TestCommandCompletesFirstSegments(t *testing.T) {
+	const start = wal.LSN(1 << 40)
+	r := newRig(t, postgrestest.NewestVersion(), nil)
+	r.must(r.Initdb(t.Context(), nil))
+	path := func(timeline wal.Timeline) string { return r.dir.WALFile(wal.SegmentName(timeline, start, 16<<20)) }
+	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: start + datadir.PageSize}}}
+	r.must(os.WriteFile(r.dir.WALFile(wal.HistoryFileName(2)), []byte(history.String()), 0o600))
+	page := make([]byte, datadir.PageSize)
+	r.must(os.WriteFile(path(2), page, 0o600))
+	binary.NativeEndian.PutUint64(page[8:], uint64(start))
+	r.must(os.WriteFile(path(1), page, 0o600))
+
+	_, err := r.Configure(t.Context(), r.settings(), postgres.RoleReplica, postgres.Upstream{})
+	r.must(err)
+	_, err = r.Command(t.Context(), postgres.RoleReplica)
+	r.must(err)
+	if got, err := os.ReadFile(path(2)); err != nil || !bytes.Equal(got, page) {
+		t.Errorf("the segment of timeline 2 lacks the page of timeline 1 (%v)", err)
+	}
 }
