@@ -344,3 +344,35 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 		t.Errorf("timeline 2 of a standby with mixed WAL is attributed to %q", id)
 	}
 }
+
+// A standby has received a new timeline, and crashes before pg_control shows it. The source has continued the old timeline, so
+// pg_rewind would overlook the checkpoints that crash recovery writes there.
+func TestRewindFromTimelineUnknownToControlFile(t *testing.T) {
+	major := postgrestest.NewestVersion()
+	a := newRig(t, major, nil).primary()
+	promoted, standby := newRig(t, major, nil).follow(a), newRig(t, major, nil).follow(a)
+	a.sql("CREATE TABLE public.before ()")
+	promoted.waitRows(a)
+	standby.waitRows(a)
+	standby.proc.Kill()
+	promoted.must(promoted.Promote(t.Context(), ""))
+	a.sql("CREATE TABLE public.after AS SELECT generate_series(1, 1000)")
+	history, err := datadir.ReadTimelineHistory(promoted.dir.Path, 2)
+	require.NoError(t, err)
+	segment := wal.SegmentName(2, history.Switches[0].LSN, 16<<20)
+	receive := func(name string) {
+		data, err := os.ReadFile(promoted.dir.WALFile(name))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(standby.dir.WALFile(name), data, 0o600))
+	}
+	receive(wal.HistoryFileName(2))
+
+	require.NoError(t, os.WriteFile(standby.dir.WALFile(segment), make([]byte, 16<<20), 0o600))
+	end, err := standby.WALEnd(t.Context())
+	if err != nil || end.Timeline != 1 {
+		t.Errorf("with an empty segment of timeline 2, the WAL ends at %v (%v); want timeline 1", end, err)
+	}
+
+	receive(segment)
+	require.ErrorIs(t, standby.Rewind(t.Context(), a.source(), nil), postgres.ErrRewindImpossible)
+}

@@ -89,6 +89,9 @@ func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan 
 			continue
 		}
 		lsn, err := scan(ctx, c, t, start, have[t])
+		if hasRecords := lsn > start; !hasRecords && t > known && w.endsBeforeSwitch(t, start, c.SegmentSize) {
+			continue
+		}
 		return wal.Position{Timeline: t, LSN: lsn}, err
 	}
 	lsn, err := scan(ctx, c, c.Checkpoint.Timeline, c.Checkpoint.LSN, have[c.Checkpoint.Timeline])

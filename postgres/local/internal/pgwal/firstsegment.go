@@ -49,39 +49,49 @@ func (w *Files) CompleteFirstSegments(c datadir.Control) error {
 	return nil
 }
 
+// endsBeforeSwitch reports whether the first segment of timeline t is empty, or its copy of the parent's WAL stops short of the
+// switch point. The WAL then ends on an ancestor.
+func (w *Files) endsBeforeSwitch(t wal.Timeline, at wal.LSN, segmentSize uint64) bool {
+	start := at - at%wal.LSN(segmentSize)
+	last := max(start, at-1)
+	page := last - last%datadir.PageSize
+	header, err := fsutil.ReadAt(w.dir.WALFile(wal.SegmentName(t, start, segmentSize)), int64(page-start), datadir.PageHeaderSize)
+	return err == nil && !isWrittenPage(header, page)
+}
+
 // copyUnwrittenPages copies the pages before end that only the segment file from has. Both files begin at start.
 func (w *Files) copyUnwrittenPages(to, from string, start, end wal.LSN) (err error) {
-	file, err := os.OpenFile(w.dir.WALFile(to), os.O_RDWR, 0)
+	// Unreadable files are left for PostgreSQL to report, if it needs them.
+	var unwritten []wal.LSN
+	for at := start; at < end; at += datadir.PageSize {
+		if header, err := fsutil.ReadAt(w.dir.WALFile(to), int64(at-start), datadir.PageHeaderSize); err != nil || isWrittenPage(header, at) {
+			continue
+		}
+		if header, err := fsutil.ReadAt(w.dir.WALFile(from), int64(at-start), datadir.PageHeaderSize); err == nil && isWrittenPage(header, at) {
+			unwritten = append(unwritten, at)
+		}
+	}
+	if len(unwritten) == 0 {
+		return nil
+	}
+	if err := w.dir.CheckStopped(); err != nil {
+		return err
+	}
+	w.log.Info("completing the first WAL segment of a timeline", "segment", to, "source", from, "pages", len(unwritten))
+	file, err := os.OpenFile(w.dir.WALFile(to), os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	header := make([]byte, datadir.PageHeaderSize)
-	copied := 0
-	for at := start; at < end; at += datadir.PageSize {
-		offset := int64(at - start)
-		// Unreadable files are left for PostgreSQL to report, if it needs them.
-		if _, err := file.ReadAt(header, offset); err != nil || isWrittenPage(header, at) {
-			continue
-		}
-		page, err := fsutil.ReadAt(w.dir.WALFile(from), offset, datadir.PageSize)
-		if err != nil || !isWrittenPage(page, at) {
-			continue
-		}
-		if copied == 0 {
-			if err := w.dir.CheckStopped(); err != nil {
-				return err
-			}
-		}
-		clear(page[min(end-at, datadir.PageSize):])
-		if _, err := file.WriteAt(page, offset); err != nil {
+	for _, at := range unwritten {
+		page, err := fsutil.ReadAt(w.dir.WALFile(from), int64(at-start), datadir.PageSize)
+		if err != nil {
 			return err
 		}
-		copied++
+		clear(page[min(end-at, datadir.PageSize):])
+		if _, err := file.WriteAt(page, int64(at-start)); err != nil {
+			return err
+		}
 	}
-	if copied == 0 {
-		return nil
-	}
-	w.log.Info("completed the first WAL segment of a timeline", "segment", to, "source", from, "pages", copied)
 	return file.Sync()
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -131,6 +132,12 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 				return r.cloner.ReplaceWithBaseBackup(ctx, from, startProgressStep("basebackup", progress))
 			})
 		}
+	}
+	// Crash recovery stays on the timeline of pg_control, and writes checkpoints where that ends. If the source has continued the
+	// timeline, neither pg_rewind nor streaming would notice them.
+	sourceContinues := line.History.Contains(wal.Position{Timeline: fork.Timeline, LSN: fork.LSN + 1})
+	if hasCrashed(c) && fork.Timeline == timelines.LatestInControl(c) && sourceContinues {
+		return fmt.Errorf("%w: the server crashed before pg_control recorded timeline %d", postgres.ErrRewindImpossible, end.Timeline)
 	}
 	if err := r.recoverFromCrash(ctx, c, end, progress); err != nil {
 		return err
@@ -255,10 +262,14 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	return fork, fork != end, nil
 }
 
+func hasCrashed(c datadir.Control) bool {
+	return c.State != postgres.ControlShutDown && c.State != postgres.ControlShutDownInRecovery
+}
+
 // recoverFromCrash brings the directory to the clean state that pg_rewind needs. end is the result of findWALEnd.
 func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end wal.Position,
 	progress func(postgres.Progress)) error {
-	if c.State == postgres.ControlShutDown || c.State == postgres.ControlShutDownInRecovery {
+	if !hasCrashed(c) {
 		return nil
 	}
 	// Single-user mode refuses to run with standby.signal.
