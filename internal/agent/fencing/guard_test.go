@@ -25,9 +25,11 @@ type refusedAdoption struct {
 func (refusedAdoption) FindPostmaster() (int, bool)        { return 7, true }
 func (r refusedAdoption) Adopt(context.Context, int) error { return r.err }
 
-type wallClock struct{ sched.Host }
+type stoppedClock struct{ sched.Host }
 
-func (wallClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+func (stoppedClock) Now() time.Duration { return time.Hour }
+
+func (stoppedClock) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, d)
 }
 
@@ -37,8 +39,36 @@ func TestOwnPostmasterIsNotReportedAsForeign(t *testing.T) {
 	for err, wantWarning := range map[error]bool{fence.ErrRunning: false, errors.New("no pidfd"): true} {
 		var log strings.Builder
 		r := refusedAdoption{err: err}
-		g := &Guard{host: wallClock{}, log: slog.New(slog.NewTextHandler(&log, nil)), machine: r, Client: r}
+		g := &Guard{host: stoppedClock{}, log: slog.New(slog.NewTextHandler(&log, nil)), machine: r, Client: r}
 		require.False(t, g.AdoptForeignPostmaster(t.Context(), postgres.Status{Responding: true}))
 		require.Equal(t, wantWarning, strings.Contains(log.String(), "failed to adopt"), log.String())
+	}
+}
+
+type guardInState struct {
+	fence.Client
+	state fence.State
+	err   error
+}
+
+func (g guardInState) State(context.Context) (fence.State, error) { return g.state, g.err }
+
+// A failed bootstrap is discarded only if the guard cannot have caused the failure.
+func TestAllowsPrimary(t *testing.T) {
+	const headStart = time.Second
+	allows := func(change func(*guardInState)) bool {
+		client := guardInState{state: fence.State{Nonce: "n", Open: true, Epoch: 3, Deadline: stoppedClock{}.Now() + 2*headStart}}
+		change(&client)
+		return (&Guard{host: stoppedClock{}, Client: client}).AllowsPrimary(t.Context(), "n", 3, headStart)
+	}
+	require.True(t, allows(func(*guardInState) {}))
+	for name, change := range map[string]func(*guardInState){
+		"no response":       func(g *guardInState) { g.err = context.DeadlineExceeded },
+		"another guard":     func(g *guardInState) { g.state.Nonce = "m" },
+		"closed epoch":      func(g *guardInState) { g.state.Open = false },
+		"another epoch":     func(g *guardInState) { g.state.Epoch++ },
+		"fencing has begun": func(g *guardInState) { g.state.Deadline -= headStart },
+	} {
+		require.False(t, allows(change), name)
 	}
 }
