@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
-	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -63,7 +60,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := s.checkPagesNotAheadOfWAL(ctx, control, conf.Upstream()); err != nil {
 		return postgres.Command{}, err
 	}
-	env, err := s.postmasterEnv()
+	env, err := s.postmasterEnv(conf.Parameters)
 	if err != nil {
 		return postgres.Command{}, err
 	}
@@ -122,16 +119,14 @@ func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
 	return s.dir.SetStandbySignal(present)
 }
 
-// postmasterEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
-// tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
-// a container's init process may be slow to reap.
-func (s *Server) postmasterEnv() ([]string, error) {
+// postmasterEnv returns the postmaster's environment.
+func (s *Server) postmasterEnv(parameters map[string]string) ([]string, error) {
 	// If a variable is repeated, getenv returns the first value.
 	env := append(s.client.ReceiverEnv(), programs.ServerEnv(os.Environ())...)
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
-	p, err := pgproc.ReadPIDFile(s.cfg.DataDir)
+	_, err := pgproc.ReadPIDFile(s.cfg.DataDir)
 	if errors.Is(err, pgproc.ErrInvalidPID) {
 		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
 			postgres.ErrDataDir, s.dir.Join("postmaster.pid"))
@@ -139,8 +134,6 @@ func (s *Server) postmasterEnv() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) && p.PID > 0 && osproc.Kill(p.PID, 0) != syscall.ESRCH {
-		env = append(env, "PG_GRANDPARENT_PID="+strconv.Itoa(p.PID))
-	}
-	return env, nil
+	sockets := pgproc.SocketLocks(parameters["unix_socket_directories"], parameters["port"])
+	return append(env, pgproc.StaleLockEnv(s.cfg.DataDir, sockets...)...), nil
 }

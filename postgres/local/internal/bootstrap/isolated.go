@@ -61,7 +61,8 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	defer close(ended)
 	go b.stopAfterRecovery(ended)
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
-		Dir: b.dir.Path, IsUserProgram: true, IsPostmaster: true, StallTimeout: b.cfg.CopyStallTimeout})
+		Dir: b.dir.Path, Env: pgproc.StaleLockEnv(b.dir.Path), IsUserProgram: true, IsPostmaster: true,
+		StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
 		return time.Time{}, fmt.Errorf("recover the backup: %w", err)
 	}

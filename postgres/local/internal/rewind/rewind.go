@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -413,7 +414,7 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 		args = append(args, "-c", "config_file="+r.dir.ConfigFile(), "-c", "archive_mode=on", "-c", "archive_command=false")
 	}
 	args = append(args, "template1")
-	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args}); err != nil {
+	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args, Env: pgproc.StaleLockEnv(r.dir.Path)}); err != nil {
 		return fmt.Errorf("crash recovery before the rewind: %w", err)
 	}
 	return nil
