@@ -2,7 +2,9 @@ package pgproc
 
 import (
 	"fmt"
+	"net"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,6 +21,10 @@ func TestStaleLockEnv(t *testing.T) {
 	lock(socket, t.TempDir())
 	require.Empty(t, StaleLockEnv(data, socket), "another server's socket")
 	lock(socket, data)
+	listener, err := net.Listen("unix", strings.TrimSuffix(socket, ".lock"))
+	require.NoError(t, err)
+	require.Empty(t, StaleLockEnv(data, socket), "the socket is in use")
+	require.NoError(t, listener.Close())
 	require.Equal(t, []string{fmt.Sprint("PG_GRANDPARENT_PID=", os.Getpid())}, StaleLockEnv(data, socket))
 
 	t.Chdir(data) // This process now counts as the postmaster.
