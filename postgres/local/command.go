@@ -67,6 +67,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if role == postgres.RoleReplica && conf.Upstream().Remote && control.State == postgres.ControlShutDown {
 		s.archiver.ArchiveShutdownSegment(ctx, control)
 	}
+	if err := s.removeAbandonedTimelines(ctx, control, conf.Upstream()); err != nil {
+		return postgres.Command{}, err
+	}
 	if err := timelines.RemoveStaleHistoryFiles(s.dir, control, conf.Upstream().History.Timeline,
 		s.conf.ArchiveAccess().HidesHistoryFiles()); err != nil {
 		return postgres.Command{}, err
@@ -79,7 +82,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		return postgres.Command{}, err
 	}
 	if role == postgres.RoleReplica {
-		if err := s.wal.CompleteFirstSegments(control); err != nil {
+		if err := s.wal.CompleteFirstSegments(ctx, control); err != nil {
 			return postgres.Command{}, err
 		}
 	}
@@ -89,8 +92,31 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		Log: s.cfg.ServerLog}, nil
 }
 
-// upstreamHistoryTimeout limits how long the start of a crashed primary waits for the history of its new upstream.
+// upstreamHistoryTimeout limits how long a start waits for the history of the upstream.
 const upstreamHistoryTimeout = 2 * time.Second
+
+func (s *Server) identifyUpstream(ctx context.Context, up postgres.Upstream) (postgres.TimelineInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamHistoryTimeout)
+	defer cancel()
+	return s.remote.Identify(ctx, postgres.Source{Name: up.Name, Host: up.Host, Port: up.Port})
+}
+
+// removeAbandonedTimelines removes the empty timelines after the leader's. If that is unknown, all history files are kept,
+// because the leader's keeps the standby from replaying archived WAL beyond the switch point.
+func (s *Server) removeAbandonedTimelines(ctx context.Context, control datadir.Control, up postgres.Upstream) error {
+	if replayed := timelines.LatestInControl(control); up.Host == "" || timelines.LatestInWALDir(s.dir, replayed) == replayed {
+		return nil
+	}
+	leader := up.History.Timeline
+	if leader == 0 { // Timeline 1 has no history file, and a restart passes none.
+		upstream, err := s.identifyUpstream(ctx, up)
+		if isPrimary := err == nil && !upstream.Replica; !isPrimary {
+			return nil
+		}
+		leader = upstream.History.Tip
+	}
+	return s.wal.RemoveEmptyTimelines(control, leader)
+}
 
 // checkPagesNotAheadOfWAL refuses the start of a crashed primary whose data files are newer than its WAL. That includes a
 // start as a standby without an upstream, because such a server can later follow a leader or be promoted without a
@@ -98,11 +124,9 @@ const upstreamHistoryTimeout = 2 * time.Second
 func (s *Server) checkPagesNotAheadOfWAL(ctx context.Context, control datadir.Control, up postgres.Upstream) error {
 	var upstream postgres.TimelineInfo
 	if up.Host != "" && pgwal.IsCrashedPrimary(control) {
-		call, cancel := context.WithTimeout(ctx, upstreamHistoryTimeout)
-		defer cancel()
 		// The upstream's history shows how much WAL it received from this server. If the upstream does not respond,
 		// CheckPagesNotAheadOfWAL relies only on the flush position that this member has recorded.
-		upstream, _ = s.remote.Identify(call, postgres.Source{Name: up.Name, Host: up.Host, Port: up.Port})
+		upstream, _ = s.identifyUpstream(ctx, up)
 	}
 	err := s.wal.CheckPagesNotAheadOfWAL(ctx, control, upstream.History)
 	if errors.Is(err, pgwal.ErrPagesAhead) {

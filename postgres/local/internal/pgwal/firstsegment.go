@@ -1,14 +1,18 @@
 package pgwal
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -16,9 +20,9 @@ import (
 // ancestor's WAL (hazard B17). Recovery reads only the newest timeline's file of a segment. c is the pg_control of the
 // stopped server.
 //
-// Safety: no written page changes, and nothing at or after a switch point is copied. The source is the file that recovery
-// would read if the newer one did not exist.
-func (w *Files) CompleteFirstSegments(c datadir.Control) error {
+// Safety: nothing at or after a switch point is copied. An unwritten page comes from the file that recovery would read if the
+// newer one did not exist. A written page receives only records whose checksums are valid.
+func (w *Files) CompleteFirstSegments(ctx context.Context, c datadir.Control) error {
 	have, err := w.dir.ListWALSegments(c.SegmentSize)
 	if err != nil {
 		return err
@@ -34,16 +38,92 @@ func (w *Files) CompleteFirstSegments(c datadir.Control) error {
 		end := h.Switches[len(h.Switches)-1].LSN
 		segment := uint64(end) / c.SegmentSize
 		start := wal.LSN(segment * c.SegmentSize)
+		isNearest := true
 		for _, ancestor := range slices.Backward(h.Switches) {
 			end = min(end, ancestor.LSN)
 			if !have[t][segment] || !have[ancestor.Timeline][segment] {
 				continue
 			}
 			to, from := wal.SegmentName(t, start, c.SegmentSize), wal.SegmentName(ancestor.Timeline, start, c.SegmentSize)
-			if err := w.copyUnwrittenPages(to, from, start, end); err != nil {
-				return fmt.Errorf("complete WAL segment %s from %s: %w", to, from, err)
+			if isNearest {
+				isNearest = false
+				if err := w.copyUnwrittenPages(to, from, start, end); err != nil {
+					return fmt.Errorf("complete WAL segment %s from %s: %w", to, from, err)
+				}
 			}
-			break
+			firstNeeded := max(c.Redo, h.BranchPoint(ancestor.Timeline).LSN)
+			verify := func() (wal.LSN, error) {
+				return w.scanToEnd(ctx, c, ancestor.Timeline, firstNeeded, have[ancestor.Timeline])
+			}
+			if err := w.repairTornPages(to, from, start, max(start, firstNeeded), end, verify); err != nil {
+				return fmt.Errorf("repair WAL segment %s from %s: %w", to, from, err)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// repairTornPages copies the WAL between start and end if the two files of the segment differ there. A power loss can tear a
+// page of either file, so it copies nothing beyond the result of verify, which is the end of the valid records in from.
+func (w *Files) repairTornPages(to, from string, segment, start, end wal.LSN, verify func() (wal.LSN, error)) error {
+	if start >= end {
+		return nil
+	}
+	copied, toErr := fsutil.ReadAt(w.dir.WALFile(to), int64(start-segment), int(end-start))
+	original, fromErr := fsutil.ReadAt(w.dir.WALFile(from), int64(start-segment), int(end-start))
+	if isComparable := toErr == nil && fromErr == nil; !isComparable || bytes.Equal(copied, original) {
+		return nil
+	}
+	validEnd, err := verify()
+	if err != nil {
+		w.log.Warn("cannot verify the first WAL segment of a timeline", "segment", to, "source", from, "error", err)
+		return nil // The newer file may be the intact one.
+	}
+	valid := original[:min(end, max(start, validEnd))-start]
+	if bytes.HasPrefix(copied, valid) {
+		return nil
+	}
+	if err := w.dir.CheckStopped(); err != nil {
+		return err
+	}
+	w.log.Info("repairing the first WAL segment of a timeline", "segment", to, "source", from)
+	file, err := os.OpenFile(w.dir.WALFile(to), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt(valid, int64(start-segment))
+	return errors.Join(err, file.Sync(), file.Close())
+}
+
+// RemoveEmptyTimelines removes the files of the newest timelines after leader that have no WAL of their own. Recovery targets
+// the newest history file, and does not stream from a server on an earlier timeline. c is the pg_control of the stopped server.
+//
+// Safety: a standby streams a timeline only after it has replayed the parent to the switch point, so a copy that ends before
+// that point contains nothing that the parent's files lack.
+func (w *Files) RemoveEmptyTimelines(c datadir.Control, leader wal.Timeline) error {
+	keep := max(leader, timelines.LatestInControl(c))
+	for t := timelines.LatestInWALDir(w.dir, keep); t > keep; t-- {
+		have, err := w.dir.ListWALSegments(c.SegmentSize)
+		if err != nil {
+			return err
+		}
+		var names []string
+		if len(have[t]) > 0 {
+			h, _ := datadir.ReadTimelineHistory(w.dir.Path, t)
+			fork := h.BranchPoint(t).LSN
+			if len(have[t]) > 1 || !w.endsBeforeSwitch(t, fork, c.SegmentSize) {
+				return nil
+			}
+			names = append(names, wal.SegmentName(t, fork, c.SegmentSize))
+		}
+		if err := w.dir.CheckStopped(); err != nil {
+			return err
+		}
+		w.log.Info("removing a timeline that has no WAL", "timeline", t)
+		for _, name := range append(names, wal.HistoryFileName(t)) { // The next start can finish an interrupted removal.
+			if err := atomicfile.Remove(w.dir.WALFile(name)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

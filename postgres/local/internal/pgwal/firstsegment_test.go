@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -68,7 +69,8 @@ func TestCompleteFirstSegments(t *testing.T) {
 			control := datadir.Control{SegmentSize: size}
 			control.Checkpoint = wal.Position{Timeline: 1, LSN: start}
 
-			require.NoError(t, New(Config{}, dir, nil, slog.New(slog.DiscardHandler)).CompleteFirstSegments(control))
+			log := slog.New(slog.DiscardHandler)
+			require.NoError(t, New(Config{}, dir, programs.New(log), log).CompleteFirstSegments(t.Context(), control))
 			for timeline, pages := range c.after {
 				got, err := os.ReadFile(dir.WALFile(wal.SegmentName(timeline, start, size)))
 				require.NoError(t, err)

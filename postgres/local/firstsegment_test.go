@@ -1,0 +1,81 @@
+//go:build linux
+
+package local
+
+import (
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// A standby loses power while it receives the first segment of timeline 2 (hazard B17).
+//
+//make:ci
+func TestCrashInFirstSegment(t *testing.T) {
+	const segmentSize, sectorSize = 16 << 20, 512
+	major := postgrestest.NewestVersion()
+	primary := newRig(t, major, nil).primary()
+	follow := func() *rig { return newRig(t, major, nil).follow(primary) }
+	promoted, tornCopy, tornParent, abandoned := follow(), follow(), follow(), follow()
+	primary.sql("CREATE TABLE public.acknowledged AS SELECT generate_series(1, 1000)")
+	lastCommit := primary.Observe(t.Context()).Current
+	for _, standby := range []*rig{tornCopy, tornParent, abandoned} {
+		standby.waitRows(primary)
+		standby.proc.Kill()
+	}
+	promoted.waitRows(primary)
+	require.NoError(t, promoted.Promote(t.Context(), "abandoned"))
+
+	segment := func(timeline wal.Timeline) string { return wal.SegmentName(timeline, lastCommit, segmentSize) }
+	receive := func(r *rig, names ...string) {
+		for _, name := range names {
+			data, err := os.ReadFile(promoted.dir.WALFile(name))
+			require.NoError(t, err)
+			require.NoError(t, os.WriteFile(r.dir.WALFile(name), data, 0o600))
+		}
+	}
+	page := int(lastCommit%segmentSize)/datadir.PageSize*datadir.PageSize - 2*datadir.PageSize
+	lose := func(r *rig, name string, from, to int) {
+		data, err := os.ReadFile(r.dir.WALFile(name))
+		require.NoError(t, err)
+		clear(data[from:to])
+		require.NoError(t, os.WriteFile(r.dir.WALFile(name), data, 0o600))
+	}
+
+	for standby, torn := range map[*rig]string{tornCopy: segment(2), tornParent: segment(1)} {
+		receive(standby, wal.HistoryFileName(2), segment(2))
+		lose(standby, torn, page+sectorSize, page+2*sectorSize)
+		standby.start(postgres.RoleReplica, standby.settings(), postgres.Upstream{})
+		require.NoError(t, standby.Promote(t.Context(), ""), "a page of %s is torn", torn)
+		require.Equal(t, "1000", standby.sql("SELECT count(*) FROM public.acknowledged"), "a page of %s is torn", torn)
+	}
+
+	receive(abandoned, wal.HistoryFileName(2))
+	tornCopy.proc.Kill()
+	for state, upstream := range map[string]*rig{"on timeline 2": promoted, "down": tornCopy} {
+		_, err := abandoned.Configure(t.Context(), abandoned.settings(), postgres.RoleReplica, upstream.asUpstream())
+		require.NoError(t, err)
+		_, err = abandoned.Command(t.Context(), postgres.RoleReplica)
+		require.NoError(t, err)
+		require.FileExists(t, abandoned.dir.WALFile(wal.HistoryFileName(2)), "the upstream is %s", state)
+	}
+
+	// The leader continues timeline 1.
+	for _, hasSegment := range []bool{true, false} {
+		receive(abandoned, wal.HistoryFileName(2))
+		if hasSegment {
+			receive(abandoned, segment(2))
+			lose(abandoned, segment(2), page, segmentSize)
+		}
+		primary.sql("INSERT INTO public.acknowledged VALUES (0)")
+		abandoned.start(postgres.RoleReplica, abandoned.settings(), primary.asUpstream())
+		abandoned.waitRows(primary)
+		abandoned.proc.Kill()
+	}
+}
