@@ -62,6 +62,12 @@ push)
 	pgbackrest archive-push --pg1-path="$PWD" "$3"
 	status=$?
 	wait
+	# Status 45 means that the repository has a different file of that name. Each promotion from a segment archives its own
+	# partial file. No recovery reads one, because the new timeline begins with the same WAL.
+	if [ $status = 45 ] && [ "${file##*.}" = partial ]; then
+		echo "pgregent: skipping $file, which an earlier promotion has archived" >&2
+		exit 0
+	fi
 	# PostgreSQL would take a status above 125 for a crash.
 	[ $status = 0 ]
 	;;

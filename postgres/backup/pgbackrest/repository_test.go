@@ -366,6 +366,29 @@ func TestBacklogIsArchivedConcurrently(t *testing.T) {
 	})
 }
 
+// Two members that are promoted from the same segment archive different partial files under one name (hazard B12).
+func TestOnlyPartialSegmentsMayConflict(t *testing.T) {
+	forEachVersion(t, func(t *testing.T, program string) {
+		r := newRig(t, program, nil)
+		r.initdb()
+		r.must(r.repo.Attach(r.ctx, r.systemID(), ""))
+		segments, _ := filepath.Glob(filepath.Join(r.dataDir, "pg_wal", "0*"))
+		data, err := os.ReadFile(segments[0])
+		r.must(err)
+		command := r.install().Archive
+		for suffix, statuses := range map[string][]int{".partial": {0, 0}, "": {0, 1}} {
+			name := filepath.Base(segments[0]) + suffix
+			for i, want := range statuses {
+				data[len(data)-1]++
+				r.must(os.WriteFile(segments[0]+suffix, data, 0o600))
+				if got, out := r.shell(command, name, "pg_wal/"+name); got != want {
+					t.Errorf("version %d of %s: archive_command exited with status %d, want %d: %s", i+1, name, got, want, out)
+				}
+			}
+		}
+	})
+}
+
 func TestUnreadableRepository(t *testing.T) {
 	forEachSetup(t, func(r *rig) {
 		r.initdb()
