@@ -21,7 +21,7 @@ func (c Config) accounts() pgclient.Accounts {
 // SuperuserConnParams returns the libpq keywords with which another program on this machine connects to the server as the
 // superuser. They include the password that currently works, and change with SetAccounts and with the server's port.
 func (s *Server) SuperuserConnParams() map[string]string {
-	return s.client.LocalConnParams(pgclient.Superuser)
+	return s.client.SuperuserConnParams()
 }
 
 // SetAccounts replaces the credentials at run time. Open connections are unaffected; new ones, including the WAL

@@ -38,6 +38,7 @@ func (s *Server) createComponents() {
 		KerberosService: cfg.KerberosService,
 		PGPass:          cfg.PGPass,
 		UseUnixSocket:   cfg.UseUnixSocket,
+		ManageAccounts:  cfg.ManageAccounts,
 		Now:             cfg.Now,
 		ListenHosts:     s.listenHosts,
 		Port:            s.port,
@@ -55,18 +56,16 @@ func (s *Server) createComponents() {
 		CustomConf:       cfg.CustomConf,
 		PGPass:           cfg.PGPass,
 		UseUnixSocket:    cfg.UseUnixSocket,
+		ManageAccounts:   cfg.ManageAccounts,
 		ListenHosts:      s.listenHosts,
 		Port:             s.port,
 		ReplicaAddresses: s.streamingReplicaAddresses,
 	}, s.dir, s.programs, s.client, s.certificates, s.log)
 	s.remote = remote.New(s.dir, s.programs, s.client, s.log)
 	s.wal = pgwal.New(pgwal.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.programs, s.log)
-	s.slots = slots.New(slots.Config{
-		UseUnixSocketRepl: cfg.UseUnixSocketRepl,
-		Now:               cfg.Now,
-	}, s.dir, s.programs, s.client, s.log)
+	s.slots = slots.New(slots.Config{Now: cfg.Now}, s.dir, s.programs, s.client, s.log)
 	s.warmer = prewarm.New(s.client, cfg.Database)
-	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, cfg.UseUnixSocket, s.log)
+	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, s.log)
 	s.verifier = verify.New(verify.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.client, s.remote, s.log)
 	s.copier = copies.New(copies.Config{
 		Database:     cfg.Database,
@@ -98,7 +97,6 @@ func (s *Server) createDataComponents() {
 		Scope:                cfg.Scope,
 		CustomConf:           cfg.CustomConf,
 		Port:                 s.port,
-		UseUnixSocket:        cfg.UseUnixSocket,
 		Bootstrap:            cfg.Bootstrap,
 		BootstrapHBA:         cfg.BootstrapHBA,
 		InitdbOptions:        cfg.InitdbOptions,

@@ -55,6 +55,10 @@ type Config struct {
 	// Superuser, Replication and Rewind are the accounts (`postgresql.authentication`). Rewind is optional and defaults
 	// to Superuser.
 	Superuser, Replication, Rewind Credentials
+	// ManageAccounts makes the Server responsible for its own access; optional (implied by `pki.dir`). It connects as the
+	// superuser through the Unix socket, and keeps a rule for that at the top of pg_hba.conf, so the superuser's password
+	// may change. On a primary, it repairs the roles of the accounts. The TLS files of an account have no defaults.
+	ManageAccounts bool
 	// PGPass is the absolute path of the WAL receiver's password file; optional, by default pgpass in StateDir, which
 	// no other server shares (`postgresql.pgpass`). It is overwritten, with mode 0600.
 	PGPass string

@@ -18,10 +18,11 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 		})
 		return reported && rejected
 	}
-	if p := s.lockout.currentProblem(); p.Code != "" && !passwordBlocks(pgclient.Superuser) {
+	isLockedOut := passwordBlocks(pgclient.Superuser) && !s.client.UsesOtherRoute()
+	if p := s.lockout.currentProblem(); p.Code != "" && !isLockedOut {
 		st.Problems = append(st.Problems, p)
 	}
-	if st.Responding && st.Role == postgres.RoleReplica && passwordBlocks(pgclient.Superuser) {
+	if st.Responding && st.Role == postgres.RoleReplica && isLockedOut {
 		// The agent's open session still works, so nothing else would report that a new one cannot log in.
 		st.Problems = append(st.Problems, problem.Problem{Code: problem.PromotionBlocked,
 			Cause:  "a promotion needs a new session, and PostgreSQL rejects the superuser's password",

@@ -41,9 +41,9 @@ const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting
 	WHERE s.context IS DISTINCT FROM 'internal'
 		AND key !~ '^(transaction_(read_only|isolation|deferrable)|synchronous_standby_names|synchronized_standby_slots)$')`
 
-// identRulesSQL returns pg_ident.conf without its comments and layout. PostgreSQL 14 has no view of it.
+// identRulesSQL returns pg_ident.conf without its comments, its layout and the agent's own map. PostgreSQL 14 has no view of it.
 const identRulesSQL = `trim(regexp_replace(
-	encode(pg_read_binary_file(current_setting('ident_file'), 0, 1048576, true), 'escape'), '(\s|#[^\n]*)+', ' ', 'g'))`
+	encode(pg_read_binary_file(current_setting('ident_file'), 0, 1048576, true), 'escape'), '(?w)(\s|#[^\n]*|^pgregent "[^\n]*)+', ' ', 'g'))`
 
 // hbaDigestsSQL returns Profile.HBA: two digests of the rules in pg_hba.conf. They leave out options that can hold
 // passwords, and the rules for replication and for the user $2. The second digest also disregards the member's own
@@ -52,7 +52,8 @@ const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(
 		(type, database, user_name, nullif(address, own), netmask, auth_method,
 			ARRAY(SELECT o FROM unnest(options) o WHERE o ~ '^(clientcert|map|include_realm|krb_realm|pamservice)='),
 			CASE WHEN options::text ~ '\mmap=' THEN ` + identRulesSQL + ` END)::text, ''), ''))), 'hex')
-		FROM pg_hba_file_rules WHERE database <> '{replication}' AND user_name <> ARRAY[$2::text]))
+		FROM pg_hba_file_rules WHERE database <> '{replication}' AND user_name <> ARRAY[$2::text]
+			AND options IS DISTINCT FROM '{map=pgregent}'))
 	FROM unnest(ARRAY['', $1::text]) own)`
 
 // profileSQL returns a postgres.Profile with the dependencies that the shared catalogs show. A standby adds its replay

@@ -5,11 +5,13 @@ package local
 import (
 	"net"
 	"strconv"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // TestSocketFallback checks that the agent can still connect when the TCP port accepts connections but does not respond,
@@ -41,4 +43,28 @@ func TestSocketInDataDirectory(t *testing.T) {
 	reason, err := r.conf.DryRunAppliedConfig(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, reason)
+}
+
+// TestRejectedPasswordFallsBackToSocket changes the password of a hand-written configuration whose pg_hba.conf has no
+// password for the Unix socket.
+//
+//make:ci
+func TestRejectedPasswordFallsBackToSocket(t *testing.T) {
+	r := newRig(t, "15", func(c *Config) {
+		c.InitdbOptions = []string{"auth-host=scram-sha-256", "auth-local=trust", "locale=C"}
+	})
+	r.must(r.Initdb(t.Context(), nil))
+	settings := with(r.settings(), "unix_socket_directories", t.TempDir())
+	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	r.must(r.PrepareCluster(t.Context()))
+	r.sql("ALTER ROLE CURRENT_USER PASSWORD 'changed'")
+	r.proc.Stop(syscall.SIGINT)
+
+	r.start(postgres.RoleReplica, settings, postgres.Upstream{})
+	st := r.awaitStatus("the standby responds", func(st postgres.Status) bool { return st.Responding })
+	require.NotEmpty(t, problem.Find(st.Problems, problem.PasswordRejected).Code)
+	require.Empty(t, problem.Find(st.Problems, problem.PromotionBlocked).Code)
+	require.Equal(t, settings.Parameters["unix_socket_directories"], r.SuperuserConnParams()["host"])
+	r.must(r.Promote(t.Context(), ""))
+	r.must(r.Checkpoint(t.Context()))
 }

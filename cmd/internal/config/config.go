@@ -142,6 +142,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	r.CheckAddress("restapi.listen", c.RestAPI.Listen)
 	r.CheckAddress("restapi.connect_address", c.RestAPI.ConnectAddress)
 	c.PostgreSQL.HideReceiverIdentity = c.PKI.Dir != ""
+	c.PostgreSQL.ManageAccounts = c.PKI.Dir != ""
 	c.Fence = buildFence(r)
 	c.Listener = buildListener(r)
 	c.VIP = buildVIPs(r)

@@ -125,7 +125,7 @@ func (m *machine) socketDir() (dir string, ok bool) {
 	case m.system && m.account.name == defaultUser:
 		return "", false
 	case len(m.dir) > maxSocketDirLength || strings.ContainsAny(m.dir, `, "`):
-		return os.TempDir(), true
+		return "/tmp", true // TMPDIR may be too long as well, or exist only for this session.
 	}
 	return m.dir, true // the default directory is writable only for postgres
 }

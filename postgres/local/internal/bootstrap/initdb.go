@@ -25,7 +25,6 @@ type Config struct {
 	Scope                string
 	CustomConf           string
 	Port                 int // the port of local.Config.Listen
-	UseUnixSocket        bool
 	Bootstrap            postgres.Method
 	BootstrapHBA         []string
 	InitdbOptions        []string // with leading dashes

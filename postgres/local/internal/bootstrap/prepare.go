@@ -89,7 +89,7 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 	if err != nil || len(words) == 0 {
 		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
 	}
-	host, port := b.client.LocalAddress(b.cfg.UseUnixSocket)
+	host, port := b.client.SuperuserAddress()
 	env, remove, err := b.client.CreateScriptPassFile(b.client.WorkingCredentials(pgclient.Superuser), host, port)
 	if err != nil {
 		return err

@@ -106,7 +106,7 @@ func (cl *Client) WorkingCredentials(w Account) Credentials {
 // isWrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
 func isWrongPassword(err error) bool {
 	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == "28P01"
+	return errors.As(err, &pgErr) && pgErr.Code == invalidPassword
 }
 
 // recordLogin records whether a server accepted the current password of an account.
@@ -223,7 +223,7 @@ func (a *accountSet) replaceCredentials(next Accounts) (before [accountCount]acc
 // loginTargets returns where each account logs in: the superuser locally, the others at the upstream or, without one, at this
 // server's advertised address.
 func (cl *Client) loginTargets() [accountCount]Target {
-	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+	host, port := cl.LocalAddress(cl.prefersSocket())
 	cl.accounts.mu.Lock()
 	defer cl.accounts.mu.Unlock()
 	up := cl.accounts.upstream
@@ -241,7 +241,13 @@ func (cl *Client) loginTargets() [accountCount]Target {
 func (cl *Client) verifyLogins(ctx context.Context) map[Account]error {
 	failed := map[Account]error{}
 	for _, t := range cl.loginTargets() {
-		conn, err := cl.Connect(ctx, t)
+		var conn *pgconn.PgConn
+		var err error
+		if t.Account == Superuser {
+			conn, err = cl.connectSuperuser(ctx, "", nil)
+		} else {
+			conn, err = cl.Connect(ctx, t)
+		}
 		cl.accounts.expireOtherServersRejection(t, err == nil, cl.cfg.Now())
 		if err != nil {
 			failed[t.Account] = err

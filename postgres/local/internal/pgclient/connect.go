@@ -36,6 +36,7 @@ type Config struct {
 	KerberosService string
 	PGPass          string
 	UseUnixSocket   bool
+	ManageAccounts  bool
 	Now             func() time.Duration
 
 	HideReceiverIdentity bool
@@ -61,6 +62,7 @@ type Client struct {
 	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
 
 	terminatedLogins atomic.Int64 // by terminateDeadlockedLogins
+	usesOtherRoute   atomic.Bool  // the superuser's preferred route has failed, and the other one works; see route.go
 
 	mu             sync.Mutex
 	sessionProblem string // why the agent's regular session is rejected
@@ -207,31 +209,6 @@ var ErrWrongServer = errors.New("a different PostgreSQL server is listening on t
 
 // ErrStopping reports that the server is shutting down and rejects connections.
 var ErrStopping = errors.New("the server is shutting down")
-
-// connectWithSocketFallback connects to the local server, falling back to its Unix socket if TCP is slow. The postmaster accepts
-// from each listen socket in turn, so a TCP backlog does not block the agent. If the socket fails too, for example
-// because pg_hba.conf lacks a line for it, TCP is tried again.
-func (cl *Client) connectWithSocketFallback(ctx context.Context, t Target) (*pgconn.PgConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*queueTimeout)
-	defer cancel()
-	first, cancel := context.WithTimeout(ctx, queueTimeout)
-	defer cancel()
-	conn, err := cl.Connect(first, t)
-	if err == nil || first.Err() == nil || cl.cfg.UseUnixSocket {
-		return conn, err
-	}
-	socket := t
-	socket.Host, socket.Port = cl.LocalAddress(true)
-	if !filepath.IsAbs(socket.Host) {
-		return cl.Connect(ctx, t)
-	}
-	account := cl.accounts.stateOf(t.Account).current
-	account.ChannelBinding = "" // it needs TLS, which PostgreSQL does not use on a Unix socket
-	if conn, err := cl.connectAs(ctx, socket, account); err == nil {
-		return conn, nil
-	}
-	return cl.Connect(ctx, t)
-}
 
 // ClassifyError wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
 func (cl *Client) ClassifyError(err error) error {

@@ -3,6 +3,7 @@ package pgclient
 import (
 	"cmp"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -36,6 +37,10 @@ func (c ConnInfo) String() string {
 
 // ConnInfo returns the connection string for an account at host and port, without the password. passfile may be empty.
 func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string) ConnInfo {
+	if filepath.IsAbs(host) { // These cannot be required on a Unix socket, which PostgreSQL does not encrypt.
+		a.ChannelBinding = ""
+		a.GSSEncMode = ""
+	}
 	c := ConnInfo{
 		{"dbname", cl.cfg.Database}, {"user", a.Username}, {"passfile", passfile},
 		{"host", host}, {"port", strconv.Itoa(port)},
@@ -63,11 +68,11 @@ func (cl *Client) CopyConnInfo(w Account, from postgres.Source) ConnInfo {
 		With("tcp_user_timeout", "60000") // TCP sends no keepalives while a request is unacknowledged.
 }
 
-// LocalConnParams returns the connection keywords of an account on the local server, with its password. They suit a program
-// whose libpq is older than the server, unless the account requires a newer one.
-func (cl *Client) LocalConnParams(w Account) map[string]string {
-	a := cl.WorkingCredentials(w)
-	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+// SuperuserConnParams returns the connection keywords of the superuser on the local server, with its password. They suit a
+// program whose libpq is older than the server, unless the account requires a newer one.
+func (cl *Client) SuperuserConnParams() map[string]string {
+	a := cl.WorkingCredentials(Superuser)
+	host, port := cl.SuperuserAddress()
 	params := map[string]string{}
 	for _, k := range cl.ConnInfo(a, host, port, "").With("password", a.Password).With("sslnegotiation", a.SSLNegotiation) {
 		params[k.name] = k.value

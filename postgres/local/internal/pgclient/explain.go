@@ -49,10 +49,10 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 		return cl.NotSuperuserRemedy(), true
 	case errors.As(err, &login) && errors.As(err, &server):
 		switch server.Code {
-		case "28P01":
+		case invalidPassword:
 			return "correct postgresql.authentication.superuser and reload the agent, or run ALTER ROLE " +
 				"to set that password or extend its validity", true
-		case "28000":
+		case invalidAuthorization:
 			return "correct pg_hba.conf, pg_ident.conf or the role; `pgregent reload` restores files that " +
 				"the agent manages", true
 		case "53300": // too_many_connections: nobody can log in to call pg_terminate_backend

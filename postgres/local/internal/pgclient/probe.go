@@ -2,7 +2,6 @@ package pgclient
 
 import (
 	"context"
-	"path/filepath"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -20,7 +19,7 @@ func (cl *Client) ProbeTarget(database string) Target {
 	session["application_name"] = ProbeApplicationName
 	session["client_min_messages"] = "warning"
 	session["client_encoding"] = "SQL_ASCII" // Not every server encoding can be converted to UTF8.
-	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
+	host, port := cl.SuperuserAddress()
 	return Target{Host: host, Port: port, Account: Superuser, Database: database, Params: session}
 }
 
@@ -28,10 +27,6 @@ func (cl *Client) ProbeTarget(database string) Target {
 // tools use.
 func (cl *Client) ConnectWithoutRecordingLogin(ctx context.Context, t Target) (*pgconn.PgConn, error) {
 	a := cl.accounts.stateOf(t.Account)
-	if filepath.IsAbs(t.Host) { // Channel binding needs TLS, which PostgreSQL does not use on a Unix socket.
-		a.current.ChannelBinding = ""
-		a.previous.ChannelBinding = ""
-	}
 	conn, err := cl.connectAs(ctx, t, a.current)
 	if isWrongPassword(err) && a.previous != (Credentials{}) {
 		return cl.connectAs(ctx, t, a.previous)

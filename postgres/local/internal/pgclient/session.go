@@ -75,8 +75,7 @@ func (cl *Client) ConnectLocalWithoutFallback(ctx context.Context, database stri
 	if p, _ := pgproc.ReadRawPIDFile(cl.dir.Path); p.Status == "stopping" {
 		return nil, cl.ClassifyError(ErrStopping) // a rejected connection forks a process that delays the shutdown
 	}
-	host, port := cl.LocalAddress(cl.cfg.UseUnixSocket)
-	conn, err := cl.connectWithSocketFallback(ctx, Target{Host: host, Port: port, Account: Superuser, Params: params, Database: database})
+	conn, err := cl.connectSuperuser(ctx, database, params)
 	if err != nil {
 		return nil, cl.ClassifyError(err)
 	}
@@ -87,6 +86,7 @@ func (cl *Client) ConnectLocalWithoutFallback(ctx context.Context, database stri
 	}
 	if !fsutil.SameFile(dir, cl.dir.Path) {
 		pgsql.Close(conn)
+		host, port := cl.SuperuserAddress()
 		return nil, fmt.Errorf("%w: the server at %s port %d has the data directory %s, expected %s", ErrWrongServer, host, port, dir,
 			cl.dir.Path)
 	}

@@ -30,6 +30,8 @@ type Config struct {
 	PGPass        string
 	UseUnixSocket bool
 
+	ManageAccounts bool
+
 	ListenHosts []string // the hosts of local.Config.Listen
 	Port        int      // its port
 

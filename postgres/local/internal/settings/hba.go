@@ -22,6 +22,9 @@ func (m *Manager) checkHBALockout(p configItems) string {
 	hasSocket := pgclient.SocketDir(socketDirs) != "" || !configured
 	var here []netip.Addr // the zero address stands for a Unix socket
 	switch host := pgclient.LocalHost(m.cfg.ListenHosts); {
+	case m.cfg.ManageAccounts && !hasSocket:
+		return "unix_socket_directories names no absolute path, but the agent connects through the Unix socket"
+	case m.cfg.ManageAccounts: // withAgentAccess adds the agent's rule.
 	case m.cfg.UseUnixSocket && hasSocket:
 		here = []netip.Addr{{}}
 	case host == "localhost":

@@ -100,6 +100,9 @@ func (m *Manager) addAccessFileItem(p configItems, part string, lines []string) 
 		return path, nil // let the server report the error
 	}
 	p[part] = string(content)
+	if path == own {
+		p[part] = withoutAgentLine(p[part])
+	}
 	if path == own && pgconf.HasGeneratedHeader(p[part]) {
 		if original, err := os.ReadFile(own + datadir.OriginalSuffix); err == nil {
 			p[part] = string(original)
@@ -126,6 +129,7 @@ func (m *Manager) installFiles(c *configureCall, p configItems) (changed bool, e
 	if c.settings.RejectClients {
 		p = p.withValuesFrom(configItems{itemHBA: m.restrictHBAToOwnAccounts(p[itemHBA])}, itemHBA)
 	}
+	p = m.withAgentAccess(c, p)
 	f.hba = m.installAccessFile(p, itemHBA, c.paths.hba, note)
 	f.ident = m.installAccessFile(p, itemIdent, c.paths.ident, note)
 	if base, ok := p[itemBase]; ok {
@@ -176,7 +180,8 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 	if same {
 		return path
 	}
-	if err == nil && !pgconf.HasGeneratedHeader(string(now)) {
+	losesUserLines := withoutAgentLine(string(now)) != withoutAgentLine(content)
+	if err == nil && !pgconf.HasGeneratedHeader(string(now)) && losesUserLines {
 		suffix := datadir.OriginalSuffix
 		if !pgconf.HasGeneratedHeader(content) { // the file is not being replaced by the settings, but reverted
 			suffix = datadir.RefusedSuffix

@@ -260,7 +260,7 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 // enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
 // that.
 func (m *Manager) enableFailover(ctx context.Context, database, name string) error {
-	host, port := m.client.LocalAddress(m.cfg.UseUnixSocketRepl)
+	host, port := m.client.SuperuserAddress() // pg_hba.conf treats a logical replication connection like a session.
 	conn, err := m.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Superuser,
 		Params: map[string]string{"replication": "database"}, Database: database})
 	if err != nil {

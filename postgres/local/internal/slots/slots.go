@@ -27,8 +27,7 @@ import (
 
 // Config holds the options of a Manager. Unless noted, local.Config documents them.
 type Config struct {
-	UseUnixSocketRepl bool
-	Now               func() time.Duration
+	Now func() time.Duration
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be

@@ -136,7 +136,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		return err
 	}
 	account := u.client.WorkingCredentials(pgclient.Superuser)
-	host, port := u.client.LocalAddress(u.useUnixSocket)
+	host, port := u.client.SuperuserAddress()
 	env, remove, err := u.client.CreateToolPassFile(account, host, port)
 	if err != nil {
 		return err

@@ -30,12 +30,11 @@ import (
 
 // Upgrader implements postgres.Upgrader for one data directory.
 type Upgrader struct {
-	dir           *datadir.Dir
-	programs      *programs.Runner
-	client        *pgclient.Client
-	slots         *slots.Manager
-	useUnixSocket bool
-	log           *slog.Logger
+	dir      *datadir.Dir
+	programs *programs.Runner
+	client   *pgclient.Client
+	slots    *slots.Manager
+	log      *slog.Logger
 
 	mu     sync.Mutex
 	record datadir.UpgradeRecord // the content of datadir.UpgradeFile
@@ -44,9 +43,8 @@ type Upgrader struct {
 }
 
 // New returns an Upgrader. It does no I/O. LoadStateAndPrograms must be called next.
-func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slotManager *slots.Manager, useUnixSocket bool,
-	log *slog.Logger) *Upgrader {
-	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, useUnixSocket: useUnixSocket, log: log}
+func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slotManager *slots.Manager, log *slog.Logger) *Upgrader {
+	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, log: log}
 }
 
 // LoadStateAndPrograms reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade
