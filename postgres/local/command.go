@@ -143,21 +143,15 @@ func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
 	return s.dir.SetStandbySignal(present)
 }
 
-// postmasterEnv returns the postmaster's environment.
+// postmasterEnv returns the postmaster's environment, and clears the lock files that a dead server has left.
 func (s *Server) postmasterEnv(parameters map[string]string) ([]string, error) {
 	// If a variable is repeated, getenv returns the first value.
 	env := append(s.client.ReceiverEnv(), programs.ServerEnv(os.Environ())...)
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
-	_, err := pgproc.ReadPIDFile(s.cfg.DataDir)
-	if errors.Is(err, pgproc.ErrInvalidPID) {
-		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
-			postgres.ErrDataDir, s.dir.Join("postmaster.pid"))
-	}
-	if err != nil {
-		return nil, err
-	}
-	sockets := pgproc.SocketLocks(parameters["unix_socket_directories"], parameters["port"])
-	return append(env, pgproc.StaleLockEnv(s.cfg.DataDir, sockets...)...), nil
+	const socketDirs = "unix_socket_directories"
+	dirs := cmp.Or(parameters[socketDirs], pgconf.ReadWithIncludes(s.dir.ConfigFile())[socketDirs])
+	lockEnv, err := pgproc.ClearStaleLocks(s.cfg.DataDir, pgproc.SocketLocks(s.cfg.DataDir, dirs, parameters["port"])...)
+	return append(env, lockEnv...), err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -47,4 +48,32 @@ func TestRejoinWithReusedPID(t *testing.T) {
 	require.NoFileExists(t, a.dir.Join("postmaster.pid"), "only the socket's lock file is left, as after a clone")
 	a.start(postgres.RoleReplica, settings, b.asUpstream())
 	a.waitRows(b)
+}
+
+// A power loss can leave a lock file empty, cut off, or filled with zeros or with another file's data.
+//
+//make:ci
+func TestStartWithDamagedLockFiles(t *testing.T) {
+	r, sockets := newRig(t, postgrestest.NewestVersion(), nil), t.TempDir()
+	settings := with(r.settings(), "unix_socket_directories", sockets)
+	locks := []string{r.dir.Join("postmaster.pid"), filepath.Join(sockets, fmt.Sprintf(".s.PGSQL.%d.lock", r.port))}
+	damageLocks := func(content string) {
+		for _, path := range locks {
+			require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+		}
+	}
+	r.must(r.Initdb(t.Context(), nil))
+	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	for _, content := range []string{"", "\x00\x00\x00", "hello\nworld\n", fmt.Sprint(os.Getpid())} {
+		r.proc.Kill()
+		damageLocks(content)
+		r.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	}
+
+	damageLocks("")
+	_, err := r.Command(t.Context(), postgres.RolePrimary)
+	require.ErrorIs(t, err, pgproc.ErrInvalidPID, "the server is alive")
+	for _, path := range locks {
+		require.FileExists(t, path)
+	}
 }

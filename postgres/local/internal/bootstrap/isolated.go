@@ -57,11 +57,15 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 		return time.Time{}, err
 	}
 	defer remove()
+	env, err := pgproc.ClearStaleLocks(b.dir.Path)
+	if err != nil {
+		return time.Time{}, err
+	}
 	ended := make(chan struct{})
 	defer close(ended)
 	go b.stopAfterRecovery(ended)
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
-		Dir: b.dir.Path, Env: pgproc.StaleLockEnv(b.dir.Path), IsUserProgram: true, IsPostmaster: true,
+		Dir: b.dir.Path, Env: env, IsUserProgram: true, IsPostmaster: true,
 		StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
 		return time.Time{}, fmt.Errorf("recover the backup: %w", err)

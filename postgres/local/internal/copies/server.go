@@ -59,7 +59,8 @@ var corruptionPattern = regexp.MustCompile(`(FATAL|PANIC): .*(invalid page|inval
 
 // start starts the postmaster. It runs until it is stopped or the agent exits.
 func (s *server) start(runner *programs.Runner, args []string, lowPriority bool) error {
-	if err := removeStaleLocks(s.dataDir); err != nil {
+	env, err := clearStaleLocks(s.dataDir)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -68,7 +69,7 @@ func (s *server) start(runner *programs.Runner, args []string, lowPriority bool)
 	go func() {
 		defer close(s.exited)
 		defer cancel()
-		out, err := runner.Run(ctx, programs.Invocation{Program: s.programs.postgres, IsPostmaster: true,
+		out, err := runner.Run(ctx, programs.Invocation{Program: s.programs.postgres, IsPostmaster: true, Env: env,
 			Args: append([]string{"-D", s.dataDir}, args...), LowPriority: lowPriority, OnStart: func(pid int) { started <- pid }})
 		if err != nil && out.Stderr != "" {
 			err = errors.New(serverlog.StartupError(out.Stderr))
@@ -88,23 +89,21 @@ func (s *server) start(runner *programs.Runner, args []string, lowPriority bool)
 	}
 }
 
-// removeStaleLocks removes the lock files of a killed server that PostgreSQL would not remove itself: those of other ports, and
-// those whose process ID is in use again.
-func removeStaleLocks(dataDir string) error {
-	file, err := pgproc.ReadRawPIDFile(dataDir)
-	if pgproc.IsPostmaster(file.PID, dataDir) {
-		return fmt.Errorf("a server that pgregent has not started runs in %s with PID %d: stop it first", dataDir, file.PID)
+// clearStaleLocks is like pgproc.ClearStaleLocks, and also removes the sockets of other ports.
+func clearStaleLocks(dataDir string) (env []string, err error) {
+	if file, _ := pgproc.ReadRawPIDFile(dataDir); pgproc.IsPostmaster(file.PID, dataDir) {
+		return nil, fmt.Errorf("a server that pgregent has not started runs in %s with PID %d: stop it first", dataDir, file.PID)
 	}
-	stale, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(dataDir), ".s.PGSQL.*"))
-	if isReused := file.PID != 0 && !pgproc.HasExited(file.PID); err != nil || isReused {
-		stale = append(stale, filepath.Join(dataDir, "postmaster.pid"))
+	if env, err = pgproc.ClearStaleLocks(dataDir); err != nil {
+		return nil, err
 	}
-	for _, path := range stale {
+	sockets, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(dataDir), ".s.PGSQL.*"))
+	for _, path := range sockets {
 		if err := atomicfile.Remove(path); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return env, nil
 }
 
 func (s *server) isRunning() bool {

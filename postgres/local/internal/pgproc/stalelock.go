@@ -1,61 +1,145 @@
 package pgproc
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
-// StaleLockEnv returns the environment that makes PostgreSQL ignore the PID in the lock files of a killed server of dataDir.
-// PostgreSQL would otherwise refuse to start if, by then, a zombie or any process or thread of its user has that PID, which is
-// likely after a reboot. socketLocks are read only if postmaster.pid is absent, as it is after a rewind or a clone.
+// ClearStaleLocks keeps the lock files of a dead server from blocking the start of a server in dataDir. It returns variables
+// for the environment of that server. socketLocks are the lock files of its Unix sockets.
 //
-// Safety: no file is removed, so PostgreSQL still checks that no backend is attached to the old shared memory. It has no
-// such check for a socket, so the PID is not taken from the lock of a socket that accepts connections.
-func StaleLockEnv(dataDir string, socketLocks ...string) []string {
-	p, _ := ReadPIDFile(dataDir) // PostgreSQL reports a damaged file.
+// PostgreSQL refuses to start if a lock file has no valid PID, as after a power loss, or if a zombie or any process or thread of
+// its user has that PID, which is likely after a reboot.
+//
+// A postmaster.pid with a valid PID is never removed. PostgreSQL is only told to ignore that PID, so it still checks that no
+// backend is attached to the shared memory that the file names.
+func ClearStaleLocks(dataDir string, socketLocks ...string) (env []string, err error) {
+	p, err := ReadPIDFile(dataDir)
+	if errors.Is(err, ErrInvalidPID) {
+		err = removeDamagedPIDFile(dataDir)
+	}
+	if err != nil {
+		return nil, err
+	}
 	for _, path := range socketLocks {
-		if p.PID == 0 {
-			p.PID = socketOwner(path, dataDir)
+		if isStaleSocketLock(path) {
+			_ = os.Remove(path) // PostgreSQL names the file if it is still in the way.
 		}
 	}
 	if p.PID == 0 || IsPostmaster(p.PID, dataDir) {
-		return nil
+		return nil, nil
 	}
-	return []string{"PG_GRANDPARENT_PID=" + strconv.Itoa(p.PID)}
+	return []string{"PG_GRANDPARENT_PID=" + strconv.Itoa(p.PID)}, nil
 }
 
-// SocketLocks returns the paths of a port's lock files in dirs, which is a value of unix_socket_directories, and in the
-// directories that builds of PostgreSQL use by default.
-func SocketLocks(dirs, port string) (paths []string) {
+// removeDamagedPIDFile removes a postmaster.pid that was found to have no valid PID, unless its server may be alive.
+//
+// A server enters its data directory before it creates the file, and all its processes stay there. The file was read before the
+// processes are listed, so a live server that has created it is found, even one that has yet to write its PID. No server can have
+// replaced the file since, because PostgreSQL refuses a damaged one. Independently, PostgreSQL refuses to start while a process
+// is attached to the shared memory of the directory, which it finds by the directory's inode.
+func removeDamagedPIDFile(dataDir string) error {
+	path := filepath.Join(dataDir, "postmaster.pid")
+	if pids := serverProcessesIn(dataDir); len(pids) > 0 {
+		return fmt.Errorf("%w, but the PostgreSQL process %d may be using %s; stop that process", ErrInvalidPID, pids[0], dataDir)
+	}
+	return atomicfile.Remove(path)
+}
+
+// SocketLocks returns the paths of a port's lock files in dirs, which is a value of unix_socket_directories of the server in
+// dataDir, and in the directories that builds of PostgreSQL use by default.
+func SocketLocks(dataDir, dirs, port string) (paths []string) {
 	for _, dir := range append(strings.Split(dirs, ","), "/var/run/postgresql", "/tmp") {
-		if dir = strings.Trim(dir, ` "`); filepath.IsAbs(dir) {
-			paths = append(paths, filepath.Join(dir, ".s.PGSQL."+port+".lock"))
+		dir = strings.Trim(dir, ` "`)
+		if dir == "" || strings.HasPrefix(dir, "@") { // An abstract socket has no lock file.
+			continue
 		}
+		if !filepath.IsAbs(dir) {
+			dir = filepath.Join(dataDir, dir)
+		}
+		paths = append(paths, filepath.Join(dir, ".s.PGSQL."+port+".lock"))
 	}
 	return paths
 }
 
-// socketOwner returns the PID in a socket's lock file, or 0 unless a server of dataDir has written it and nothing
-// listens on the socket.
-func socketOwner(path, dataDir string) int {
-	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() || fsutil.OwnerOf(info) != os.Geteuid() {
-		return 0 // Any user can create files in /tmp.
+// isStaleSocketLock reports whether a socket's lock file exists and belongs to no live server, whatever its data directory.
+//
+// A server creates the file and keeps it open until it has written its data directory to it. Afterward it listens on the socket.
+// The three stages are checked in that order, so a server that advances meanwhile is still found.
+func isStaleSocketLock(path string) bool {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return false
 	}
-	data, _ := fsutil.ReadHead(path, fsutil.SmallFileLimit)
-	lines := strings.Split(string(data), "\n")
-	if len(lines) < 2 || !fsutil.SameFile(lines[1], dataDir) {
-		return 0
+	if isOurs := info.Mode().IsRegular() && fsutil.OwnerOf(info) == os.Geteuid(); !isOurs {
+		return false // Any user can create files in /tmp.
 	}
-	if conn, err := net.DialTimeout("unix", strings.TrimSuffix(path, ".lock"), time.Second); err == nil {
+	if slices.ContainsFunc(serverProcesses(), func(pid int) bool { return hasOpen(pid, path) }) {
+		return false
+	}
+	data, err := fsutil.ReadHead(path, fsutil.SmallFileLimit)
+	if err != nil {
+		return false
+	}
+	if lines := strings.Split(string(data), "\n"); len(lines) > 1 && len(serverProcessesIn(lines[1])) > 0 {
+		return false
+	}
+	conn, err := net.DialTimeout("unix", strings.TrimSuffix(path, ".lock"), time.Second)
+	if err == nil {
 		_ = conn.Close()
-		return 0 // The directory has been renamed under its server.
 	}
-	pid, _ := strconv.Atoi(lines[0])
-	return pid
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist)
+}
+
+// serverProcesses lists the live PostgreSQL server processes of this user. Another user cannot own the lock files. A server whose
+// program was renamed is recognized by its System V shared memory.
+func serverProcesses() (pids []int) {
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		status, _ := os.ReadFile(ProcPath(pid, "status"))
+		uids := strings.Fields(procField(status, "Uid")) // The second is the effective one.
+		isOurs := len(uids) > 1 && uids[1] == strconv.Itoa(os.Geteuid())
+		if !isOurs || HasExited(pid) {
+			continue
+		}
+		name, _ := os.ReadFile(ProcPath(pid, "comm"))
+		if strings.HasPrefix(string(name), "postgres") || string(name) == "postmaster\n" || hasSysVMemory(pid) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// serverProcessesIn lists the server processes that work in dir, or whose working directory is hidden.
+func serverProcessesIn(dir string) []int {
+	return slices.DeleteFunc(serverProcesses(), func(pid int) bool {
+		_, err := os.Readlink(ProcPath(pid, "cwd"))
+		return !errors.Is(err, fs.ErrPermission) && !fsutil.SameFile(ProcPath(pid, "cwd"), dir)
+	})
+}
+
+func hasSysVMemory(pid int) bool {
+	mappings, _ := os.ReadFile(ProcPath(pid, "maps"))
+	return strings.Contains(string(mappings), " /SYSV")
+}
+
+func hasOpen(pid int, path string) bool {
+	descriptors, _ := filepath.Glob(ProcPath(pid, "fd/*"))
+	return slices.ContainsFunc(descriptors, func(fd string) bool { return fsutil.SameFile(fd, path) })
 }

@@ -414,7 +414,11 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 		args = append(args, "-c", "config_file="+r.dir.ConfigFile(), "-c", "archive_mode=on", "-c", "archive_command=false")
 	}
 	args = append(args, "template1")
-	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args, Env: pgproc.StaleLockEnv(r.dir.Path)}); err != nil {
+	env, err := pgproc.ClearStaleLocks(r.dir.Path)
+	if err != nil {
+		return err
+	}
+	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args, Env: env}); err != nil {
 		return fmt.Errorf("crash recovery before the rewind: %w", err)
 	}
 	return nil
