@@ -16,11 +16,13 @@ type caRotationStep struct {
 
 var caRotationSteps = []caRotationStep{
 	{embeddeddcs.CATrust, "Step 1: make the member on this machine trust the new CA as well",
-		"when all members and clients do, run pgregent ca switch"},
+		"give its pki/ca.crt to all clients, and restart those that read the file only once, such as connection pools; " +
+			"when all members and clients trust the new CA, run pgregent ca switch"},
 	{embeddeddcs.CASwitch, "Step 2: give the member on this machine its new key and certificate",
 		"when all members have switched, run pgregent ca retire"},
 	{embeddeddcs.CARetire, "Step 3: make the member on this machine reject the old CA",
-		"delete the file; when all members are done, take a new backup with pgregent dcs backup"},
+		"delete the file; when all members are done, give the clients pki/ca.crt again, restart those that read it only once, " +
+			"and take a new backup with pgregent dcs backup"},
 }
 
 // caCommand returns the command that groups the steps of replacing the CA. patronictl has no equivalent.
@@ -32,7 +34,9 @@ func (a *app) caCommand() *cobra.Command {
 changes nothing in the cluster. Copy each file to its machine, and keep the files secret.
 
 Then run pgregent ca trust on every machine, one at a time, then ca switch, and then ca retire. All members must be
-running. Each step can be repeated, and refuses to run before all members have completed the previous one.`,
+running. Each step can be repeated, and refuses to run before all members have completed the previous one.
+
+Before ca switch, give pki/ca.crt to all clients, and restart those that read it only once, such as connection pools.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.forEachCluster(c.Context(), nil, func(*session) error { return a.createCA(c.Context(), args[0]) })

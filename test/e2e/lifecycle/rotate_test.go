@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"bufio"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/proxy"
@@ -33,6 +35,9 @@ func TestReplaceSecrets(t *testing.T) {
 	watcher := g.watchTopology()
 
 	g.replacePasswords(pg1, pg1, pg2)
+	g.Exec("CREATE USER app PASSWORD 'app'")
+	notRestarted := g.startPool(pg1)
+	var restarted *pgxpool.Pool
 	steps := g.steps("Replace the CA")
 	file := func(m *initrig.Member) string { return filepath.Join(g.RootDir, "new-ca", m.Name+".json") }
 	for i, s := range steps {
@@ -40,6 +45,9 @@ func TestReplaceSecrets(t *testing.T) {
 		case "ca trust pg3":
 			g.requireRefused(witness, "is for the member pg1", "ca", "trust", file(pg1))
 			g.requireRefused(pg1, "pg3 has not completed pgregent ca trust", "ca", "switch", file(pg1))
+		case "ca switch pg1":
+			require.Contains(t, pg1.Run("ca", "trust", file(pg1)), "restart", "the operator is told before the switch")
+			restarted = g.startPool(pg1)
 		case "ca switch pg3":
 			g.requireRefused(pg1, "pg3 has not completed pgregent ca switch", "ca", "retire", file(pg1))
 			g.requireJoinRefused("is being replaced")
@@ -73,6 +81,10 @@ func TestReplaceSecrets(t *testing.T) {
 	g.AwaitHealthy().Kill()
 	g.Exec("INSERT INTO t VALUES ('failover')")
 	g.awaitNotes(g.AwaitHealthy(), "before failover")
+	restarted.Reset()
+	require.NoError(t, restarted.Ping(t.Context()), "a pool that was restarted as the guide says")
+	notRestarted.Reset()
+	require.ErrorAs(t, notRestarted.Ping(t.Context()), new(x509.UnknownAuthorityError), "the reason for that step")
 	for _, m := range g.Members {
 		if !m.Running() {
 			m.Start()
@@ -81,6 +93,17 @@ func TestReplaceSecrets(t *testing.T) {
 	}
 	// The stream from the restarted member is new, so it needs the new CA.
 	awaitTopology(t, watcher, func(now proxy.Topology) bool { return now.Primary.Name == pg2.Name && len(now.Standbys) == 1 })
+}
+
+// startPool starts an application's connection pool for pg1 and pg2, with the current ca.crt of a member.
+func (g *guide) startPool(m *initrig.Member) *pgxpool.Pool {
+	pool, err := pgxpool.New(g.t.Context(), fmt.Sprintf("host=%s,%s port=%d,%d dbname=postgres user=app password=app "+
+		"target_session_attrs=read-write sslmode=verify-full sslrootcert=%s connect_timeout=30",
+		g.Members[0].Host, g.Members[1].Host, g.Members[0].PGPort, g.Members[1].PGPort, m.PKIFile("ca.crt")))
+	require.NoError(g.t, err)
+	g.t.Cleanup(pool.Close)
+	require.NoError(g.t, pool.Ping(g.t.Context()))
+	return pool
 }
 
 // replacePasswords gives the data members new passwords.
