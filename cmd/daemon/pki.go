@@ -35,7 +35,7 @@ func (d *daemon) newCertificateRenewer() *pki.Renewer {
 	request := func(ctx context.Context) ([]byte, error) {
 		if cert, err := dir.LoadCertificate(); err == nil && time.Now().After(cert.NotAfter) {
 			return nil, errors.New("the certificate of this witness has expired; check the clock, or remove the witness " +
-				"with pgregent member remove and let it join again")
+				"with pgregent member remove, stop it, and run pgregent join --witness with a new token")
 		}
 		store, err := d.options.openStore(ctx, c, false, d.log)
 		if err != nil {

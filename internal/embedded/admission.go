@@ -115,7 +115,7 @@ func DialAsAdministrator(ctx context.Context, c Config, dir pki.Dir, urls []stri
 		return DialURLs(ctx, c, urls)
 	}
 	if id.Witness {
-		return nil, fmt.Errorf("a witness %w; %s", ErrCannotAdmit, witnessRejoinRemedy(c))
+		return nil, fmt.Errorf("a witness %w; %s", ErrCannotAdmit, witnessRejoinRemedy)
 	}
 	ca, err := dir.LoadAuthority()
 	if err != nil {

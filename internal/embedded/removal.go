@@ -26,16 +26,13 @@ const confirmRemovalTimeout = time.Second
 func removedError(c Config) error {
 	remedy := "run pgregent member rejoin"
 	if c.Witness {
-		remedy = witnessRejoinRemedy(c)
+		remedy = witnessRejoinRemedy
 	}
 	return fmt.Errorf("%w, so %s does not start; to use this machine again, %s", ErrRemoved, c.Name, remedy)
 }
 
 // witnessRejoinRemedy says how a witness joins again. It lacks the CA's key, with which a data member admits itself.
-func witnessRejoinRemedy(c Config) string {
-	return fmt.Sprintf("move its configuration file and the directories %s* away, and run pgregent join --witness with a new token",
-		c.DataDir)
-}
+const witnessRejoinRemedy = "run pgregent join --witness with a new token"
 
 func (c Config) removedFile() string { return filepath.Join(c.StateDir(), "removed") }
 

@@ -30,7 +30,27 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 	if err != nil {
 		return err
 	}
+	if err := m.reviewEarlierJoin(ctx, o); err != nil {
+		return err
+	}
 	c, err := m.ensureConfigured(func() error { return m.configureNewMember(ctx, o) })
+	if err != nil {
+		return err
+	}
+	if c.IsWitness() != o.Witness {
+		return fmt.Errorf("%s does not agree with --witness; to change the kind of a member, remove it and join again",
+			m.configFile)
+	}
+	return m.start(ctx, c, AnnounceJoin)
+}
+
+// reviewEarlierJoin checks that an existing configuration file belongs to the token's cluster. If that member has been removed,
+// it makes room for a new one.
+func (m *machine) reviewEarlierJoin(ctx context.Context, o JoinOptions) error {
+	if configured, err := m.isConfigured(); !configured {
+		return err
+	}
+	c, err := m.loadConfig()
 	if err != nil {
 		return err
 	}
@@ -43,11 +63,10 @@ func Join(ctx context.Context, env Env, o JoinOptions) error {
 			"cluster, choose another --name; if the member has missed a replacement of the authority, move that file and "+
 			"the directories %s* away", m.configFile, m.etcdDir())
 	}
-	if c.IsWitness() != o.Witness {
-		return fmt.Errorf("%s does not agree with --witness; to change the kind of a member, remove it and join again",
-			m.configFile)
+	if removed, err := m.wasRemoved(ctx, c, o); !removed {
+		return err
 	}
-	return m.start(ctx, c, AnnounceJoin)
+	return m.preserveRemovedMember(c)
 }
 
 func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {

@@ -2,7 +2,8 @@
 // configuration file, and starts the member.
 //
 // Both commands first make all checks, and write the configuration file last. That file is the commit point. Without it,
-// a rerun starts over, and nothing that the earlier run wrote has been used. With it, a rerun only starts the member.
+// a rerun starts over, and nothing that the earlier run wrote has been used. With it, a rerun only starts the member,
+// unless join finds that the member has been removed.
 package setup
 
 import (
@@ -141,9 +142,8 @@ func (m *machine) isConfigured() (bool, error) {
 	return err == nil, err
 }
 
-// ensureConfigured calls configure unless the member has a configuration file. It then reads that file, which must be one
-// that init or join wrote.
-func (m *machine) ensureConfigured(configure func() error) (c *config.Config, err error) {
+// ensureConfigured calls configure unless the member has a configuration file. It then reads that file.
+func (m *machine) ensureConfigured(configure func() error) (*config.Config, error) {
 	configured, err := m.isConfigured()
 	if err != nil {
 		return nil, err
@@ -153,6 +153,11 @@ func (m *machine) ensureConfigured(configure func() error) (c *config.Config, er
 	} else if err := configure(); err != nil {
 		return nil, err
 	}
+	return m.loadConfig()
+}
+
+// loadConfig reads the configuration file, which must be one that init or join wrote.
+func (m *machine) loadConfig() (c *config.Config, err error) {
 	err = m.account.runAs(func() error {
 		c, _, err = config.Load(m.configFile, nil, m.CustomSections...)
 		return err

@@ -1,0 +1,77 @@
+package lifecycle
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
+
+// TestJoinAgain follows the remedy of a witness whose certificate has expired, and then does the same with a data member that
+// was removed while it was stopped. Neither has learned of its removal.
+func TestJoinAgain(t *testing.T) {
+	g := newGuide(t, 2)
+	pg1, pg2, witness := g.Members[0], g.Members[1], g.Join("pg3", "--witness")
+	g.awaitWhole(3)
+	preservedFiles := func(m *initrig.Member) []string {
+		configs, _ := filepath.Glob(m.Config + ".old-*")
+		etcdData, _ := filepath.Glob(m.Dir + "/etcd/member.old-*")
+		return append(configs, etcdData...)
+	}
+	joinWitness := slices.Concat([]string{"join", g.Token, "--witness"}, witness.Options())
+
+	witness.Stop()
+	witness.StartJoin("--witness")
+	witness.AwaitReady()
+	require.Empty(t, preservedFiles(witness), "a current member is only started")
+
+	witness.Stop()
+	expireCertificate(t, witness, pg1)
+	g.requireRefused(witness, "pgregent member remove", joinWitness...)
+	witness.Start()
+	require.True(t, initrig.Await(func() bool { return strings.Contains(witness.Log(), "pgregent join --witness") }))
+	pg1.Run("member", "remove", "pg3", "--force")
+	g.requireRefused(witness, "still running", joinWitness...)
+	require.Empty(t, preservedFiles(witness))
+	witness.Stop()
+	g.Token = strings.TrimSpace(pg1.Run("token", "create"))
+	witness.StartJoin("--witness")
+	witness.AwaitReady()
+	g.awaitWhole(3)
+	require.Len(t, preservedFiles(witness), 2)
+
+	pg2.Stop()
+	marker := filepath.Join(pg2.Dir, "data", "marker")
+	require.NoError(t, os.WriteFile(marker, nil, 0o600))
+	pg1.Run("member", "remove", "pg2", "--force")
+	pg2.StartJoin()
+	pg2.AwaitReady()
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('after')")
+	g.awaitNotes(pg2, "after")
+	require.Len(t, preservedFiles(pg2), 2)
+	require.FileExists(t, marker, "the data directory is kept")
+}
+
+// expireCertificate replaces a member's certificate with one that expired an hour ago. signer has the CA's key.
+func expireCertificate(t *testing.T, m, signer *initrig.Member) {
+	ca, err := tls.LoadX509KeyPair(signer.PKIFile("ca.crt"), signer.PKIFile("ca.key"))
+	require.NoError(t, err)
+	pair, err := tls.LoadX509KeyPair(m.PKIFile("member.crt"), m.PKIFile("member.key"))
+	require.NoError(t, err)
+	pair.Leaf.NotBefore = time.Now().AddDate(0, 0, -90)
+	pair.Leaf.NotAfter = time.Now().Add(-time.Hour)
+	der, err := x509.CreateCertificate(rand.Reader, pair.Leaf, ca.Leaf, pair.Leaf.PublicKey, ca.PrivateKey)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(m.PKIFile("member.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+}
