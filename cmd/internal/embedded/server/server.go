@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -93,6 +94,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 	defer cancel()
 	failed := make(chan error, 1)
 	go func() { failed <- m.serve(ctx, finishStart) }()
+	clientPort, _ := strconv.Atoi(settings.ListenClientUrls[0].Port())
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -110,6 +112,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 		case <-e.Server.StoppingNotify(): // e.Err stays silent when the member is removed
 			return m.diagnoseUnexpectedStop()
 		case <-tick.C:
+			setPeerTimeouts(clientPort)
 			// etcd would continue on the deleted files, and acknowledge writes that a restart loses.
 			if !embedded.HasData(c) || !embedded.IsCurrentLockFile(c, lock) {
 				return errors.New("the data directory or the state directory was deleted")
