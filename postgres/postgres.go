@@ -177,6 +177,10 @@ type Status struct {
 	UpstreamPort          int
 	History               wal.History // from the history file of Timeline, which is its current timeline
 
+	// UpstreamMoved reports that a replica does not stream, and that the name FollowsHost has other addresses than those that
+	// Configure gave the server. The next Configure updates them.
+	UpstreamMoved bool
+
 	ApplyDelay time.Duration // replica: recovery_min_apply_delay
 
 	Walsenders     []Walsender

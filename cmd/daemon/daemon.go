@@ -32,6 +32,7 @@ import (
 	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/internal/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/nodeaccess"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/internal/pki"
@@ -91,6 +92,8 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	if err := d.refuseIfCopiedFromOtherMachine(); err != nil {
 		return d.logFatal(err)
 	}
+	hostcache.Load(c.AddressFile())
+	go hostcache.KeepSaved(ctx, c.AddressFile(), log)
 	d.renewer = d.newCertificateRenewer()
 	d.renewCertificateBeforeStart(ctx)
 	d.printSetupResultWhenReady(ctx, out)
@@ -235,6 +238,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	go d.detachOnSignal(ctx, node)
+	go prefetchMemberAddresses(ctx, node)
 	go d.runPeriodicDeepChecks(ctx, node)
 	context.AfterFunc(ctx, func() { systemd.Notify("STOPPING=1") })
 	defer d.startSpanExport(ctx, node)()

@@ -33,6 +33,7 @@ func (d *daemon) runWithEmbeddedEtcd(ctx context.Context) (err error) {
 	}
 	memberCtx, stopMember := context.WithCancel(ctx)
 	defer stopMember()
+	go prefetchEtcdAddresses(memberCtx, c)
 	// The agent needs etcd during its shutdown, to release the lease.
 	superviseCtx, stopSupervising := context.WithCancel(context.WithoutCancel(ctx))
 	supervised := make(chan error, 1)

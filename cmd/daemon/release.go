@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -54,6 +55,7 @@ func (o Options) runLeaseRelease(ctx context.Context, path string, environ []str
 	if err != nil {
 		return err
 	}
+	hostcache.Load(c.AddressFile())
 	store, err := o.openStore(ctx, c, true, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // pool holds the endpoints in order of preference.
@@ -188,6 +189,7 @@ func (e *endpoint) newClient() (*clientv3.Client, error) {
 		Logger:               zap.NewNop(),
 		DialOptions: []grpc.DialOption{
 			grpc.WithNoProxy(), // ignore HTTPS_PROXY
+			grpc.WithContextDialer(new(hostcache.Dialer).DialTCP),
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff: backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2,
 					MaxDelay: time.Second},

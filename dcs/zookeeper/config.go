@@ -2,7 +2,6 @@ package zookeeper
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +11,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pgregent/pgregent/dcs/internal/settings"
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // Config configures the connection to ZooKeeper. Prefix is required, as is either Hosts or Exhibitor. Fields named like
@@ -90,13 +90,13 @@ func (c Config) normalize() (Config, error) {
 // dial connects to a host.
 func (c Config) dial(ctx context.Context, host string) (net.Conn, error) {
 	if !c.UseSSL {
-		return new(net.Dialer).DialContext(ctx, "tcp", host)
+		return new(hostcache.Dialer).DialTCP(ctx, host)
 	}
 	t, err := c.tlsConfig() // the files may have been replaced
 	if err != nil {
 		return nil, err
 	}
-	return (&tls.Dialer{Config: t}).DialContext(ctx, "tcp", host)
+	return new(hostcache.Dialer).DialTLS(ctx, host, t)
 }
 
 // splitHosts splits comma-separated hosts and adds the default port.

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	neturl "net/url"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pgregent/pgregent/internal/clustertoken"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/topology"
 )
@@ -42,7 +42,7 @@ func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLa
 // requests, and accumulate while a member is unreachable.
 func newTransport(config *tls.Config) *http.Transport {
 	return &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: topology.StallTimeout, KeepAlive: -1}).DialContext,
+		DialContext:         (&hostcache.Dialer{Timeout: topology.StallTimeout, KeepAlive: -1}).DialContext,
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: topology.StallTimeout,
 		DisableKeepAlives:   true,

@@ -179,6 +179,9 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.archive.Reconcile(ctx)
 	n.slots.Reconcile(ctx)
 	n.slots.FinishMemberRemoval(ctx)
+	if n.server.UpstreamMoved {
+		n.postgres.MarkSettingsDue()
+	}
 	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.ForRole(n.settingsRoleName(role))
 		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // ClientOptions holds what a client adds to its configuration file.
@@ -48,6 +50,10 @@ func LoadForClient(path string, o ClientOptions) (*File, error) {
 	f := DecodeFile(&Reader{Section: tree}, o.CustomSections)
 	if f.Scope == "" {
 		return nil, errors.New("scope is missing: set it to the cluster name")
+	}
+	// A command is too short-lived to have resolved a name before DNS failed. On a member, it takes the agent's addresses.
+	if isMember := f.DataDir != "" || f.IsWitness(); isMember {
+		hostcache.Load(f.AddressFile())
 	}
 	return &f, nil
 }

@@ -8,6 +8,7 @@ package configfile
 import (
 	"cmp"
 	"path"
+	"path/filepath"
 	"strings"
 )
 
@@ -59,6 +60,15 @@ func (f *File) DCSPrefix() string { return path.Join("/", f.Namespace, f.Scope) 
 // StateDir returns the member's state directory, where its guard can be reached.
 func (f *File) StateDir() string {
 	return cmp.Or(f.stateDir, strings.TrimRight(f.DataDir, "/")+".pgregent")
+}
+
+// AddressFile returns the file in which the agent saves the last known addresses of host names; see package hostcache.
+func (f *File) AddressFile() string {
+	dir := f.StateDir()
+	if f.IsWitness() { // It has only the state directory of its etcd.
+		dir = filepath.Clean(f.Settings.Text(EmbeddedSection+".data_dir")) + ".pgregent"
+	}
+	return filepath.Join(dir, "addresses.json")
 }
 
 // IsWitness reports whether the member has a vote in the embedded DCS and no PostgreSQL. The postgresql and restapi

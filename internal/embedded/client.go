@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -109,7 +110,7 @@ func newClient(c Config, url string) (*Client, error) {
 		return nil, err
 	}
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, TLS: tlsConfig, Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithNoProxy()}})
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithContextDialer(new(hostcache.Dialer).DialTCP)}})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the embedded etcd at %s: %w", url, err)
 	}

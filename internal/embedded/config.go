@@ -38,6 +38,8 @@ type Config struct {
 	Witness bool
 	// Program is the path of pgregent-etcd. If it is empty, the directory of this executable is used.
 	Program string
+	// AddressFile is where the agent saves the last known addresses of host names. etcd reads it when it starts.
+	AddressFile string
 
 	// clientCertificate, if not nil, is presented instead of Cert.
 	clientCertificate *tls.Certificate

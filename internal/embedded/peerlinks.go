@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 const peerDialTimeout = 3 * time.Second
@@ -45,8 +47,7 @@ func dialPeer(ctx context.Context, config *tls.Config, peerURL string) error {
 	if err != nil {
 		return err
 	}
-	dialer := tls.Dialer{Config: config}
-	conn, err := dialer.DialContext(ctx, "tcp", address.Host)
+	conn, err := new(hostcache.Dialer).DialTLS(ctx, address.Host, config)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func KeepSaved(ctx context.Context, file string, log *slog.Logger) {
 	poll(ctx, func() {
 		err := process.save(file)
 		if err != nil && !hasFailed {
-			log.Warn("failed to save the last known addresses; commands and restarts depend on DNS", "file", file, "error", err)
+			log.Warn("failed to save the last known addresses", "file", file, "error", err)
 		}
 		hasFailed = err != nil
 	})

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -136,7 +137,7 @@ func newHTTPClient(config *tls.Config) *http.Client {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
 			TLSClientConfig:   config,
-			DialContext:       (&net.Dialer{Timeout: probeTimeout}).DialContext,
+			DialContext:       (&hostcache.Dialer{Timeout: probeTimeout}).DialContext,
 			DisableKeepAlives: true,
 		},
 	}

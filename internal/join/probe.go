@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // probeTimeout limits one test of a connection.
@@ -80,7 +82,7 @@ func CheckPortsAvailable(c Candidate, services []Service) error {
 // probeAddress connects to address and expects the server to send nonce, which may be empty.
 func probeAddress(ctx context.Context, address, nonce string) error {
 	deadline := time.Now().Add(probeTimeout)
-	conn, err := (&net.Dialer{Deadline: deadline}).DialContext(ctx, "tcp", address)
+	conn, err := (&hostcache.Dialer{Deadline: deadline}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}

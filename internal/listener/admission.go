@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pghba"
 	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/problem"
@@ -273,7 +274,7 @@ func (a *admission) fetchRules(ctx context.Context, m cluster.Member) ([][]pghba
 // sourceAddress returns the address from which this machine connects to a member's server. It sends no packet there.
 func sourceAddress(ctx context.Context, m cluster.Member) (netip.Addr, error) {
 	host, _ := m.HostPort()
-	conn, err := new(net.Dialer).DialContext(ctx, "udp", net.JoinHostPort(host, "5432"))
+	conn, err := new(hostcache.Dialer).DialContext(ctx, "udp", net.JoinHostPort(host, "5432"))
 	if err != nil {
 		return netip.Addr{}, err
 	}

@@ -2,9 +2,10 @@ package ops
 
 import (
 	"context"
-	"net"
 	"net/url"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // connectTimeout limits the connection attempt of SystemHost.IsListening.
@@ -32,7 +33,7 @@ func (SystemHost) IsListening(ctx context.Context, address string) bool {
 	if err != nil {
 		return false
 	}
-	conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", u.Host)
+	conn, err := (&hostcache.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", u.Host)
 	if err != nil {
 		return false
 	}

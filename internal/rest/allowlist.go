@@ -3,11 +3,12 @@ package rest
 import (
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
 	"net/url"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // resolveAllowlist converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as
@@ -35,7 +36,7 @@ func resolveHost(ctx context.Context, host string) ([]netip.Prefix, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Prefix{singleAddrPrefix(a)}, nil
 	}
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	addrs, err := hostcache.Lookup(ctx, host)
 	var out []netip.Prefix
 	for _, a := range addrs {
 		out = append(out, singleAddrPrefix(a))
@@ -108,10 +109,7 @@ func (m *memberHostCache) lookup(ctx context.Context, host string) []netip.Prefi
 	if ok && time.Now().Before(h.expiresAt) {
 		return h.networks
 	}
-	found, err := resolveHost(ctx, host)
-	if err != nil {
-		found = h.networks // keep the last result: DNS may fail with the DCS, just when members need each other
-	}
+	found, _ := resolveHost(ctx, host) // It fails only for a name that has never been resolved.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.byHost == nil || len(m.byHost) > 1000 {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pki"
 )
 
@@ -39,7 +40,7 @@ func NewClient(o ClientOptions) *Client {
 		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
 	// Some requests may take hours. The probes end one within 15 seconds if the member's machine has failed.
-	dialer := &net.Dialer{Timeout: 500 * time.Millisecond,
+	dialer := &hostcache.Dialer{Timeout: 500 * time.Millisecond,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second, Count: 5}}
 	return &Client{options: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     pki.RefusingWitnesses(o.TLS),

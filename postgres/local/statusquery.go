@@ -93,6 +93,7 @@ func (r statusRow) fillStatus(st *postgres.Status) error {
 	}
 	if r.Recovery {
 		st.Role = postgres.RoleReplica
+		st.UpstreamMoved = !st.Streaming && pgclient.HasOutdatedHostAddr(r.ConnInfo)
 		return nil
 	}
 	var err error

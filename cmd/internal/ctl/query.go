@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 func (a *app) dsnCommand() *cobra.Command {
@@ -238,5 +239,6 @@ func (s *session) connectPostgres(ctx context.Context, m admin.Member, user, pas
 	if _, ok := c.RuntimeParams["application_name"]; !ok {
 		c.RuntimeParams["application_name"] = "Patroni ctl"
 	}
+	c.LookupFunc = hostcache.LookupHost
 	return pgconn.ConnectConfig(ctx, c)
 }

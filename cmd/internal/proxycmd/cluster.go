@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/topology"
 )
 
@@ -54,7 +54,7 @@ func (o clusterOptions) watchConfig() (config proxy.WatchConfig, err error) {
 	tlsConfig, err := o.tlsConfig()
 	// Without these timeouts, connection attempts outlive their requests and accumulate while a member is unreachable.
 	config.Client = &http.Client{Transport: &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: topology.StallTimeout}).DialContext,
+		DialContext:         (&hostcache.Dialer{Timeout: topology.StallTimeout}).DialContext,
 		TLSHandshakeTimeout: topology.StallTimeout,
 		TLSClientConfig:     tlsConfig,
 	}}

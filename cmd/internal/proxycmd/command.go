@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
@@ -105,11 +106,17 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 		return err
 	}
 	watchConfig.Log = log
+	if o.cluster.stateFile != "" {
+		addressFile := o.cluster.stateFile + ".addresses"
+		hostcache.Load(addressFile)
+		go hostcache.KeepSaved(ctx, addressFile, log)
+	}
 	watcher, err := proxy.Watch(ctx, watchConfig)
 	if err != nil {
 		return err
 	}
 	defer watcher.Close()
+	go hostcache.Prefetch(ctx, func() []string { return serverAddresses(watcher) })
 
 	config.Source = watcher
 	config.Log = log
@@ -133,6 +140,16 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 	systemd.Notify("STOPPING=1")
 	log.Info("proxy is stopping", "sessions", p.Stats(proxy.Primary).Sessions+p.Stats(proxy.Read).Sessions)
 	return nil
+}
+
+// serverAddresses returns the addresses of the primary and of the standbys, any of which may become the primary.
+func serverAddresses(source proxy.Source) []string {
+	current, _ := source.Topology()
+	addresses := []string{current.Primary.Address}
+	for _, standby := range current.Standbys {
+		addresses = append(addresses, standby.Address)
+	}
+	return addresses
 }
 
 // logPrimaryUntilDone logs each change of the primary, and returns when ctx is done.

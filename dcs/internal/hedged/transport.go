@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // dialTimeout limits a connection attempt, which may outlive the call that started it.
@@ -22,18 +24,18 @@ type Transport struct {
 // calls. certificates is called for each new connection, because the files may have been replaced.
 func NewTransport(certificates func() (*tls.Config, error)) *Transport {
 	// TCP keepalives detect a dead peer after about 10 s. Until then, each call relies on its deadline.
-	dialer := &net.Dialer{Timeout: dialTimeout,
+	dialer := &hostcache.Dialer{Timeout: dialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 5}}
 	return &Transport{Transport: &http.Transport{
 		DialContext: dialer.DialContext, IdleConnTimeout: 90 * time.Second,
-		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			t, err := certificates()
 			if err != nil {
 				return nil, err
 			}
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
-			return (&tls.Dialer{NetDialer: dialer, Config: t}).DialContext(ctx, network, address)
+			return dialer.DialTLS(ctx, address, t)
 		},
 	}}
 }

@@ -36,6 +36,8 @@ func ParseEmbedded(r *configfile.Reader, f *configfile.File) *embedded.Config {
 		Key:     file("key"),
 		Witness: r.Bool(section + "witness"),
 		Program: r.Text(section + "program"),
+
+		AddressFile: f.AddressFile(),
 	}
 	e.ConnectAddress = cmp.Or(r.Text(section+"connect_address"), e.Listen)
 	e.PeerListen = cmp.Or(r.Text(section+"peer_listen"), withPortOf(e.Listen, ":"+strconv.Itoa(embedded.DefaultPeerPort)))

@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/hostcache"
 )
 
 // Main runs the member that the environment describes, and exits the process when it stops.
@@ -31,6 +32,8 @@ func Main() {
 	}
 	fence.RaiseCPUPriority() // a busy PostgreSQL must not delay raft's heartbeats
 	tuneProcess()
+	hostcache.Load(c.AddressFile)
+	resolveThroughHostCache()
 	log := newLogger()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()

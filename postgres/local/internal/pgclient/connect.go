@@ -21,6 +21,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -135,6 +136,7 @@ func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgco
 	cfg.Password, cfg.Database = a.Password, cmp.Or(t.Database, cfg.Database)
 	cfg.ConnectTimeout = connectTimeout
 	cfg.OnNotice = t.OnNotice
+	cfg.LookupFunc = hostcache.LookupHost
 	cfg.DialFunc = (&net.Dialer{Timeout: DialTimeout}).DialContext
 	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
 	if t.Replication {

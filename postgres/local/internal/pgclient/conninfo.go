@@ -63,7 +63,7 @@ func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string
 // when that machine has been unreachable for a minute, which is also the default of wal_sender_timeout. A machine that loses
 // power does not close its connections, and with the kernel's defaults, a program that only reads waits for two hours.
 func (cl *Client) CopyConnInfo(w Account, from postgres.Source) ConnInfo {
-	return cl.ConnInfo(cl.WorkingCredentials(w), from.Host, from.Port, "").
+	return cl.ConnInfo(cl.WorkingCredentials(w), from.Host, from.Port, "").WithHostAddr().
 		With("keepalives_idle", "10").With("keepalives_interval", "5").With("keepalives_count", "10").
 		With("tcp_user_timeout", "60000") // TCP sends no keepalives while a request is unacknowledged.
 }
@@ -103,19 +103,24 @@ var connParamPattern = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)
 
 var backslashEscapePattern = regexp.MustCompile(`(?s)\\(.)`)
 
+// parseConnInfo returns the values of a connection string by keyword.
+func parseConnInfo(conninfo string) map[string]string {
+	params := map[string]string{}
+	for _, pair := range connParamPattern.FindAllStringSubmatch(conninfo, -1) {
+		params[pair[1]] = backslashEscapePattern.ReplaceAllString(pair[2]+pair[3], "$1")
+	}
+	return params
+}
+
 // ParseHostPort returns the host and port of a connection string. The rest must not be exposed, because it may contain a
 // password (hazard E2).
 func ParseHostPort(conninfo string) (host string, port int) {
-	port = 5432
-	for _, pair := range connParamPattern.FindAllStringSubmatch(conninfo, -1) {
-		value := backslashEscapePattern.ReplaceAllString(pair[2]+pair[3], "$1")
-		switch pair[1] {
-		case "host":
-			host = value
-		case "port":
-			port, _ = strconv.Atoi(value)
-		}
+	params := parseConnInfo(conninfo)
+	host = params["host"]
+	if params["hostaddr"] != "" { // WithHostAddr repeats a name for each of its addresses.
+		host = strings.Join(slices.Compact(strings.Split(host, ",")), ",")
 	}
+	port, _ = strconv.Atoi(cmp.Or(params["port"], "5432"))
 	return host, port
 }
 

@@ -112,7 +112,7 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 	if err := m.dir.StateDisk.Do(m.client.WriteReceiverPassFile); err != nil && !errors.Is(err, diskwait.ErrFailed) {
 		return nil, err
 	}
-	login := m.client.ConnInfo(m.client.WorkingCredentials(pgclient.Replication), up.Host, up.Port, passfile)
+	login := m.client.ConnInfo(m.client.WorkingCredentials(pgclient.Replication), up.Host, up.Port, passfile).WithHostAddr()
 	login = m.client.ReplaceIdentityWithService(login)
 	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = login.With("application_name", m.cfg.Scope+"/"+m.cfg.Name)
