@@ -183,6 +183,9 @@ type Status struct {
 
 	ApplyDelay time.Duration // replica: recovery_min_apply_delay
 
+	MaxWALSize     uint64 // max_wal_size in bytes
+	MaxRetainedWAL uint64 // max_slot_wal_keep_size in bytes; 0: slots have no limit, or retain nothing
+
 	Walsenders     []Walsender
 	Slots          []Slot
 	PendingRestart map[string]Change

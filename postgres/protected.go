@@ -10,10 +10,19 @@ import (
 // the dynamic configuration and pass it on the postmaster's command line.
 type ProtectedParameterSpec struct {
 	Name    string
-	Default string
+	Default string                  // see also DefaultFor
 	Accept  func(value string) bool // validates a value; Default replaces an invalid one
 	// FileOnly reports whether the parameter is set only in the configuration file, so that a reload changes it.
 	FileOnly bool
+}
+
+// DefaultFor returns the default for a major version of PostgreSQL.
+func (p ProtectedParameterSpec) DefaultFor(major int) string {
+	// PostgreSQL 19 doubled its default, because the same value gives it a lock table of little more than half the size.
+	if p.Name == "max_locks_per_transaction" && major >= 19 {
+		return "128"
+	}
+	return p.Default
 }
 
 // ProtectedParameters returns the protected parameters in command line order.

@@ -31,9 +31,19 @@ type Settings struct {
 	// a trusted one. A Controller that drops settings to make the server start should therefore suspect these last, and must
 	// fall back to the value with which the server last ran, never to PostgreSQL's default.
 	Trusted []string
+	// Sizing is the size of the machine for which Parameters has been completed. A Controller may report a machine that
+	// has another size.
+	Sizing Sizing
 	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with ForRole before
 	// it passes Settings to a Controller.
 	Roles map[string]RoleSettings
+}
+
+// Sizing describes the size of a machine, in bytes. A field that is 0 determines no parameter.
+type Sizing struct {
+	Memory         uint64 // the memory of the machine or container
+	PostgresMemory uint64 // the part of it that the server may use; 0: all of it
+	Disk           uint64 // the size of the file system of the WAL
 }
 
 // RoleSettings holds the overrides for one role: `parameters_ROLE`, `pg_hba_ROLE`, `pg_ident_ROLE`.

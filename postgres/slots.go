@@ -56,7 +56,8 @@ type DesiredSlots struct {
 	Ignored []SlotMatch            // left alone
 	Keep    bool                   // drop no slots
 	// UnusedTimeout is how long a slot that is not desired, and that pgregent did not create, may stay unused on a primary
-	// before it is dropped. Its consumer may be only temporarily disconnected.
+	// before it is dropped. Its consumer may be only temporarily disconnected. After the same time, an unused physical slot
+	// that is desired stops holding back vacuum.
 	UnusedTimeout time.Duration
 	// Removed is the physical slot of a member that an operator has removed, or "". UnusedTimeout does not apply to it.
 	Removed string
@@ -74,9 +75,11 @@ type DesiredSlots struct {
 	StandbyCluster bool
 }
 
-// SlotSettings holds the settings that logical slots need to survive a failover. They override Settings.Parameters
-// unless noted otherwise.
+// SlotSettings holds the settings that follow from the state of replication, such as those that logical slots need to
+// survive a failover. They override Settings.Parameters unless noted otherwise.
 type SlotSettings struct {
+	// Defaults holds parameters that a reload changes and that cannot prevent a start. Settings.Parameters overrides them.
+	Defaults map[string]string
 	// Feedback enables hot_standby_feedback, without which the primary removes catalog rows that a local slot needs.
 	Feedback bool
 	// Synced enables sync_replication_slots on PostgreSQL 17 and later.

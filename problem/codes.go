@@ -105,6 +105,7 @@ const (
 	LibrariesDiffer        Code = "libraries_differ"
 	HBADiffers             Code = "hba_differs"
 	ProgramMissing         Code = "program_missing"
+	MachineResized         Code = "machine_resized"
 	FsyncOff               Code = "fsync_off"
 	FullPageWritesOff      Code = "full_page_writes_off"
 	DefaultReadOnly        Code = "default_read_only"

@@ -58,6 +58,7 @@ const (
 	codeRollingRestartFailed   problem.Code = "rolling_restart_failed"
 
 	codeSlotRetainsWAL      problem.Code = "slot_retains_wal"
+	codeSlotNearLimit       problem.Code = "slot_near_limit"
 	codeSlotInvalidated     problem.Code = "slot_invalidated"
 	codeDiskLow             problem.Code = "disk_low"
 	codeCertificateExpiring problem.Code = "certificate_expiring"

@@ -394,6 +394,11 @@ var evaluateTests = []evaluateTest{
 		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
 		f.pg3.Diagnostics.Slots = []rest.SlotUsage{{Name: "own", WALStatus: "lost"}}
 	}, Warning, "slot_retains_wal:pg1 slot_invalidated:pg3"},
+	{"slots at half of their limit", func(f *fixture) {
+		f.pg1.Diagnostics.MaxRetainedWAL, f.pg2.Diagnostics.MaxRetainedWAL = 1<<30, 1<<29
+		slots := []rest.SlotUsage{{Name: "cdc", Active: true, RetainedBytes: 1 << 28}}
+		f.pg1.Diagnostics.Slots, f.pg2.Diagnostics.Slots, f.pg3.Diagnostics.Slots = slots, slots, slots
+	}, Warning, "slot_near_limit:pg2"},
 	{"the leader is in crash recovery", func(f *fixture) {
 		f.configure(`,"slots":{"cdc":{"type":"logical","database":"d","plugin":"p"}}`)
 		f.pg1.Status = rest.Status{State: cluster.StateStarting, Pgregent: &rest.PgregentStatus{Version: "1"}}

@@ -35,6 +35,7 @@ func (e *evaluation) checkDiagnostics(m Member) {
 			"check that PostgreSQL accepts another superuser connection and is not overloaded")
 	}
 	e.checkSlots(m)
+	e.checkSlotLimit(m)
 	e.checkSlotConsumers(m)
 	e.checkArchiver(m)
 	e.checkDisks(m)

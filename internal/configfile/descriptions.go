@@ -198,6 +198,9 @@ pgregent.state_dir | a string | ao | data_dir + .pgregent | The directory for th
 pgregent.guard | a string | ao | pgregent-guard in the directory of pgregent | The path of the guard executable.
 pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file, and pg_hba, pg_ident and parameters also with edit-config --protected.
 pgregent.cluster_key_file | a string | ao | derived from pki.dir | A file with the secret key of the protected settings, which must be the same on all members: at least 32 random characters, for example from openssl rand -hex 32. Further lines hold keys that only decrypt. A reload rereads the file. Without a key, the protected settings cannot be changed.
+pgregent.sizing.memory | a string | ro | - | The machine's memory, such as 16GB. It determines shared_buffers, effective_cache_size and maintenance_work_mem, unless they are set in this file or for the cluster. See docs/reference/defaults.md.
+pgregent.sizing.postgresql_memory | a string | ro | pgregent.sizing.memory | The part of the memory for which PostgreSQL is sized, on a machine that it shares.
+pgregent.sizing.disk | a string | ro | - | The size of the file system of pg_wal. With postgresql.automatic_parameters in the dynamic configuration, it determines max_wal_size and min_wal_size, unless they are set in this file or for the cluster.
 pgregent.timeouts.callback | an integer | ro | 300 | The timeout for a callback, in seconds.
 pgregent.timeouts.pre_promote | an integer | ro | 60 | The timeout for pre_promote, in seconds. primary_start_timeout applies if it is shorter.
 pgregent.timeouts.before_stop | an integer | ro | 10 | The timeout for before_stop, in seconds. It is limited to 30, and on the leader to primary_stop_timeout.

@@ -97,7 +97,8 @@ func Settings() []Setting {
 		{"pause", TypeBool, "off", false, "Maintenance mode. PostgreSQL is not promoted, fenced or started, except " +
 			"by a request that names the member."},
 		{"member_slots_ttl", TypeDuration, "30min", false,
-			"How long the replication slot of an absent member is kept. 0 drops it immediately."},
+			"How long the replication slot of an absent member is kept, and how long an inactive physical slot may hold back " +
+				"vacuum. 0 drops the former immediately."},
 		{"postgresql", TypeMapping, "", false, "PostgreSQL settings for all members. A member's configuration file " +
 			"takes precedence."},
 		{"postgresql.parameters", TypeParameters, "", false,
@@ -108,6 +109,9 @@ func Settings() []Setting {
 			"pg_ident_primary are supported."},
 		{"postgresql.recovery_conf", TypeParameters, "", false,
 			"Recovery parameters for replicas, such as restore_command."},
+		{"postgresql.automatic_parameters", TypeBool, "off", false,
+			"Lets each member choose max_wal_size, min_wal_size, max_slot_wal_keep_size and hot_standby_feedback, unless " +
+				"they are configured. `pgregent init` turns it on for an empty cluster. See docs/reference/defaults.md."},
 		{"postgresql.use_slots", TypeBool, "on", false, "Maintains a replication slot for each member."},
 		{"postgresql.use_pg_rewind", TypeBool, "off", false,
 			"Uses pg_rewind, where possible, instead of reinitializing a member whose WAL has diverged."},

@@ -42,6 +42,7 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 		// PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin.
 		s.Parameters["wal_retrieve_retry_interval"] = "500ms"
 	}
+	applySizing(&s, dynamic)
 	s.Roles = mergeRoleSettings(local.Roles, dynamic)
 	s.Methods = mergeReplicaMethods(local.Methods, dynamic)
 	s.UseSlots = true

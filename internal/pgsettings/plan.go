@@ -82,6 +82,7 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	next := Merge(local, after.PostgreSQL).ForRole(role)
 	p.addParameterChanges(was, next, server)
 	p.addNonParameterChanges(was, next)
+	p.addFlagChange("postgresql.automatic_parameters", HasAutomaticParameters(before.PostgreSQL), HasAutomaticParameters(after.PostgreSQL))
 	p.addOverriddenParameters(local, before, after)
 	p.addAgentSettingChanges(old, new)
 	for _, c := range p.Changes {
@@ -149,6 +150,8 @@ func parameterEffect(name, value string, given bool, server map[string]Parameter
 		return EffectNone, "overridden by ALTER SYSTEM on this member, until ALTER SYSTEM RESET " + name + " is run there"
 	}
 	if d, ok := postgres.ProtectedParameter(name); ok {
+		version, _ := strconv.Atoi(server["server_version_num"].Setting)
+		d.Default = d.DefaultFor(version / 10000)
 		switch {
 		case !given:
 			value = d.Default
@@ -205,14 +208,14 @@ func (p *Plan) addNonParameterChanges(was, next postgres.Settings) {
 	add("postgresql.pg_ident", was.Ident, next.Ident, slices.Equal(was.Ident, next.Ident))
 	add("postgresql.recovery_conf", formatKeyValues(was.RecoveryConf), formatKeyValues(next.RecoveryConf),
 		maps.Equal(was.RecoveryConf, next.RecoveryConf))
-	flag := func(name string, a, b bool) {
-		if a != b {
-			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: fmt.Sprint(a), New: fmt.Sprint(b),
-				Effect: EffectNextHACycle})
-		}
+	p.addFlagChange("postgresql.use_slots", was.UseSlots, next.UseSlots)
+	p.addFlagChange("postgresql.use_pg_rewind", was.UseRewind, next.UseRewind)
+}
+
+func (p *Plan) addFlagChange(name string, was, next bool) {
+	if was != next {
+		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: fmt.Sprint(was), New: fmt.Sprint(next), Effect: EffectNextHACycle})
 	}
-	flag("postgresql.use_slots", was.UseSlots, next.UseSlots)
-	flag("postgresql.use_pg_rewind", was.UseRewind, next.UseRewind)
 }
 
 func formatKeyValues(m map[string]string) []string {

@@ -29,6 +29,8 @@ type Diagnostics struct {
 	DataChecksums *bool        `json:"data_checksums,omitempty"`
 	Slots         []SlotUsage  `json:"slots,omitempty"`
 	Standbys      []StandbyLag `json:"standbys,omitempty"`
+	// MaxRetainedWAL is max_slot_wal_keep_size in bytes. It is 0 if there is no limit.
+	MaxRetainedWAL uint64 `json:"max_retained_wal,omitempty"`
 	// WALSegmentSize is in bytes. It is 0 if the member has no usable data directory.
 	WALSegmentSize uint64 `json:"wal_segment_size,omitempty"`
 	// Backups is the state of the backups. It is nil unless the member is the leader and has a backup tool.
@@ -112,6 +114,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
 	d.Proxies = r.Proxies.List()
+	d.MaxRetainedWAL = server.MaxRetainedWAL
 	if r.Backups != nil {
 		d.Backups = new(r.Backups())
 		d.Backups.Policy.TestQuery = backup.Query{} // Only administrators may read it.

@@ -63,7 +63,7 @@ func (s *Server) createComponents() {
 	}, s.dir, s.programs, s.client, s.certificates, s.log)
 	s.remote = remote.New(s.dir, s.programs, s.client, s.log)
 	s.wal = pgwal.New(pgwal.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.programs, s.log)
-	s.slots = slots.New(slots.Config{Now: cfg.Now}, s.dir, s.programs, s.client, s.log)
+	s.slots = slots.New(slots.Config{UseUnixSocketRepl: cfg.UseUnixSocketRepl, Now: cfg.Now}, s.dir, s.programs, s.client, s.log)
 	s.warmer = prewarm.New(s.client, cfg.Database)
 	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, s.log)
 	s.verifier = verify.New(verify.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.client, s.remote, s.log)

@@ -96,6 +96,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = slices.Concat(s.loginAndSettingProblems(), st.Problems, s.archiver.PollForeignTimelines(s.observer.lifetimeCtx, st))
 		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
+		st.Problems = append(st.Problems, s.sizingProblems(st)...)
 	}
 	s.archiver.BypassArchiveIfRestoreHangs(st)
 	if st.Responding && st.Role == postgres.RolePrimary {

@@ -71,6 +71,7 @@ type Server struct {
 	dataDirCache         atomic.Pointer[cachedDataDirState]
 	lockout              lockoutTracker
 	streamFailureTracker streamFailureTracker
+	memory               memoryCache
 	streamGrace          time.Duration // how long a replica may be disconnected unreported; shorter in tests
 
 	mu              sync.Mutex

@@ -338,6 +338,8 @@ func TestInitAdopt(t *testing.T) {
 		m.AwaitValue("SELECT count(*) FROM orders", "1")
 		m.AwaitValue("SHOW max_connections", "120")
 		m.AwaitValue("SHOW work_mem", "7MB")
+		m.AwaitValue(`SELECT count(*) FROM pg_settings WHERE source <> 'default'
+			AND name IN ('max_slot_wal_keep_size', 'hot_standby_feedback', 'checkpoint_timeout', 'wal_compression')`, "0")
 		m.AwaitValue("SHOW log_line_prefix", "'%p' ")
 		require.True(t, initrig.Await(func() bool {
 			conn, err := pgx.Connect(t.Context(),

@@ -136,6 +136,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 		NoRewind:  r.IsFalse("postgresql.use_pg_rewind"),
 		Roles:     buildRoleSettings(r),
 		Methods:   replicaMethods(r),
+		Sizing:    buildSizing(r),
 		RewindInPlace: r.IsFalse("postgresql.remove_data_directory_on_rewind_failure") ||
 			r.IsFalse("postgresql.remove_data_directory_on_diverged_timelines"),
 	}

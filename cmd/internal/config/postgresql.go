@@ -5,6 +5,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -22,6 +23,23 @@ func buildRoleSettings(r *configfile.Reader) map[string]postgres.RoleSettings {
 		}
 	}
 	return out
+}
+
+func buildSizing(r *configfile.Reader) postgres.Sizing {
+	size := func(name string) uint64 {
+		const least = 16 << 20 // A smaller number probably lacks its unit.
+		path := "pgregent.sizing." + name
+		if r.Value(path) == nil {
+			return 0
+		}
+		bytes, ok := pyvalue.ParseBytes(r.Value(path))
+		if !ok || bytes < least {
+			r.Errorf("%s is %v, expected a size of at least 16MB, such as 512MB or 16GB", path, r.Value(path))
+			return 0
+		}
+		return uint64(bytes)
+	}
+	return postgres.Sizing{Memory: size("memory"), PostgresMemory: size("postgresql_memory"), Disk: size("disk")}
 }
 
 func buildPostgreSQL(r *configfile.Reader) local.Config {

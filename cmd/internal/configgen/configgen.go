@@ -5,6 +5,7 @@ package configgen
 import (
 	"cmp"
 	"context"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -78,6 +79,9 @@ func baseConfig(ctx context.Context, environ []string) (File, error) {
 	}
 	f.setDefault("bootstrap.dcs.postgresql", "use_slots", true)
 	for _, p := range postgres.ProtectedParameters() {
+		if p.DefaultFor(math.MaxInt) != p.Default {
+			continue // The version of PostgreSQL is unknown here, so the agent has to choose.
+		}
 		var value any = p.Default
 		if n, err := strconv.Atoi(p.Default); err == nil {
 			value = n

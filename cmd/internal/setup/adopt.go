@@ -25,6 +25,7 @@ import (
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -311,6 +312,7 @@ func (s *standaloneServer) carryOverSettings(f *configFile, port int) {
 	hosts[last] = net.JoinHostPort(hosts[last], strconv.Itoa(f.Ports[join.PostgreSQL]))
 	f.PostgreSQLListen = strings.Join(hosts, ",")
 	f.Parameters = nil
+	f.Sizing = postgres.Sizing{}
 	f.Cluster.Users = map[string]string{pki.Superuser: adoptedSuperuser, pki.Replication: adoptedReplicator}
 	f.Protected.Parameters = s.protectedParameters
 	f.Protected.HBA = append([]string{

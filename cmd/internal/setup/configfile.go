@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // configFile holds the values of a member's configuration file.
@@ -21,6 +22,7 @@ type configFile struct {
 	BinDir                     string
 	PostgreSQLListen           string
 	Parameters                 map[string]string
+	Sizing                     postgres.Sizing
 	// Bootstrap is bootstrap.dcs. It is nil for a member that joins, which therefore never creates an empty cluster.
 	Bootstrap map[string]any
 	// Protected is not part of the file. It holds the first protected settings of a new cluster.
@@ -29,11 +31,11 @@ type configFile struct {
 
 // newConfigFile returns the configuration of a member with a new data directory.
 func (m *machine) newConfigFile(c join.Candidate, cluster join.ClusterInfo, pg installation) (configFile, error) {
-	memory, err := availableMemory(m.options.Memory)
+	sizing, err := m.sizing()
 	if err != nil {
 		return configFile{}, err
 	}
-	parameters := memoryParameters(memory)
+	parameters := map[string]string{}
 	if dir, ok := m.socketDir(); ok {
 		parameters["unix_socket_directories"] = dir
 	}
@@ -47,6 +49,7 @@ func (m *machine) newConfigFile(c join.Candidate, cluster join.ClusterInfo, pg i
 		BinDir:           pg.binDir,
 		PostgreSQLListen: c.ListenAddress(join.PostgreSQL),
 		Parameters:       parameters,
+		Sizing:           sizing,
 	}, nil
 }
 

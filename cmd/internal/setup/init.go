@@ -121,7 +121,9 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	file.Bootstrap = defaultDynamicConfig()
 	file.Protected = defaultProtectedSettings()
 	services := append(self.Services(cl.HasEmbeddedDCS()), self.ProxyServices()...)
-	if server != nil {
+	if server == nil {
+		addDefaultParameters(file.Bootstrap, m.walCompression(ctx, pg))
+	} else {
 		server.carryOverSettings(&file, o.PostgreSQLPort)
 		if file.Ports[join.PostgreSQL] == server.port {
 			services = slices.DeleteFunc(services, func(s join.Service) bool { return s == join.PostgreSQL })

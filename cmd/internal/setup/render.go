@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 )
 
 // yamlFileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker
@@ -148,6 +149,24 @@ pgregent:
   # "pgregent edit-config --protected", never from the dynamic configuration.
   forbid_dcs_commands: true
 `, f.StateDir)
+	f.writeSizing(w)
+}
+
+func (f configFile) writeSizing(w *yamlFileWriter) {
+	sizes := map[string]string{}
+	for name, size := range map[string]uint64{"memory": f.Sizing.Memory, "postgresql_memory": f.Sizing.PostgresMemory, "disk": f.Sizing.Disk} {
+		if size > 0 {
+			sizes[name] = pgsettings.FormatSize(size)
+		}
+	}
+	if len(sizes) == 0 {
+		return
+	}
+	w.write(`  # The size of this machine. It determines shared_buffers, max_wal_size and a few other parameters, unless they are set
+  # below or with "pgregent edit-config". See docs/reference/defaults.md.
+  sizing:
+`)
+	w.block(4, sizes)
 }
 
 func (f configFile) writePostgreSQL(w *yamlFileWriter) {

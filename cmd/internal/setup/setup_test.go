@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 )
 
 // newTestFile returns the configuration that init would write, and creates the secrets that it names. The directory's
@@ -54,7 +55,7 @@ func TestConfigurationOfInit(t *testing.T) {
 	}))
 	require.Equal(t, "no", c.Name)
 	require.Equal(t, "[fd00::1]:2380", c.Embedded.PeerConnectAddress)
-	require.Equal(t, "2048MB", c.LocalSettings.Parameters["shared_buffers"])
+	require.Equal(t, "2048MB", pgsettings.Merge(c.LocalSettings, nil).Parameters["shared_buffers"])
 	require.Equal(t, "verify-full", c.PostgreSQL.Replication.SSLMode)
 	require.NotEqual(t, c.PostgreSQL.Superuser.Password, c.PostgreSQL.Replication.Password)
 	require.Equal(t, "quorum", c.BootstrapDCS["synchronous_mode"])
@@ -116,7 +117,7 @@ func TestConfigurationOfAdoptedServer(t *testing.T) {
 		c := load(t, file)
 		require.Equal(t, want, c.PostgreSQL.Listen)
 		require.Equal(t, "10.0.0.1:5433", c.PostgreSQL.Connect)
-		require.NotContains(t, c.LocalSettings.Parameters, "shared_buffers")
+		require.NotContains(t, pgsettings.Merge(c.LocalSettings, nil).Parameters, "shared_buffers")
 	}
 }
 
@@ -134,7 +135,7 @@ func TestInvalidOptions(t *testing.T) {
 		require.ErrorContains(t, applySetFlags(defaultDynamicConfig(), new(defaultProtectedSettings()), []string{setting}), "--set", setting)
 	}
 	for _, memory := range []string{"4096", "much"} {
-		_, err := availableMemory(memory)
+		_, err := (&machine{options: Options{Memory: memory}}).sizing()
 		require.ErrorContains(t, err, "--memory")
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
@@ -54,6 +55,7 @@ type Slots struct {
 	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
 
 	consumers consumerProgress
+	automatic automaticParameters
 
 	slotCopies
 }
@@ -242,7 +244,8 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 }
 
 // slotsAreUpToDate reports whether another SyncSlots would do nothing: the last one had the same input and changed nothing.
-// Logical slots and slots that are to be dropped also depend on the time and on other servers, so they never settle.
+// Logical slots, and slots that are to be dropped or to lose their xmin, also depend on the time and on other servers, so
+// they never settle.
 // Neither does a slot that is behind its target, because a replica can advance it only as far as it has replayed.
 func (s *Slots) slotsAreUpToDate(w postgres.DesiredSlots) bool {
 	seen := s.server.Slots
@@ -250,7 +253,8 @@ func (s *Slots) slotsAreUpToDate(w postgres.DesiredSlots) bool {
 		target, wanted := w.Wanted[slot.Name]
 		usablePhysical := slot.Type == "physical" && slot.WALStatus != "lost"
 		behind := !slot.Active && slot.RestartLSN < target.At
-		return !wanted || !usablePhysical || behind
+		holdsBackVacuum := !slot.Active && slot.HasXmin
+		return !wanted || !usablePhysical || behind || holdsBackVacuum
 	}
 	unchanged := func(now, before postgres.Slot) bool {
 		if now.Active {
@@ -400,9 +404,13 @@ func (s *Slots) pollLeaderSlotPositions(ctx context.Context) {
 	}
 }
 
-// RequiredSettings returns the PostgreSQL settings that logical slots require.
+// RequiredSettings returns the PostgreSQL settings that logical slots require, and the automatic parameters.
 func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	var out postgres.SlotSettings
+	if pgsettings.HasAutomaticParameters(s.config.PostgreSQL) {
+		// The agent itself pauses replay for moments, which must not cause a reload.
+		out.Defaults = s.automatic.update(s.server.Status, max(s.config.MemberSlotsTTL, slotSyncInterval))
+	}
 	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
 		return out
 	}

@@ -49,9 +49,14 @@ func (m *Manager) renderConf(f postgresqlConfInputs) string {
 	return b.String()
 }
 
-// addSlotParameters adds the parameters that logical slots need. They are kept out of the validated settings, because they
+// addSlotParameters adds the parameters of postgres.SlotSettings. They are kept out of the validated settings, because they
 // cannot prevent a start and change with the replication topology.
 func (m *Manager) addSlotParameters(parameters map[string]string, slots postgres.SlotSettings) map[string]string {
+	for name, value := range slots.Defaults {
+		if _, given := parameters[name]; !given {
+			parameters[name] = value
+		}
+	}
 	if slots.Feedback {
 		parameters["hot_standby_feedback"] = "on"
 	}

@@ -29,7 +29,7 @@ type configPaths struct {
 
 // requestedItems returns the requested configuration and the items that fail static validation. It fills in c.paths.
 func (m *Manager) requestedItems(c *configureCall) (configItems, []rejectedItem, error) {
-	parameters, recovery, refused := m.serverParameters(c.settings)
+	parameters, recovery, refused := m.serverParameters(c.settings, m.programs.Major())
 	c.requestedRecovery = recovery
 	c.paths = configPaths{baseConf: m.dir.BaseConfigFile(), includePath: filepath.Base(m.dir.BaseConfigFile())}
 	if m.cfg.CustomConf != "" {
@@ -249,7 +249,7 @@ func (m *Manager) baselinesForBisection(c *configureCall) []configItems {
 		}
 		all = append(all, ran)
 	}
-	defaults, _, _ := m.serverParameters(postgres.Settings{})
+	defaults, _, _ := m.serverParameters(postgres.Settings{}, m.programs.Major())
 	bare := configItems(defaults)
 	for _, part := range []string{itemHBA, itemIdent} {
 		_, own := m.accessFileParameterAndPath(part)

@@ -15,7 +15,7 @@ import (
 // serverParameters derives the parameters of postgresql.conf from the settings. It lowercases names, validates and
 // defaults the protected parameters, separates the recovery parameters, and drops those that pgregent sets itself.
 // Invalid parameters are returned in refused.
-func (m *Manager) serverParameters(settings postgres.Settings) (parameters, recovery map[string]string,
+func (m *Manager) serverParameters(settings postgres.Settings, major int) (parameters, recovery map[string]string,
 	refused []rejectedItem) {
 	parameters, recovery = map[string]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(settings.Parameters)) {
@@ -52,14 +52,15 @@ func (m *Manager) serverParameters(settings postgres.Settings) (parameters, reco
 		}
 	}
 	for _, p := range postgres.ProtectedParameters() {
+		byDefault := p.DefaultFor(major)
 		value, given := parameters[p.Name]
 		if given && !p.Accept(value) {
 			refused = append(refused, rejectedItem{p.Name,
-				fmt.Sprintf("%s is not allowed in a managed cluster; using the default %s", strconv.Quote(value), p.Default)})
+				fmt.Sprintf("%s is not allowed in a managed cluster; using the default %s", strconv.Quote(value), byDefault)})
 			given = false
 		}
 		if !given {
-			value = p.Default
+			value = byDefault
 		}
 		if p.Name == "wal_level" && strings.EqualFold(value, "hot_standby") {
 			value = "replica" // the name of PostgreSQL 9.5 and before

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
+	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // TestParameterNames checks that a newline in a name cannot inject parameters.
@@ -23,7 +24,7 @@ func TestParameterNames(t *testing.T) {
 	parameters, recovery, _ := m.serverParameters(postgres.Settings{
 		Parameters:   map[string]string{bad: "x", "my.own_1": "y", "": "z", "1a": "z", "a-b": "z"},
 		RecoveryConf: map[string]string{bad: "x"},
-	})
+	}, 18)
 	for name := range parameters {
 		if !pgconf.IsParameterName(name) {
 			t.Errorf("%q was written", name)
@@ -37,6 +38,7 @@ func TestParameterNames(t *testing.T) {
 func TestDiscardingWALYieldsToAnyArchiver(t *testing.T) {
 	dir := t.TempDir()
 	m := &Manager{cfg: Config{CustomConf: filepath.Join(dir, "custom.conf")}, dir: &datadir.Dir{}, log: slog.New(slog.DiscardHandler)}
+	m.programs = programs.New(m.log)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "nested.conf"), []byte("archive_command = 'own %p'\n"), 0o600))
 	for _, c := range []struct {
 		parameters     map[string]string
@@ -66,7 +68,7 @@ func TestServerParameters(t *testing.T) {
 			"restore_command":   "cp", "my.own": "x", "work_mem": "4MB",
 		},
 		RecoveryConf: map[string]string{"recovery_min_apply_delay": "1h"},
-	})
+	}, 18)
 	want := map[string]string{
 		"max_connections": "100", "wal_level": "replica", "hot_standby": "on", "wal_log_hints": "on",
 		"max_wal_senders": "7",
@@ -108,7 +110,20 @@ func TestRecoveryConfCannotSetAddress(t *testing.T) {
 }
 
 func TestWALKeepSegmentsWithUnitIsRefused(t *testing.T) {
-	_, _, refused := new(Manager).serverParameters(postgres.Settings{Parameters: map[string]string{"wal_keep_segments": "4GB"}})
+	_, _, refused := new(Manager).serverParameters(postgres.Settings{Parameters: map[string]string{"wal_keep_segments": "4GB"}}, 18)
 	require.Len(t, refused, 1)
 	require.Equal(t, "wal_keep_segments", refused[0].Item)
+}
+
+func TestLockTableFollowsTheVersion(t *testing.T) {
+	const name = "max_locks_per_transaction"
+	for major, want := range map[int]string{18: "64", 19: "128"} {
+		if parameters, _, _ := new(Manager).serverParameters(postgres.Settings{}, major); parameters[name] != want {
+			t.Errorf("version %d: %s is %s, want %s", major, name, parameters[name], want)
+		}
+	}
+	configured := postgres.Settings{Parameters: map[string]string{name: "64"}}
+	if parameters, _, _ := new(Manager).serverParameters(configured, 19); parameters[name] != "64" {
+		t.Errorf("the configured value became %s", parameters[name])
+	}
 }

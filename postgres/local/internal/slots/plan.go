@@ -21,6 +21,8 @@ type slotRow struct {
 	Synced   bool `json:"synced"`
 }
 
+func (r *slotRow) holdsBackVacuum() bool { return r.HasXmin || r.CatalogXmin != 0 }
+
 // slotAction is the action that reconciles a slot.
 type slotAction int
 
@@ -30,6 +32,7 @@ const (
 	slotCreate
 	slotRecreate
 	slotAdvance
+	slotReleaseXmin
 	slotCopy     // on a replica: copy it from the leader, or remove it, while the server is stopped
 	slotFailover // enable its failover property
 )
@@ -172,7 +175,10 @@ func (v *slotPlanner) planPhysical(w postgres.DesiredSlot, slot *slotRow) (slotA
 	case slot.RestartLSN == 0:
 		return slotRecreate, "it does not reserve WAL"
 	case slot.HasXmin && !w.Used && mayDrop:
-		return slotRecreate, "its xmin holds back vacuum for a standby that streams from another server"
+		return slotReleaseXmin, "its xmin holds back vacuum for a standby that streams from another server"
+	case mayDrop && slot.holdsBackVacuum() && v.unusedFor(slot.Name) >= v.UnusedTimeout:
+		// The slot of a member outlives UnusedTimeout if the member's agent runs but its server does not.
+		return slotReleaseXmin, ""
 	case !w.Used && w.At > slot.RestartLSN:
 		// Advance the slot even if it has an xmin and may not be recreated yet. Otherwise it would retain all WAL.
 		return slotAdvance, ""

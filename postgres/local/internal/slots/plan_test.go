@@ -12,14 +12,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A physical slot whose standby now streams from another member keeps its xmin. It is recreated when that is allowed.
+// A physical slot whose standby now streams from another member keeps its xmin. It is released when that is allowed.
 // Otherwise, as during a DCS outage or a pause, it must still advance, or it retains all WAL.
 func TestAbandonedSlotWithXmin(t *testing.T) {
 	for name, c := range map[string]struct {
 		keep, settled bool
 		want          slotAction
 	}{
-		"normal operation":    {settled: true, want: slotRecreate},
+		"normal operation":    {settled: true, want: slotReleaseXmin},
 		"DCS outage or pause": {settled: true, keep: true, want: slotAdvance},
 		"no leader":           {want: slotAdvance},
 	} {

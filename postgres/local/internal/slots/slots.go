@@ -27,7 +27,8 @@ import (
 
 // Config holds the options of a Manager. Unless noted, local.Config documents them.
 type Config struct {
-	Now func() time.Duration
+	UseUnixSocketRepl bool
+	Now               func() time.Duration
 }
 
 // Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
@@ -61,7 +62,7 @@ const ownedSlotsFile = "slots.json"
 
 // syncState holds the state of Sync between calls.
 type syncState struct {
-	idleSlots map[string]slotIdleState // slots that are not desired
+	idleSlots map[string]slotIdleState // slots that are inactive
 	readiness slotReadiness
 }
 
@@ -185,7 +186,7 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 	now, unused := m.cfg.Now(), map[string]slotIdleState{}
 	for _, slot := range answer.Slots {
 		v.existing[slot.Name] = slot
-		if _, wanted := w.Wanted[slot.Name]; !wanted && !slot.Active {
+		if !slot.Active {
 			rest := slotIdleState{idleSince: now, restartLSN: slot.RestartLSN, confirmedLSN: slot.Confirmed}
 			if last, ok := m.state.idleSlots[slot.Name]; ok && last.restartLSN == rest.restartLSN && last.confirmedLSN == rest.confirmedLSN {
 				rest.idleSince = last.idleSince
@@ -205,6 +206,13 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 	switch step.action {
 	case slotKeep, slotCopy:
 		return nil
+	case slotReleaseXmin:
+		if err := m.releaseXmin(ctx, step.name); err == nil || desired.Used {
+			return err
+		}
+		// pg_hba.conf may refuse local replication connections. No standby streams from this slot, so it can do without its WAL.
+		step.action = slotRecreate
+		fallthrough
 	case slotDrop, slotRecreate:
 		drop := dropSlotIfInactive
 		if step.action == slotRecreate && v.existing[step.name].isInvalidatedPhysical() {
