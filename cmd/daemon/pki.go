@@ -158,6 +158,7 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 		Proxy:               c.Settings.Mapping("proxy"),
 		CertificateLifetime: d.config.PKI.CertificateLifetime,
 	}
+	cluster.SuperuserNeedsCertificate = c.PostgreSQL.Superuser.SSLCert == pki.Dir(c.PKI.Dir).CertPath()
 	shared, _, err := protected.Export(d.postgres.Paths().StateDir, c.Scope)
 	if err != nil {
 		return join.ClusterInfo{}, err

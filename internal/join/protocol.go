@@ -131,6 +131,9 @@ type ClusterInfo struct {
 	Users map[string]string `json:"users,omitempty"`
 	// HBA is pg_hba for the member's file. It is nil if the protected settings have it.
 	HBA []string `json:"pg_hba,omitempty"`
+	// SuperuserNeedsCertificate reports whether the servers verify client certificates against the cluster's CA, and the
+	// superuser presents the member's.
+	SuperuserNeedsCertificate bool `json:"superuser_needs_certificate,omitempty"`
 	// Proxy is the section proxy of a member's file, or nil.
 	Proxy map[string]any `json:"proxy,omitempty"`
 	// Repository is nil unless backups are enabled.

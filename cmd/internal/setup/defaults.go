@@ -41,6 +41,24 @@ func addDefaultParameters(dynamic map[string]any, walCompression string) {
 	}})
 }
 
+// defaultHBA returns the rules of pg_hba.conf for a new cluster.
+func defaultHBA(superuser, replicator string) []string {
+	return []string{
+		"local all all peer",
+		"hostssl all " + superuser + " 127.0.0.0/8 scram-sha-256",
+		"hostssl all " + superuser + " ::1/128 scram-sha-256",
+		remoteSuperuserRule(superuser),
+		"hostssl all all all scram-sha-256",
+		"hostssl replication " + replicator + " all scram-sha-256",
+	}
+}
+
+// remoteSuperuserRule returns the rule that admits the superuser over the network only from members. It recognizes them by their
+// certificates. Their addresses change, and a member's proxy would lend its address to every client.
+func remoteSuperuserRule(superuser string) string {
+	return "hostssl all " + superuser + " all scram-sha-256 clientcert=verify-ca"
+}
+
 // walCompression returns the fastest value of wal_compression that the installation supports. lz4 needs PostgreSQL 15 and
 // is optional in a build.
 func (m *machine) walCompression(ctx context.Context, pg installation) string {

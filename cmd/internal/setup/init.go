@@ -26,7 +26,10 @@ import (
 // DefaultClusterName is the name of a cluster unless --cluster is given.
 const DefaultClusterName = "main"
 
-const defaultReplicator = "replicator"
+const (
+	defaultSuperuser  = "postgres"
+	defaultReplicator = "replicator"
+)
 
 // InitOptions are the command-line options of init.
 type InitOptions struct {
@@ -151,6 +154,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 
 // installFirstMember creates the secrets of a new cluster and installs the member's files. adopted may be nil.
 func (m *machine) installFirstMember(ctx context.Context, file configFile, adopted *standaloneServer, finish finishFunc) error {
+	file.Cluster.SuperuserNeedsCertificate = slices.Contains(file.Protected.HBA, remoteSuperuserRule(file.Cluster.Users[pki.Superuser]))
 	return m.installMemberFiles(file, func(dir pki.Dir) error {
 		if err := protected.Seed(file.StateDir, file.Cluster.Scope, file.Protected); err != nil {
 			return err
@@ -168,7 +172,7 @@ func newCluster(o InitOptions) (c join.ClusterInfo, err error) {
 	c = join.ClusterInfo{
 		Scope:               cmp.Or(o.Cluster, DefaultClusterName),
 		Namespace:           "service",
-		Users:               map[string]string{pki.Superuser: "postgres", pki.Replication: defaultReplicator, pki.Rewind: "rewinder"},
+		Users:               map[string]string{pki.Superuser: defaultSuperuser, pki.Replication: defaultReplicator, pki.Rewind: "rewinder"},
 		CertificateLifetime: cmp.Or(o.CertificateLifetime, pki.DefaultLifetime),
 	}
 	if err := join.CheckName("--cluster", c.Scope); err != nil {
@@ -253,11 +257,7 @@ func defaultDynamicConfig() map[string]any {
 }
 
 func defaultProtectedSettings() protected.Settings {
-	return protected.Settings{Author: "pgregent init", ChangedAt: time.Now().UTC(), HBA: defaultHBA(defaultReplicator)}
-}
-
-func defaultHBA(replicator string) []string {
-	return []string{"local all all peer", "hostssl all all all scram-sha-256", "hostssl replication " + replicator + " all scram-sha-256"}
+	return protected.Settings{Author: "pgregent init", ChangedAt: time.Now().UTC(), HBA: defaultHBA(defaultSuperuser, defaultReplicator)}
 }
 
 // applySetFlags applies the values of --set to a dynamic configuration and validates the result. The settings that members

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/internal/pki"
 )
 
 // yamlFileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker
@@ -182,6 +183,9 @@ postgresql:
     ssl_cert_file: %s
     ssl_key_file: %s
 `, f.PostgreSQLListen, f.Address(join.PostgreSQL), f.DataDir, f.BinDir, f.PKI.CertPath(), f.PKI.KeyPath())
+	if f.Cluster.SuperuserNeedsCertificate {
+		w.write("    ssl_ca_file: %s\n", f.PKI.CACertPath())
+	}
 	if len(f.Parameters) > 0 {
 		w.block(4, f.Parameters)
 	}
@@ -194,6 +198,9 @@ postgresql:
       sslrootcert: %s
       channel_binding: require
 `, account, f.Cluster.Users[account], f.PKI.PasswordPath(account), f.PKI.CACertPath())
+		if account == pki.Superuser && f.Cluster.SuperuserNeedsCertificate {
+			w.write("      sslcert: %s\n      sslkey: %s\n", f.PKI.CertPath(), f.PKI.KeyPath())
+		}
 	}
 	if f.Cluster.HBA == nil {
 		w.write("  # pg_hba is shared by all members: see \"pgregent show-config --protected\".\n")

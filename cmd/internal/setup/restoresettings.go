@@ -48,7 +48,7 @@ func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
 func admitFirstMember(s *protected.Settings, users map[string]string) (notes []string) {
 	superuser, replication := users[pki.Superuser], users[pki.Replication]
 	if s.HBA == nil {
-		s.HBA = defaultHBA(replication)
+		s.HBA = defaultHBA(superuser, replication)
 		return []string{"The original members had pg_hba in their own files, so the cluster now has the default rules."}
 	}
 	rule := func(database, user, address string) string {

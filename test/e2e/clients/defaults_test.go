@@ -100,6 +100,33 @@ func TestPrivilegedVanishedClient(t *testing.T) {
 	m.AwaitValue("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "0")
 }
 
+// TestPrivilegedSuperuserNeedsCertificate checks that the superuser's password is not enough on another machine, also through
+// a member's proxy, which connects from the member's address.
+func TestPrivilegedSuperuserNeedsCertificate(t *testing.T) {
+	const invalidAuthorization = "28000"
+	c := initrig.New(t)
+	machines := rig.NewSwitch(t, 3)
+	first, joined, client := newMemberOn(c, machines[0]), newMemberOn(c, machines[1]), machines[2]
+	first.Init("--proxy-port", "5433", "--proxy-read-port", "5434")
+	joined.StartJoin()
+	c.AwaitHealthy()
+	c.Exec("CREATE USER app PASSWORD 'secret'")
+	for _, m := range c.Members {
+		m.AwaitValue("SELECT client_dn IS NOT NULL FROM pg_stat_ssl WHERE pid = pg_backend_pid()", "t")
+		m.AwaitValue("SELECT count(*) FROM pg_roles WHERE rolname = 'app'", "1")
+		for _, port := range []int{m.PGPort, 5433, 5434} {
+			_, err := connectFrom(t, client, m.Host, port, "app", "secret")
+			require.NoError(t, err)
+			_, err = connectFrom(t, client, m.Host, port, "postgres", m.Password("superuser"))
+			require.ErrorContains(t, err, invalidAuthorization)
+		}
+	}
+	require.True(t, initrig.Await(func() bool {
+		_, err := joined.Command("check", "--ignore=disk_low,dcs_too_few_voters,failover_impossible")
+		return err == nil
+	}))
+}
+
 // TestPrivilegedStandbyFeedback checks that a standby protects its queries, and that one that serves none lets vacuum go on.
 func TestPrivilegedStandbyFeedback(t *testing.T) {
 	c := initrig.New(t)
@@ -157,7 +184,7 @@ func TestPrivilegedStandbyFeedback(t *testing.T) {
 
 	t.Log("a delayed standby")
 	standby.AwaitValue("SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = 'pg1'", "t")
-	editFile(t, leader, `  parameters:\n`, "$0    recovery_min_apply_delay: 1h\n")
+	editFile(t, leader, `    ssl: "on"\n`, "$0    recovery_min_apply_delay: 1h\n")
 	standby.AwaitValue("SELECT active AND xmin IS NULL FROM pg_replication_slots WHERE slot_name = 'pg1'", "t")
 }
 
