@@ -61,9 +61,6 @@ restapi:
 %s
 bootstrap:
   dcs:%s
-    postgresql:
-      use_pg_rewind: true
-      parameters: {max_connections: %d}
   initdb:
   - encoding: UTF8
   - data-checksums%s
@@ -86,10 +83,19 @@ postgresql:
   - local all all trust
   - host all all %s scram-sha-256
   - host replication replicator %s scram-sha-256
-%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, d.dcsSection(), c.BootstrapDCS, c.options.MaxConnections,
+%s`, c.Scope, d.Name, d.apiAddr(), d.apiAddr(), c.options.ExtraRESTConfig, d.dcsSection(), c.dynamicConfig(),
 		segmentSize, d.listenAddr(), d.pgAddr(), d.DataDir, c.PGBinDir,
 		filepath.Join(c.RootDir, d.id+".pgpass"), d.SocketDir(), formatParameters(c.options.Parameters), d.clientCIDR(),
 		d.clientCIDR(), extra)), 0o600))
+}
+
+// dynamicConfig returns bootstrap.dcs, which is BootstrapDCS with the settings of PostgreSQL that every cluster needs.
+func (c *Cluster) dynamicConfig() string {
+	connections := fmt.Sprintf("parameters: {max_connections: %d", c.options.MaxConnections)
+	if strings.HasPrefix(c.BootstrapDCS, InitDCS) {
+		return strings.Replace(c.BootstrapDCS, "parameters: {", connections+", ", 1)
+	}
+	return c.BootstrapDCS + "\n    postgresql:\n      use_pg_rewind: true\n      " + connections + "}"
 }
 
 // dcsSection returns the section of the configuration file that selects the DCS.
