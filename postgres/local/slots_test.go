@@ -3,9 +3,7 @@
 package local
 
 import (
-	"log/slog"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -82,10 +80,10 @@ func TestPolledSlot(t *testing.T) {
 	require.Equal(t, 0, sync())
 }
 
-// TestLostSlot covers a recreated slot, with which PostgreSQL silently lets a consumer skip the gap.
+// TestLostSlot checks that only an operator replaces an invalidated logical slot, because PostgreSQL silently lets the consumer
+// of a new slot skip the gap.
 func TestLostSlot(t *testing.T) {
-	var log strings.Builder
-	r := newRig(t, "15", func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	r := newRig(t, "15", nil)
 	r.must(r.Initdb(t.Context(), nil))
 	s := r.logicalSettings()
 	s.Parameters["max_slot_wal_keep_size"], s.Parameters["min_wal_size"] = "1MB", "32MB"
@@ -105,6 +103,8 @@ func TestLostSlot(t *testing.T) {
 		r.sql("CHECKPOINT")
 	}
 	sync()
+	require.Equal(t, "lost", r.sql("SELECT wal_status FROM pg_replication_slots"))
+	r.sql("SELECT pg_drop_replication_slot('l')")
+	sync()
 	require.Equal(t, "0", r.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)"))
-	require.Regexp(t, `level=WARN .*slot=l .*must be resynchronized`, log.String())
 }

@@ -101,6 +101,9 @@ func (v *slotPlanner) plan() []slotStep {
 			step.action = slotRecreate
 			step.reason = "it is invalidated"
 		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
+		case slot.WALStatus == "lost" && desired.Logical() && !v.inRecovery:
+			// With a new slot, the consumer would skip the lost changes without an error. This one makes it fail until an
+			// operator drops the slot.
 		case slot.WALStatus == "lost" && !v.Keep:
 			step.action, step.reason = slotRecreate, "its WAL has been removed"
 		case desired.Logical():

@@ -222,13 +222,7 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 		if err != nil || !gone {
 			return err // it became active again
 		}
-		level := slog.LevelInfo
-		if !v.inRecovery && desired.Logical() && v.existing[step.name].WALStatus == "lost" {
-			level = slog.LevelWarn
-			step.reason += "; its consumer will miss changes without an error and must be resynchronized"
-		}
-		m.log.Log(ctx, level, "dropped replication slot", "slot", step.name, "type", v.existing[step.name].Type, "reason",
-			step.reason)
+		m.log.InfoContext(ctx, "dropped replication slot", "slot", step.name, "type", v.existing[step.name].Type, "reason", step.reason)
 		if step.action == slotDrop || desired.Logical() && v.inRecovery { // a logical slot is copied next
 			delete(v.owned, step.name)
 			return nil
