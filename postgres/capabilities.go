@@ -53,6 +53,9 @@ type Capabilities struct {
 	Profile Profiler
 	// Probe is not needed by any setting. Without it, a check does not test commits, logins and replication connections.
 	Probe Prober
+	// ProbeSessions is not needed by any setting. Without it, the node does not notice a server that keeps its sessions
+	// but starts no new ones, and no leader hands over to it for that reason.
+	ProbeSessions SessionProber
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes.
 	WatchExits ExitWatcher

@@ -22,7 +22,9 @@ const (
 const (
 	PostgresNotRunning   Code = "postgres_not_running"
 	PostgresUnresponsive Code = "postgres_unresponsive"
-	PostmasterSuspended  Code = "postmaster_suspended"
+	NewSessionsFail      Code = "new_sessions_fail"
+	NewSessionsBlocked   Code = "new_sessions_blocked"
+	NewSessionsRejected  Code = "new_sessions_rejected"
 	LoginFailed          Code = "login_failed"
 	SessionRejected      Code = "session_rejected"
 	PasswordRejected     Code = "password_rejected"

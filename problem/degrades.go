@@ -5,7 +5,7 @@ package problem
 // promoted if the alternative is to lose commits or to have no primary.
 func (c Code) Degrades() bool {
 	switch c {
-	case WorseThanLeader, PromotionBlocked, DataDamaged, DirectoryUnwritable:
+	case WorseThanLeader, PromotionBlocked, DataDamaged, DirectoryUnwritable, NewSessionsFail, NewSessionsRejected:
 		return true
 	}
 	return false

@@ -26,6 +26,7 @@ func (c allCapabilities) Capabilities() postgres.Capabilities {
 	caps := c.Fake.Capabilities()
 	caps.TransferWAL = c
 	caps.Profile = c
+	caps.ProbeSessions = c
 	caps.WatchExits = c
 	caps.StandbySignal = c
 	return caps
@@ -35,6 +36,10 @@ func (allCapabilities) SetStandbySignal(context.Context, bool) error { return ni
 
 func (allCapabilities) Profile(context.Context) (postgres.Profile, error) {
 	return postgres.Profile{}, nil
+}
+
+func (allCapabilities) ProbeSession(context.Context) postgres.SessionResult {
+	return postgres.SessionResult{}
 }
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/forecast"
 	"github.com/pgregent/pgregent/internal/policy"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -71,17 +69,12 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 				return locked == (n.node.Report().Reason == string(policy.ReasonUnresponsive))
 			})
 		}
-		check := func(n *bubbleNode, path string) int {
-			response := httptest.NewRecorder()
-			rest.NewHandler(n.node, rest.Options{}).ServeHTTP(response, httptest.NewRequest(http.MethodGet, path, nil))
-			return response.Code
-		}
 
 		lock(leader, true)
 		<-time.After(time.Minute)
 		require.Equal(t, cluster.StateRunning, leader.node.Report().State)
 		require.Equal(t, cluster.RolePrimary, leader.node.Report().Role)
-		require.Equal(t, http.StatusOK, check(leader, "/primary"))
+		require.Equal(t, http.StatusOK, leader.healthCheck("/primary"))
 		snap, statuses := clientView(t, b)
 		require.True(t, forecast.NewOverview("demo", snap, statuses, time.Now()).AcceptsWrites)
 		require.Equal(t, leader.name, clientForecast(t, b, replica.name).Leader)
@@ -89,7 +82,7 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 
 		lock(replica, true)
 		require.Equal(t, cluster.StateUnknown, replica.node.Report().State)
-		require.Equal(t, http.StatusServiceUnavailable, check(replica, "/primary"))
+		require.Equal(t, http.StatusServiceUnavailable, replica.healthCheck("/primary"))
 		require.False(t, clientForecast(t, b, leader.name).Writes)
 		lock(replica, false)
 	})

@@ -27,6 +27,7 @@ var decisionMessages = map[policy.Reason]string{
 	policy.ReasonStartTimeout:      "PostgreSQL is unavailable for longer than primary_start_timeout",
 	policy.ReasonStartFailed:       "PostgreSQL failed to start",
 	policy.ReasonUnresponsive:      "PostgreSQL is not responding",
+	policy.ReasonSessionsFail:      "PostgreSQL cannot start sessions",
 	policy.ReasonIneligibleLeader:  "leader is ineligible and must step down",
 	policy.ReasonSwitchover:        "switchover in progress",
 	policy.ReasonScheduled:         "switchover is scheduled",

@@ -97,6 +97,7 @@ type Node struct {
 	scripts       *scripts
 	monitor       *verdictMonitor
 	probeMonitor  *probeMonitor
+	sessions      *sessionMonitor
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
@@ -176,6 +177,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
+	n.sessions = &sessionMonitor{host: env.Host}
 	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)
 
@@ -243,6 +245,9 @@ func (n *Node) serve(ctx context.Context) error {
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
 	if n.deps.Postgres.Capabilities().Profile != nil {
 		n.host.Go(func() { n.compareWithLeaderPeriodically(runCtx) })
+	}
+	if n.deps.Postgres.Capabilities().ProbeSessions != nil {
+		n.host.Go(func() { n.probeSessionsPeriodically(runCtx) })
 	}
 	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)
 	err = n.loop(runCtx)

@@ -140,10 +140,11 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	return rest.Status{
 		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
-		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
+		Location: s.Current, Received: s.Received, Replayed: s.Replayed, ReplicationState: r.ReplicationState(),
 		Pgregent: &rest.PgregentStatus{Instance: r.Instance, DCSAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
 			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Ineligible: r.Ineligible, Slots: r.Slots, Archived: r.Archived,
-			Replayed: r.Replayed, LeaseRevision: r.LeaseRevision, DisconnectedFrom: r.DisconnectedFrom, Failsafe: r.Failsafe},
+			Replayed: r.Replayed, LeaseRevision: r.LeaseRevision, DisconnectedFrom: r.DisconnectedFrom, Failsafe: r.Failsafe,
+			SessionsWork: r.SessionsWork},
 	}, nil
 }
 

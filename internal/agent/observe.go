@@ -58,6 +58,8 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()
 	n.problems.ReplaceForSource(component.SourceDiskProbes, n.diskProblems())
+	n.sessions.forgetUnless(n.runningPostmaster())
+	n.sessions.reportProblem(n.problems)
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotionProgress()
 	// PostgreSQL is running again after an operator's request.

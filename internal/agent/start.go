@@ -179,6 +179,7 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 		return err
 	}
 	n.server.ExpectExitOf(n.guard.Postmaster.PID)
+	n.sessions.recordRestart()
 	r := restartParams{role: postgres.RoleReplica, upstream: n.upstreamFor(a.Member),
 		startTimeout: n.requests.setStartTimeout(limit),
 		stopTimeout:  n.config.PrimaryStopTimeout}

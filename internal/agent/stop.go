@@ -73,6 +73,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 		return err
 	}
 	n.tracer.StartPhase(api.StepStop)
+	n.sessions.recordHandover()
 	plan := n.server.PlanShutdown(ctx, candidate)
 	// CloseEpochGracefully returns once the shutdown checkpoint is written. awaitArchiverAndSendersExit waits for the remaining
 	// processes.

@@ -115,6 +115,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v.Stopping = n.guard.Postmaster.Stopping
 	v.Uninspected = uninspected
 	v.LockedOut = policy.Cause(s.LockedOut)
+	v.Sessions = n.sessions.view()
 	v.Redo = s.Control.Redo
 	v.Major = s.Control.CatalogMajor
 	v.EndFromTail = n.lineage.WALEndIsFromTail()

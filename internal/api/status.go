@@ -59,6 +59,9 @@ type PgregentStatus struct {
 	EndAge            float64            `json:"end_age"`                       // seconds since End was observed
 	ReplayingLocalWAL bool               `json:"replaying_local_wal,omitempty"` // a replica is still reading local WAL, so End may advance
 	WasPrimary        bool               `json:"was_primary,omitempty"`         // pg_control was last written by a primary
+	// SessionsWork reports that the agent's last attempt to open a new session succeeded, and that the member has not
+	// handed over in the last ten minutes because such attempts had failed.
+	SessionsWork bool `json:"sessions_work,omitempty"`
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member breaks ties
 	// in elections by replay position. Deferring on that ground to a member that does not do so could leave both
 	// waiting forever.
@@ -232,6 +235,7 @@ func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 	}
 	p.RolledBack = g.RolledBack
 	p.DiskStalled = g.DiskStalled
+	p.SessionsWork = g.SessionsWork
 	p.Superseded = g.Superseded
 	p.Restored = g.Reason == string(policy.ReasonRestored)
 	p.HoldsLease = g.LeaseLeft > 0

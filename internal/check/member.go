@@ -95,7 +95,7 @@ func (e *evaluation) checkReplication(m Member) {
 		problem.SystemIDMismatch, problem.MajorVersionMismatch, problem.CloneFailed, problem.RewindFailed,
 		problem.NotStreaming, problem.ReplicationRefused, problem.LeaderCertificateInvalid, problem.WALRemoved,
 		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.LoginFailed,
-		problem.PostgresUnresponsive, problem.PostmasterSuspended, problem.CannotJoin)
+		problem.PostgresUnresponsive, problem.NewSessionsFail, problem.CannotJoin)
 	switch {
 	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkLeaderCanCommit
 	case isLeader && !running:

@@ -89,6 +89,10 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 	case postgres.ProbeWritable:
 		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
 	}
+	concernsEverySession := r.Kind == postgres.ProbeLanguage || r.Kind == postgres.ProbeLogin && r.Target == ""
+	if concernsEverySession && e.hasProblem(m, problem.NewSessionsFail) {
+		return true
+	}
 	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
 	isKnownDown := hasAlarm && !m.Status.HasPosition
 	return e.isInPlannedOutage(m.Name) || isKnownDown && !m.agentStatus().Writable

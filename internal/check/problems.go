@@ -20,7 +20,12 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		if p.Code == problem.ReplayBlocked {
 			p.Cause, remedy = m.withReplayBlockers(p.Cause, remedy)
 		}
-		e.addFinding(severityOf(p.Code), p.Code, m.Name, p.Cause, remedy)
+		severity := severityOf(p.Code)
+		turnsClientsAway := p.Code == problem.NewSessionsFail || p.Code == problem.NewSessionsBlocked
+		if turnsClientsAway && m.Name == e.clusterState.Leader.Name {
+			severity = Critical
+		}
+		e.addFinding(severity, p.Code, m.Name, p.Cause, remedy)
 	}
 }
 

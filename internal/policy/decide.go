@@ -113,11 +113,11 @@ func decideByState(v View, c Config) Decision {
 	case c.Dynamic.Pause:
 		return decideWhilePaused(v, c)
 	case v.Lease.Open:
-		return decideAsLeader(v, c)
+		return repairFailingSessions(v, c, decideAsLeader(v, c))
 	case v.hasOtherLeader() && !v.Lease.mayAcquire():
 		// A leader key counts only while its lease lasts. The key of a dead leader remains until its DCS session expires,
 		// which would delay the failover, so the acquisition removes it (rule R5).
-		d := decideAsFollower(v, c)
+		d := repairFailingSessions(v, c, decideAsFollower(v, c))
 		if in := v.Lease.AcquirableIn; in > 0 {
 			d.Wake = minWakeInterval(d.Wake, in)
 		}

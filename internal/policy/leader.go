@@ -228,7 +228,10 @@ func decideUnresponsiveLeader(v View, c Config) Decision {
 		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
 			roundForDisplay(v.Server.DownFor), limit, v.Server.LockedOut)
 	}
-	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
+	// A server that rejects the agent may be serving applications, and its replacement may reject the agent too.
+	// repairFailingSessions tells these cases apart, and loses no commit.
+	isLeftToProbe := v.Server.LockedOut.Applies() && v.Server.Sessions.Probed
+	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout) && !isLeftToProbe
 	// With a full disk, a server may start but reject all connections, and waiting for the start timeout would not help.
 	isHopeless := v.Self.StepDown.Applies() && v.Server.DownFor > unresponsiveTimeout
 	if overdue || isHopeless {

@@ -18,6 +18,7 @@ const (
 	ReasonStartTimeout      Reason = "start-timeout"
 	ReasonStartFailed       Reason = "start-failed"
 	ReasonUnresponsive      Reason = "unresponsive"
+	ReasonSessionsFail      Reason = "sessions-fail"
 	ReasonIneligibleLeader  Reason = "ineligible-leader"
 	ReasonSwitchover        Reason = "switchover"
 	ReasonScheduled         Reason = "scheduled"
@@ -107,7 +108,9 @@ func ReasonExplanations() []ReasonExplanation {
 		{ReasonStartFailed, "The leader's PostgreSQL fails to start with a persistent error. The leader releases the " +
 			"lease immediately if another member can be promoted, and retries with backoff otherwise."},
 		{ReasonUnresponsive, "PostgreSQL is running but rejects the agent's login or, on a replica, does not " +
-			"respond. On a replica, the agent only reports this. A leader keeps the lease for up to primary_start_timeout."},
+			"respond. On a replica, the agent only reports this. A leader keeps the lease for at least primary_start_timeout."},
+		{ReasonSessionsFail, "PostgreSQL is running, but the agent's attempts to open a new session keep failing. A leader " +
+			"hands over to a member on which they succeed. Otherwise the agent restarts PostgreSQL once, if that cures the error."},
 		{ReasonIneligibleLeader, "This node should not be the leader, for example because its disk is full or it " +
 			"does not support a safety-related setting. It switches over as soon as another member can be promoted."},
 		{ReasonSwitchover, "The failover key holds a request, and this node is the leader. It polls the members, " +

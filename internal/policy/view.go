@@ -205,6 +205,7 @@ type Server struct {
 	Incomplete Cause
 	// LockedOut is the error with which the running server rejects the agent's login.
 	LockedOut Cause
+	Sessions  Sessions
 
 	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
 	// example after a crash until the WAL has been read.
@@ -314,6 +315,7 @@ type Peer struct {
 	Tags              cluster.Tags
 	Ineligible        bool            // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
 	DiskStalled       bool            // a write to its state directory is overdue, so a promotion would have to wait
+	SessionsWork      bool            // it reports that its PostgreSQL starts new sessions
 	EndAge            time.Duration   // age of End at the time of the response; 0 for Patroni members
 	ReplayingLocalWAL bool            // it is still replaying its local WAL, which may end beyond End
 	StoreAge          time.Duration   // time since it last reached the DCS; 0 for Patroni members

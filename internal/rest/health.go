@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -111,10 +112,16 @@ func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCh
 	}
 	j.leader = isLeader && !r.Bootstrapping
 	want := query.Get("replication_state")
-	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning &&
+	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning && !failsNewSessions(r) &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&
 		!r.Tags.NoLoadBalance() && !exceedsMaxLag(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
 	return j
+}
+
+// failsNewSessions reports whether the server cannot start a session for any client. That takes a standby out of service. A
+// primary stays in it, because a load balancer would end the sessions that can still commit, and has no other server for them.
+func failsNewSessions(r *Report) bool {
+	return problem.Find(r.ProblemDetails, problem.NewSessionsFail).Code != ""
 }
 
 // leaderLSN returns the leader's last known WAL position. It ignores stale data from the DCS.
@@ -190,7 +197,7 @@ func readinessStatus(r *Report, query url.Values, now time.Time) int {
 	if evaluateHealthCheckRoles(r, nil, now).leader {
 		return http.StatusOK
 	}
-	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming {
+	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming || failsNewSessions(r) {
 		return http.StatusServiceUnavailable
 	}
 	end := leaderLSN(r)

@@ -209,6 +209,14 @@ func (p *Postgres) Profile(ctx context.Context) (postgres.Profile, error) {
 	return Call(p.host, func() (postgres.Profile, error) { return p.caps.Profile.Profile(ctx) })
 }
 
+// ProbeSession yields the host while it calls [postgres.SessionProber.ProbeSession].
+func (p *Postgres) ProbeSession(ctx context.Context) (postgres.SessionResult, error) {
+	if p.caps.ProbeSessions == nil {
+		return postgres.SessionResult{}, missingCapabilityError("ProbeSessions")
+	}
+	return Call(p.host, func() (postgres.SessionResult, error) { return p.caps.ProbeSessions.ProbeSession(ctx), nil })
+}
+
 // ReadWAL yields the host while it calls [postgres.WALTransferer.ReadWAL].
 func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error) {
 	if p.caps.TransferWAL == nil {

@@ -43,8 +43,6 @@ type sqlObserver struct {
 	lastStatusRow   statusRow
 	timeline        timelineCache
 	history         historyCache
-
-	suspendedPostmasterDetector suspendedPostmasterDetector
 }
 
 // historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
@@ -227,9 +225,6 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
 	problems := append(row.durabilityProblems(), l.writeBlockingProblems(ctx, s, row)...)
-	if p := l.suspendedPostmasterDetector.check(ctx, s); p.Code != "" {
-		problems = append(problems, p)
-	}
 	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.hasStaleSyncExemption(ctx, row) {
 		l.closeConnections()
 	}

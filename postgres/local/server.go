@@ -70,6 +70,7 @@ type Server struct {
 	dataDirObserver      dataDirObserver // reads pg_control and markers concurrently with the status query
 	dataDirCache         atomic.Pointer[cachedDataDirState]
 	lockout              lockoutTracker
+	sessionWasBlocked    atomic.Bool // the last result of ProbeSession
 	streamFailureTracker streamFailureTracker
 	memory               memoryCache
 	streamGrace          time.Duration // how long a replica may be disconnected unreported; shorter in tests
@@ -135,6 +136,7 @@ func (s *Server) Capabilities() postgres.Capabilities {
 	caps.TransferWAL = s
 	caps.Profile = s
 	caps.Probe = s
+	caps.ProbeSessions = s
 	caps.Access = s
 	caps.WatchExits = s
 	caps.Upgrade = s

@@ -44,6 +44,7 @@ const (
 	SourceDiskProbes
 	SourceWarnings
 	SourceServices
+	SourceSessions
 )
 
 // Set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.

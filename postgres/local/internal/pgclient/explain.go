@@ -45,7 +45,7 @@ func (cl *Client) LoginRemedy(err error) (remedy string, rejected bool) {
 	switch {
 	case errors.As(err, &settings):
 		return checkTLS, true
-	case lacksPrivilege(err):
+	case LacksPrivilege(err):
 		return cl.NotSuperuserRemedy(), true
 	case errors.As(err, &login) && errors.As(err, &server):
 		switch server.Code {
@@ -88,9 +88,9 @@ func (cl *Client) NotSuperuserRemedy() string {
 		"and reload PostgreSQL with pg_ctl"
 }
 
-// lacksPrivilege reports whether err is a failed privilege check, which a superuser always passes. A file that the server
+// LacksPrivilege reports whether err is a failed privilege check, which a superuser always passes. A file that the server
 // may not access has the same SQLSTATE, and messages may be translated, so the error's source file decides.
-func lacksPrivilege(err error) bool {
+func LacksPrivilege(err error) bool {
 	var server *pgconn.PgError
 	return errors.As(err, &server) && server.Code == "42501" &&
 		slices.Contains([]string{"aclchk.c", "guc.c", "guc_funcs.c", "postinit.c"}, server.File)

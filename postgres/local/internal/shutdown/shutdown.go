@@ -56,10 +56,14 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.ShutdownPlan, l
 			phase = current
 			since = time.Now().Add(-pollInterval)
 		}
-		if phase == phaseRunning || time.Since(since) < PhaseGrace || ctx.Err() != nil {
+		if time.Since(since) < PhaseGrace || ctx.Err() != nil {
 			continue
 		}
 		switch phase {
+		case phaseRunning: // A stopped postmaster cannot act on the request.
+			if p, _ := pgproc.ReadPIDFile(dataDir); pgproc.IsPostmaster(p.PID, dataDir) {
+				children = []pgproc.Child{{PID: p.PID, InnerPID: p.PID, Title: "postmaster"}}
+			}
 		case phaseBackends:
 			e.terminateBackends(ctx, children)
 		case phaseWalsenders:

@@ -1,0 +1,157 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+const (
+	// sessionProbeInterval applies while the probe passes, and sessionRetryInterval otherwise.
+	sessionProbeInterval = 10 * time.Second
+	sessionRetryInterval = 3 * time.Second
+	// sessionRepairInterval is the least time between two attempts to cure failing sessions on one member. It keeps a
+	// fault that returns, or that follows the leadership after all, from causing one outage after another.
+	sessionRepairInterval = 10 * time.Minute
+)
+
+// sessionMonitor tracks whether the local server can start sessions; see postgres.SessionProber.
+type sessionMonitor struct {
+	host sched.Host
+
+	postmaster  int // the server to which the results belong
+	last        postgres.SessionResult
+	since       time.Duration // when the probe first had the outcome of last
+	isConfirmed bool          // at least two probes in a row have had that outcome
+
+	nextRestartAt   time.Duration
+	nextTakeoverAt  time.Duration // until then, no leader should hand this member its own fault back
+	isStillUnproven bool          // the probe has not passed since the last restart
+}
+
+// probeSessionsPeriodically probes the server until ctx is done.
+func (n *Node) probeSessionsPeriodically(ctx context.Context) {
+	m := n.sessions
+	for sched.Sleep(ctx, n.host, m.interval()) {
+		if !n.mayProbeSession() {
+			continue
+		}
+		postmaster := n.runningPostmaster()
+		result, err := n.postgres.ProbeSession(ctx)
+		if err != nil || !n.mayProbeSession() { // A task that has begun meanwhile may have caused a failure.
+			continue
+		}
+		if m.record(postmaster, result) {
+			n.inbox.WakeLoop()
+		}
+	}
+}
+
+// runningPostmaster returns the PID of the postmaster under the guard, or 0.
+func (n *Node) runningPostmaster() int {
+	if !n.guard.Postmaster.Running {
+		return 0
+	}
+	return n.guard.Postmaster.PID
+}
+
+// mayProbeSession reports whether the server is in service. A new session could delay a shutdown, and pg_upgrade must find none.
+func (n *Node) mayProbeSession() bool {
+	isInCutover := n.store.InUpgradeCutover() || n.store.InRestoreCutover()
+	return n.guard.Postmaster.Running && n.tasks.Current == nil && !isInCutover && !n.isBootstrapping()
+}
+
+func (m *sessionMonitor) interval() time.Duration {
+	if m.last.Outcome == postgres.SessionPassed {
+		return sessionProbeInterval
+	}
+	return sessionRetryInterval
+}
+
+// record takes in the result of a probe, and reports whether the HA loop should see it at once.
+func (m *sessionMonitor) record(postmaster int, result postgres.SessionResult) (isUrgent bool) {
+	m.forgetUnless(postmaster)
+	isChanged := result.Outcome != m.last.Outcome
+	if isChanged {
+		m.since = m.host.Now()
+	}
+	isNewlyConfirmed := !m.isConfirmed && result.Cause != ""
+	m.last = result
+	m.isConfirmed = !isChanged
+	if result.Outcome == postgres.SessionPassed {
+		m.isStillUnproven = false
+	}
+	return isChanged || isNewlyConfirmed || m.isFaulty()
+}
+
+// forgetUnless discards the results unless they belong to the given postmaster.
+func (m *sessionMonitor) forgetUnless(postmaster int) {
+	if postmaster != m.postmaster {
+		m.postmaster = postmaster
+		m.last = postgres.SessionResult{}
+		m.isConfirmed = false
+	}
+}
+
+// isFaulty reports whether sessions fail for a cause that may be this member's own.
+func (m *sessionMonitor) isFaulty() bool {
+	return m.isConfirmed && (m.last.Outcome == postgres.SessionFailed || m.last.Outcome == postgres.SessionRejected)
+}
+
+// recordRestart is called when PostgreSQL is restarted, whoever has requested that.
+func (m *sessionMonitor) recordRestart() {
+	if m.isFaulty() {
+		m.nextRestartAt = m.host.Now() + sessionRepairInterval
+		m.isStillUnproven = true
+	}
+}
+
+// recordHandover is like recordRestart for the shutdown of a primary that hands over.
+func (m *sessionMonitor) recordHandover() {
+	if m.isFaulty() {
+		m.recordRestart()
+		m.nextTakeoverAt = m.nextRestartAt
+	}
+}
+
+func (m *sessionMonitor) view() policy.Sessions {
+	v := policy.Sessions{Probed: m.last.Outcome != postgres.SessionUntested}
+	if m.isFaulty() {
+		v.Fault = policy.Cause(m.last.Cause)
+		v.FailingFor = m.host.Now() - m.since
+		v.AgentOnly = m.last.Outcome == postgres.SessionRejected
+		v.MayRestart = m.last.RestartCures && !m.isStillUnproven && m.host.Now() >= m.nextRestartAt
+	}
+	return v
+}
+
+// reportProblem raises or clears the problem. A server that rejects the agent's only session, or its password, has been
+// reported by the controller.
+func (m *sessionMonitor) reportProblem(problems *component.Problems) {
+	isReported := problems.Has(problem.LoginFailed) || problems.Has(problem.PasswordRejected)
+	p := problem.Problem{Remedy: m.last.Remedy}
+	switch {
+	case !m.isConfirmed:
+	case m.last.Outcome == postgres.SessionFailed:
+		p.Code = problem.NewSessionsFail
+		p.Cause = "new sessions fail: " + m.last.Cause
+	case isReported:
+	case m.last.Outcome == postgres.SessionBlocked:
+		p.Code = problem.NewSessionsBlocked
+		p.Cause = "new sessions are blocked: " + m.last.Cause
+	case m.last.Outcome == postgres.SessionRejected:
+		p.Code = problem.NewSessionsRejected
+		p.Cause = "the agent cannot open a new session: " + m.last.Cause
+	}
+	problems.ReplaceForSource(component.SourceSessions, []problem.Problem{p})
+}
+
+func (m *sessionMonitor) fillReport(r *api.Report) {
+	r.SessionsWork = m.last.Outcome == postgres.SessionPassed && m.host.Now() >= m.nextTakeoverAt
+}
