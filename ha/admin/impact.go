@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -81,7 +82,7 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 	for _, slot := range slots {
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		switch {
-		case c.IsPermanentOrMemberSlot(slot.Name) || slot.Name == postgres.ArchiveSlot:
+		case c.IsPermanentOrMemberSlot(slot.Name), slot.Name == postgres.ArchiveSlot, slot.Name == slotname.ConflictDetection:
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
 		case how == restarted && (onLeader || standbyKeepsUndeclaredSlot(c, slot)):
 		default:

@@ -113,7 +113,7 @@ func discardedBy(r backup.Recovery, fork wal.LSN) func(backup.Record) bool {
 // describeBrokenConsumers names the slots and replication clients of the primary that do not survive a restore in place, and
 // the members that are down.
 func describeBrokenConsumers(r *api.Report) (warnings []string) {
-	own := []string{postgres.ArchiveSlot}
+	own := []string{postgres.ArchiveSlot, slotname.ConflictDetection}
 	for _, m := range r.Cluster.Members {
 		own = append(own, m.Name, slotname.ForMember(m.Name))
 	}

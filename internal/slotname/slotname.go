@@ -7,6 +7,10 @@ import (
 	"unicode"
 )
 
+// ConflictDetection is the slot that PostgreSQL 19 and later maintain on a primary for subscriptions with retain_dead_tuples.
+// It has no consumer, and SQL can neither create nor drop it.
+const ConflictDetection = "pg_conflict_detection"
+
 // Valid reports whether name is a valid replication slot name in PostgreSQL.
 func Valid(name string) bool {
 	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""

@@ -85,6 +85,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		if err := s.wal.CompleteFirstSegments(ctx, control); err != nil {
 			return postgres.Command{}, err
 		}
+		if err := s.slots.RemoveConflictDetectionSlot(ctx); err != nil {
+			return postgres.Command{}, err
+		}
 	}
 	s.serverLog.MarkServerStart(role)
 	return postgres.Command{Path: s.programs.Paths()["postgres"],

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -20,7 +21,7 @@ var tableSyncSlot = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
 func (s *Slots) undeclaredSlots() (found []postgres.Slot) {
 	for _, slot := range s.server.Slots {
 		hasConsumer := slot.Type == "logical" || slot.Active
-		isInternal := slot.Name == postgres.ArchiveSlot || tableSyncSlot.MatchString(slot.Name)
+		isInternal := slot.Name == postgres.ArchiveSlot || slot.Name == slotname.ConflictDetection || tableSyncSlot.MatchString(slot.Name)
 		if hasConsumer && !isInternal && !s.store.IsPermanentOrMemberSlot(slot.Name) {
 			found = append(found, slot)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -86,6 +87,10 @@ func (v *slotPlanner) plan() []slotStep {
 		step := slotStep{name: name}
 		desired, wanted := v.Wanted[name]
 		switch slot := v.existing[name]; {
+		case name == slotname.ConflictDetection && v.major >= 19:
+			if slot != nil && v.inRecovery { // Something other than pgregent has started the standby.
+				step.err = errors.New("it holds back vacuum, and cannot be dropped while PostgreSQL runs: restart this member with `pgregent restart`")
+			}
 		case !wanted:
 			step.action, step.reason = v.planUnwanted(slot)
 		case !IsValidName(name):
