@@ -56,6 +56,7 @@ const (
 	DependsOnExtension      DependencyKind = "extension"
 	DependsOnLibrary        DependencyKind = "library"
 	DependsOnLocale         DependencyKind = "locale"
+	DependsOnOutputPlugin   DependencyKind = "output plugin"    // of a logical slot
 	DependsOnTextSearchFile DependencyKind = "text search file" // Name has no suffix
 	DependsOnCollations     DependencyKind = "collations"       // Name is a key of Profile.Collations
 )

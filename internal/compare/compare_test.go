@@ -25,7 +25,7 @@ func newMember(name string) *Member {
 		Collations: map[string]string{"libc": "2.36", "icu": "153.120"},
 		Libraries:  []string{"unused", "used"},
 		Uses: []postgres.Dependency{{Kind: "extension", Name: "used"}, {Kind: "library", Name: "used"},
-			{Kind: "locale", Name: "de_DE"}, {Kind: "collations", Name: "libc"}},
+			{Kind: "locale", Name: "de_DE"}, {Kind: "collations", Name: "libc"}, {Kind: "output plugin", Name: "used"}},
 	}}
 }
 
@@ -57,6 +57,12 @@ func TestWithLeader(t *testing.T) {
 		{"unordered version", "", func(_, l *Member) { l.Extensions["used"] = "2.0dev" }},
 		{"used library", worse + " libraries_differ", func(s, _ *Member) { s.Libraries = []string{"unused"} }},
 		{"unused library", "libraries_differ", func(s, _ *Member) { s.Libraries = []string{"used"} }},
+		{"refused plugin", worse, func(s, l *Member) {
+			s.set(outputPluginParameter, "pgoutput")
+			l.set(outputPluginParameter, `pgoutput, "used"`)
+		}},
+		{"a minor release refuses a plugin", worse, func(s, _ *Member) { s.set(outputPluginParameter, "pgoutput") }},
+		{"a minor release allows a plugin", "", func(s, _ *Member) { s.set(outputPluginParameter, "pgoutput, used") }},
 		{"used preload", worse, func(s, _ *Member) { s.set(preloadParameter, "auto_explain") }},
 		{"unused preload", "setting_differs", func(s, _ *Member) { s.set(preloadParameter, "used") }},
 		{"older libc", worse, func(s, _ *Member) { s.Collations["libc"] = "2.27" }},

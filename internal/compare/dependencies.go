@@ -11,7 +11,10 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-const preloadParameter = "shared_preload_libraries"
+const (
+	preloadParameter      = "shared_preload_libraries"
+	outputPluginParameter = "output_plugin_libraries"
+)
 
 // checkDataDependency degrades the standby if it lacks something that the data uses and the leader has. A newer version does
 // not count, because an upgrade begins with the standbys.
@@ -26,6 +29,11 @@ func (c *comparison) checkDataDependency(d postgres.Dependency) {
 		missing = c.leader.hasLibrary(d.Name) && !c.standby.hasLibrary(d.Name)
 		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
 			c.reportDifferingSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
+		}
+	case postgres.DependsOnOutputPlugin:
+		if c.leader.allowsOutputPlugin(d.Name) && !c.standby.allowsOutputPlugin(d.Name) {
+			c.reportDifferingSetting(problem.WorseThanLeader, outputPluginParameter,
+				"as the leader, "+c.standby.Name+" would refuse the consumers of logical slots with the "+what+": ")
 		}
 	case postgres.DependsOnTextSearchFile:
 		for _, file := range c.leader.TextSearchFiles {
@@ -58,8 +66,16 @@ func (c *comparison) checkDataDependency(d postgres.Dependency) {
 
 func (m Member) hasLibrary(name string) bool { return slices.Contains(m.Libraries, name) }
 
-func (m Member) preloads(library string) bool {
-	return slices.ContainsFunc(strings.Split(m.Settings[preloadParameter].Value, ","), func(entry string) bool {
+func (m Member) preloads(library string) bool { return m.listsLibrary(preloadParameter, library) }
+
+// allowsOutputPlugin reports whether the member is known to accept a plugin. Minor releases without the parameter accept all.
+func (m Member) allowsOutputPlugin(plugin string) bool {
+	_, isRestricted := m.Settings[outputPluginParameter]
+	return m.Settings != nil && !isRestricted || m.listsLibrary(outputPluginParameter, plugin)
+}
+
+func (m Member) listsLibrary(parameter, library string) bool {
+	return slices.ContainsFunc(strings.Split(m.Settings[parameter].Value, ","), func(entry string) bool {
 		return strings.TrimSuffix(path.Base(strings.Trim(entry, ` "`)), ".so") == library
 	})
 }

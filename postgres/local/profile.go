@@ -26,7 +26,7 @@ const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting
 	latest AS (SELECT DISTINCT ON (key) * FROM files ORDER BY key, seqno DESC)
 	SELECT json_object_agg(key, json_build_object(
 		'value', CASE WHEN s.vartype <> 'string' OR v.value = ''
-			OR key ~ '^(search_path|timezone|datestyle|temp_tablespaces|(lc|default)_\w+|\w+_preload_libraries)$'
+			OR key ~ '^(search_path|timezone|datestyle|temp_tablespaces|(lc|default)_\w+|(\w+_preload|output_plugin)_libraries)$'
 			THEN v.value ELSE '(hidden)' END,
 		'source', CASE WHEN v.source LIKE '%/postgresql.auto.conf' THEN 'ALTER SYSTEM' ELSE regexp_replace(v.source, '.*/', '') END,
 		'per_machine', s.category ~ 'Resource Usage|Logging|Process Title|Cost Constants|Checkpoints|Standby Servers|File Locations'
@@ -70,7 +70,7 @@ const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'commands', ` + shellCommandsSQL + `,
 	'uses', (SELECT json_agg(u) FROM (
 		SELECT 'locale' AS kind, unnest(ARRAY[datcollate, datctype])::text AS name FROM pg_database WHERE datallowconn
-		UNION SELECT 'library', plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL
+		UNION SELECT unnest('{library,output plugin}'::text[]), plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL
 		UNION SELECT 'collations', CASE provider WHEN 'i' THEN 'icu' ELSE 'libc' END
 			FROM pg_database d, coalesce(to_jsonb(d)->>'datlocprovider', 'c') provider
 			WHERE provider = 'i' OR provider = 'c' AND datcollate !~* '^(C|POSIX)($|[.])') u),
