@@ -123,6 +123,93 @@ groups:
             steps down; if no replica can take over, PostgreSQL exits when the disk is full. Check for inactive
             replication slots (pgregent list) and failing WAL archiving (pg_stat_archiver).
 
+      - alert: PgregentInodesLow
+        expr: pgregent_disk_free_inodes < 0.1 * pgregent_disk_inodes and pgregent_disk_free_inodes < 1e6
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.name }} is running out of inodes ({{ $value | humanize }} free)"
+          description: >-
+            PostgreSQL exits if it cannot create a file. Remove small files, such as old logs, or grow the file system.
+
+      - alert: PgregentWraparoundApproaching
+        # The findings xid_wraparound and multixact_wraparound usually warn earlier, and become critical at 1.6 billion.
+        expr: group by (scope) (pgregent_xid_age > 1.3e9 or pgregent_multixact_age > 1.3e9 or pgregent_multixact_members_used_ratio > 0.7)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the cluster is running out of transaction IDs or multixacts"
+          description: >-
+            PostgreSQL will refuse writes to prevent wraparound. "pgregent check {{ $labels.scope }}" shows how many are
+            left, and the slot, transaction or standby that holds back VACUUM.
+
+      - alert: PgregentAutovacuumOff
+        # The second term lets acknowledged_findings silence the alert.
+        expr: group by (scope) (pgregent_autovacuum_enabled == 0) and on (scope) pgregent_findings{code="autovacuum_off"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: autovacuum is off"
+          description: >-
+            Tables grow until the disk is full. Set autovacuum and track_counts to on.
+
+      - alert: PgregentSequenceNearEnd
+        expr: max by (scope) (pgregent_sequence_used_ratio) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: a sequence has used {{ $value | humanizePercentage }} of its values"
+          description: >-
+            Inserts fail when it reaches its end. "pgregent check {{ $labels.scope }}" names it.
+
+      - alert: PgregentConnectionsHigh
+        expr: pgregent_connections >= 0.9 * pgregent_connection_limit
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.name }} has almost no connections left"
+          description: >-
+            Terminate idle sessions, make the applications' pools smaller, or raise max_connections.
+
+      - alert: PgregentCollationStale
+        expr: group by (scope) (pgregent_stale_collations > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the collation library has changed since indexes were built"
+          description: >-
+            Indexes on text can return wrong results and admit duplicates. "pgregent check {{ $labels.scope }}" names
+            the databases to reindex.
+
+      - alert: PgregentChecksumFailed
+        expr: pgregent_checksum_failed == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.name }} has read a damaged page"
+          description: >-
+            Run "pgregent check --deep {{ $labels.scope }}", which finds the damage, and check the member's storage.
+
+      - alert: PgregentPostgresCrashed
+        expr: increase(pgregent_postgres_crashes_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} has crashed in the last hour"
+          description: >-
+            "pgregent check {{ $labels.scope }}" shows the cause. Signal 9 usually comes from the OOM killer.
+
+      - alert: PgregentSubscriptionAsynchronous
+        # The finding exists only in the synchronous modes, and unless it is acknowledged.
+        expr: |
+          group by (scope) (pgregent_asynchronous_subscriptions > 0)
+            and on (scope) pgregent_findings{code="subscription_asynchronous"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: a failover can lose the rows of a subscription"
+          description: >-
+            The subscription confirms rows to its publisher before a standby has them. "pgregent check
+            {{ $labels.scope }}" prints the remedy.
+
       - alert: PgregentBackupArchiveBehind
         # The age alone is no reason to alert, because an idle cluster archives nothing.
         expr: time() - pgregent_backup_archived_timestamp_seconds > 900 and pgregent_archive_pending_bytes > 0

@@ -19,6 +19,8 @@ type Inspection struct {
 	BlockingSlots []string `json:"blocking_slots,omitempty"`
 	// ReplayBlockers lists the sessions of a standby that WAL replay may be waiting for, oldest transaction first.
 	ReplayBlockers []ReplayBlocker `json:"replay_blockers,omitempty"`
+	// Indicators is a new sample of Status.Indicators, or nil. The REST API serves it in place of the last one.
+	Indicators *Indicators `json:"-"`
 }
 
 // ReplayBlocker is a session in a recovery conflict. Its statement is omitted, because that can hold secrets.

@@ -139,6 +139,8 @@ type Status struct {
 
 	// Problems lists the conditions that need an operator's attention but do not stop the server.
 	Problems []problem.Problem
+	// Indicators is the latest sample, or nil if there is none. It remains while the server does not respond.
+	Indicators *Indicators
 
 	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.
 	CertificateExpiry map[string]time.Time
@@ -207,6 +209,9 @@ type Disk struct {
 	NoFiles   bool   `json:"no_files,omitempty"`  // too few inodes are free for PostgreSQL to keep running
 	FewFiles  bool   `json:"few_files,omitempty"` // fewer than twice that many inodes are free
 	Exhausted bool   `json:"exhausted,omitempty"` // too few inodes or blocks are free for a promotion
+	// Inodes and FreeInodes are 0 if the file system has no limit.
+	Inodes     uint64 `json:"inodes,omitempty"`
+	FreeInodes uint64 `json:"free_inodes,omitempty"`
 }
 
 // Change is a parameter change that is pending a restart.

@@ -41,7 +41,6 @@ const (
 	ProbeLockFile    ProbeKind = "lock_file"    // postmaster.pid names the running server.
 	ProbeSocket      ProbeKind = "socket"       // The Unix socket exists.
 	ProbeWAL         ProbeKind = "wal"          // pg_wal has every segment that recovery would need.
-	ProbeChecksums   ProbeKind = "checksums"    // The server has read no damaged page since the last verification.
 	ProbeProcesses   ProbeKind = "processes"    // No process of the server is suspended.
 	ProbePermissions ProbeKind = "permissions"  // The server may write its files and directories.
 )

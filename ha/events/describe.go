@@ -138,6 +138,21 @@ func rollbackLoss(last, next term) (Loss, bool) {
 	return Loss{Text: fmt.Sprintf("unknown; the data directory of %s was rolled back", l.RolledBack)}, true
 }
 
+// withSubscriptionLoss adds the rows of subscriptions to a loss. Synchronous replication does not cover them, so they are
+// safe only if the next leader is known to have had all WAL.
+func withSubscriptionLoss(loss Loss, last PreviousLeader) Loss {
+	isNone := loss.Certain && loss.Bytes == 0
+	hadAllWAL := last.Complete || isNone && !last.Lossless
+	if len(last.Subscriptions) == 0 || hadAllWAL {
+		return loss
+	}
+	loss.Certain = loss.Certain && !isNone
+	loss.Subscriptions = last.Subscriptions
+	loss.Text += fmt.Sprintf("; rows received by subscription %s may be missing, so compare its tables with the publisher's",
+		strings.Join(last.Subscriptions, ", "))
+	return loss
+}
+
 // assessLoss describes the commits that the next leader lacked.
 func (h *history) assessLoss(last, next term) Loss {
 	if n := h.minUnrecordedLeaders(last, next); n > 0 {

@@ -97,6 +97,8 @@ type PreviousLeader struct {
 	Complete     bool  `json:"complete,omitempty"`
 	// UnreadySlots names the leader's logical slots of which the successor had no ready copy at its promotion.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
+	// Subscriptions names the subscriptions that were enabled at the promotion.
+	Subscriptions []string `json:"subscriptions,omitempty"`
 	// Crashed reports that the leader released the lease after its PostgreSQL had crashed, instead of recovering.
 	Crashed bool `json:"crashed,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.

@@ -89,6 +89,8 @@ type Loss struct {
 	Text    string `json:"text"` // the loss as a sentence, including where the WAL was saved
 	// Slots names the logical slots whose consumers may have missed changes, even if no WAL was lost.
 	Slots []string `json:"slots,omitempty"`
+	// Subscriptions names the subscriptions that may have lost rows which they had confirmed to their publishers.
+	Subscriptions []string `json:"subscriptions,omitempty"`
 }
 
 // Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision

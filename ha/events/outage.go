@@ -48,6 +48,9 @@ func (h *history) outageBetween(last term, next *term) Outage {
 		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
 			o.To, strings.Join(o.Loss.Slots, ", "))
 	}
+	if e := next.startEvent; e != nil && e.Last != nil {
+		o.Loss = withSubscriptionLoss(o.Loss, *e.Last)
+	}
 	o.Decisions = h.decisionsAround(o.Began, o.Ended)
 	if next.startEvent == nil && o.Kind != KindRestart {
 		o.Why = explainLeaderChoice(*next, o.Decisions)

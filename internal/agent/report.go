@@ -146,6 +146,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.DiskStalled = n.stateDir.Stalled()
 	r.Superseded = n.lineage.Superseded
 	r.ReceiveRate = n.server.ReceiveRate()
+	r.LastCrash = n.server.LastCrash()
+	r.Subscriptions = n.server.Subscriptions()
 	r.Warmth = n.pageLoader.LatestResidency()
 	r.ConsumerDelays = n.slots.UpdateConsumerBacklogAges()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()
@@ -330,6 +332,7 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		ObservedAt:           n.host.Now() - n.server.StatusAge(),
 		GrantedAt:            n.failsafe.Voter().Snapshot().LastGrantedAt(),
 		UnreadySlots:         n.slots.SlotsLostByPromotion(),
+		Subscriptions:        api.SubscriptionNames(n.server.Subscriptions()),
 		CommitsWait:          n.syncRep.CommitsAreBlocked(),
 	})
 }

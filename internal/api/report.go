@@ -105,6 +105,8 @@ type Report struct {
 	Histograms map[string]Histogram
 	// ConsumerDelays maps each logical slot of a primary that has unconfirmed WAL to how long it has not advanced.
 	ConsumerDelays map[string]time.Duration
+	// LastCrash is the last crash of PostgreSQL during this run of the agent, or zero.
+	LastCrash Crash
 	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.
 	FailedProbes []postgres.ProbeResult
 	// Store holds the DCS client's statistics, or nil if they are unavailable.

@@ -100,6 +100,8 @@ type PgregentStatus struct {
 	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
+	// Subscriptions lists the enabled subscriptions. Only forecasts use it.
+	Subscriptions []postgres.Subscription `json:"subscriptions,omitempty"`
 	// Warmth is how many of the primary's hot pages are in this standby's shared buffers. It is nil unless the standby
 	// has recently loaded them.
 	Warmth *health.Warmth `json:"warmth,omitempty"`

@@ -248,7 +248,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
 		OutageSeconds: predicted.Outage.Seconds(), MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
 		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
-		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys}
+		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
@@ -334,9 +334,12 @@ func (e *evaluation) statuses() []rest.PollResult {
 	var statuses []rest.PollResult
 	for _, m := range e.Members {
 		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
-		if m.Err == nil && m.Status.Pgregent != nil { // The comparison is newer than the status.
+		if m.Err == nil && m.Status.Pgregent != nil { // The comparison and the diagnostics are newer than the status.
 			agent := *m.Status.Pgregent
 			agent.ProblemDetails = e.problemsOf(m)
+			if sample := m.Diagnostics.Indicators; sample != nil {
+				agent.Subscriptions = sample.Subscriptions
+			}
 			status.Status.Pgregent = &agent
 		}
 		statuses = append(statuses, status.WithProbes(m.Probes))

@@ -453,7 +453,6 @@ var evaluateTests = []evaluateTest{
 		failProbe(f.pg3, postgres.ProbeRewind, "pg1")
 		failProbe(f.pg3, postgres.ProbeProcesses, "")
 	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3 process_suspended:pg3"},
-	{"a query has read a damaged page", func(f *fixture) { failProbe(f.pg2, postgres.ProbeChecksums, "") }, Warning, "checksum_failed:pg2"},
 	{"a slot definition is ignored", func(f *fixture) { f.configure(`,"slots":{"type":"logical"}`) }, OK, "setting_questionable"},
 	{"no standby has its WAL", func(f *fixture) {
 		failProbe(f.pg2, postgres.ProbeWAL, "")
@@ -487,7 +486,7 @@ var evaluateTests = []evaluateTest{
 }
 
 func TestEvaluate(t *testing.T) {
-	for _, test := range slices.Concat(evaluateTests, backupTests) {
+	for _, test := range slices.Concat(evaluateTests, backupTests, indicatorTests) {
 		t.Run(test.name, func(t *testing.T) {
 			f := healthy()
 			test.change(f)
@@ -549,7 +548,7 @@ func TestCodes(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/tasks/check.md")
 	require.NoError(t, err)
 	tested := ""
-	for _, test := range slices.Concat(evaluateTests, backupTests) {
+	for _, test := range slices.Concat(evaluateTests, backupTests, indicatorTests) {
 		tested += " " + test.want
 	}
 	codes := regexp.MustCompile(`problem\.Code = "(\w+)"`).FindAllStringSubmatch(string(source), -1)

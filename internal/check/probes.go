@@ -69,8 +69,6 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 	switch r.Kind {
 	case api.ProbeState:
 		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
-	case postgres.ProbeChecksums:
-		return e.hasProblem(m, problem.DataDamaged)
 	case api.ProbeGuard:
 		return e.hasProblem(m, problem.PromotionBlocked)
 	case api.ProbeAPI:
@@ -169,11 +167,6 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		code = codeRestartWouldFail
 		attempt = "a promotion or crash recovery"
 		verb = " would fail: "
-	case postgres.ProbeChecksums:
-		severity = Warning
-		code = codeChecksumFailed
-		attempt = "the data"
-		verb = " may be damaged: "
 	case postgres.ProbeProcesses:
 		severity = Warning
 		code = codeProcessSuspended

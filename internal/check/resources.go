@@ -39,6 +39,8 @@ func (e *evaluation) checkDiagnostics(m Member) {
 	e.checkSlotConsumers(m)
 	e.checkArchiver(m)
 	e.checkDisks(m)
+	e.checkIndicators(m)
+	e.checkRecentCrash(m)
 	e.checkCertificates(m)
 	e.checkAPISecurity(m)
 }
@@ -141,6 +143,9 @@ func (m Member) describeTimeUntilWALIsFull(waited time.Duration) string {
 		humanize.Duration(left), humanize.Bytes(free), humanize.Bytes(uint64(max(rate, 0)*60)))
 }
 
+// ampleFreeInodes is the number of free inodes that is enough on a file system of any size.
+const ampleFreeInodes = 1_000_000
+
 func (e *evaluation) checkDisks(m Member) {
 	if e.hasProblem(m, problem.DiskFull) {
 		return
@@ -150,6 +155,11 @@ func (e *evaluation) checkDisks(m Member) {
 			e.addFinding(Warning, codeDiskLow, m.Name,
 				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, humanize.Bytes(disk.Free), humanize.Bytes(disk.Size)),
 				"free or add space; never delete files from pg_wal by hand")
+		}
+		if disk.FreeInodes < min(disk.Inodes/100*e.options.MinFreePercent, ampleFreeInodes) {
+			e.addFinding(Warning, codeDiskLow, m.Name,
+				fmt.Sprintf("the file system of %s has %d inodes free of %d", disk.Path, disk.FreeInodes, disk.Inodes),
+				"remove small files, such as old logs, or grow the file system; PostgreSQL exits if it cannot create a file")
 		}
 	}
 }

@@ -52,6 +52,7 @@ type FakeState struct {
 	Partitioned     bool              // the replica cannot reach its upstream
 	Hung            bool              // the server is running but does not respond
 	Disks           []postgres.Disk
+	Indicators      *postgres.Indicators
 	StartFailure    string             // if set, the server exits at startup with this message
 	Slots           map[string]wal.LSN // physical slots
 	LogicalSlots    map[string]wal.LSN

@@ -75,6 +75,7 @@ func (f *Fake) observe(err error) postgres.Status {
 	streaming := f.catchUpWithUpstream()
 	s := &f.state
 	st.Data, st.DataErr, st.Disks = s.Data, s.DataErr, s.Disks
+	st.Indicators = s.Indicators
 	st.Upgrade = s.Upgrade
 	if s.Data == postgres.DataReady || s.Data == postgres.DataInterrupted {
 		at := wal.Position{Timeline: s.Timeline, LSN: s.LSN}

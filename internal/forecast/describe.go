@@ -178,8 +178,8 @@ func describeForecast(f health.Forecast, leader string) string {
 	if f.Loses {
 		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
 	}
-	if slots := f.DescribeUnreadySlots(); slots != "" {
-		lost += "; " + slots
+	if logical := f.DescribeLogicalLoss(); logical != "" {
+		lost += "; " + logical
 	}
 	if redundancy := f.DescribeRedundancy(); redundancy != "" {
 		lost += "; " + redundancy

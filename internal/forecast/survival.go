@@ -32,12 +32,14 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 	var fatal []string
 	var why string
 	losesCommits := false
+	subscribes := false
 	for _, name := range machines {
 		f, _, next := simulateFailure(snap, statuses, []string{name})
 		if next != nil && next.isStarting() {
 			return ""
 		}
 		losesCommits = losesCommits || f.Loses
+		subscribes = subscribes || len(f.Subscriptions) > 0
 		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
 			fatal = append(fatal, name)
 			if why == "" || name == c.Leader.Name {
@@ -55,6 +57,8 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
 	case losesCommits:
 		return "The cluster survives the loss of any one machine, but a failover can lose the latest commits"
+	case subscribes:
+		return "The cluster survives the loss of any one machine, but a failover can lose the latest rows of a subscription"
 	}
 	return "The cluster survives the loss of any one machine without losing an acknowledged commit"
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -29,9 +30,28 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	}
 	// Only the leader knows of the values from ALTER SYSTEM, ALTER ROLE and ALTER DATABASE.
 	someDoNotWait := api.FindProblem(problem.SynchronousCommitOverridden, w.statuses...).Code != "" ||
-		api.FindProblem(problem.SynchronousCommitOff, w.statuses...).Code != ""
+		api.FindProblem(problem.SynchronousCommitOff, w.statuses...).Code != "" ||
+		slices.ContainsFunc(w.subscriptions(), func(s postgres.Subscription) bool { return !cluster.WaitsForStandbys(s.SynchronousCommit) })
 	allWait := w.beforeFailure.Sync.Leader != "" && w.commitsWaitForStandbys() && !someDoNotWait
 	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes
+}
+
+// subscriptions returns the subscriptions through which the cluster receives rows. The leader's list is the most recent. If
+// it does not respond, the standbys have the same catalog.
+func (w *simulation) subscriptions() (found []postgres.Subscription) {
+	if w.policyConfig.Dynamic.StandbyCluster {
+		return nil
+	}
+	for _, a := range w.statuses {
+		switch {
+		case a.Err != nil || a.Status.Pgregent == nil:
+		case a.Member == w.beforeFailure.Leader.Name:
+			return a.Status.Pgregent.Subscriptions
+		default:
+			found = append(found, a.Status.Pgregent.Subscriptions...)
+		}
+	}
+	return found
 }
 
 // unreachableMembersWithLatestCommits returns the sorted names of the members that may have the latest commits and are

@@ -71,6 +71,7 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		}
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadyLogicalSlots(now, next.PollResult)
+		f.Subscriptions = api.SubscriptionNames(w.subscriptions())
 		f.ReplayBacklog = replayBacklog(next.PollResult)
 		for _, s := range w.alternativeSuccessors(next) {
 			f.OtherCandidates = append(f.OtherCandidates, s.Member)

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,6 +40,10 @@ type Diagnostics struct {
 	Proxies []health.Proxy `json:"proxies,omitempty"`
 	// FailedProbes is Report.FailedProbes.
 	FailedProbes []postgres.ProbeResult `json:"failed_probes,omitempty"`
+	// Indicators is as new as Inspection. Without that, it is the member's last regular sample, or nil.
+	Indicators *postgres.Indicators `json:"indicators,omitempty"`
+	// LastCrash is Report.LastCrash.
+	LastCrash api.Crash `json:"last_crash,omitzero"`
 	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
 	Inspection      *postgres.Inspection `json:"inspection,omitempty"`
 	InspectionError string               `json:"inspection_error,omitempty"`
@@ -102,6 +107,7 @@ func (a *API) getDiagnostics(x *exchange) *textResponse {
 			d.InspectionError = err.Error()
 		} else {
 			d.Inspection = &inspection
+			d.Indicators = cmp.Or(inspection.Indicators, d.Indicators)
 		}
 	}
 	return x.writeJSON(d)
@@ -115,6 +121,8 @@ func NewDiagnostics(r *Report) Diagnostics {
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
 	d.Proxies = r.Proxies.List()
 	d.MaxRetainedWAL = server.MaxRetainedWAL
+	d.Indicators = server.Indicators
+	d.LastCrash = r.LastCrash
 	if r.Backups != nil {
 		d.Backups = new(r.Backups())
 		d.Backups.Policy.TestQuery = backup.Query{} // Only administrators may read it.

@@ -26,6 +26,7 @@ func counterMetrics() []Metric {
 		counter("loop_cycles_total", "Number of HA cycles."),
 		counter("operations_total", "Number of state changes of this member, such as failovers and switchovers, by result.",
 			"operation", "result"),
+		counter("postgres_crashes_total", "Number of crashes of the running PostgreSQL server, including those of a single backend."),
 		counter("renewal_seconds_total", "Total time spent renewing the lease."),
 		counter("renewals_failed_total", "Number of lease renewals that were rejected or had an unknown outcome."),
 		counter("renewals_total", "Number of attempted lease renewals."),

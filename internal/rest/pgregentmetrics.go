@@ -47,7 +47,7 @@ func pgregentMetrics() []Metric {
 			func(r *Report) float64 { return r.Warmth.Ratio() }).onlyWhen(func(r *Report) bool { return r.Warmth != nil }),
 		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
-	}, verdictMetrics(), fenceMetrics(), durabilityMetrics(), diskMetrics(), certificateMetrics(),
+	}, verdictMetrics(), fenceMetrics(), durabilityMetrics(), diskMetrics(), indicatorMetrics(), certificateMetrics(),
 		backupMetrics(), proxyMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
@@ -116,6 +116,10 @@ func diskMetrics() []Metric {
 			func(d postgres.Disk) uint64 { return d.Free }),
 		disks("pgregent_disk_size_bytes", "Size of the file system of the data directory or WAL.",
 			func(d postgres.Disk) uint64 { return d.Size }),
+		disks("pgregent_disk_free_inodes", "Number of free inodes on the file system of the data directory or WAL.",
+			func(d postgres.Disk) uint64 { return d.FreeInodes }),
+		disks("pgregent_disk_inodes", "Number of inodes on the file system of the data directory or WAL; 0 if it has no limit.",
+			func(d postgres.Disk) uint64 { return d.Inodes }),
 	}
 }
 

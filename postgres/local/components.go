@@ -7,6 +7,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/copies"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/indicators"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
@@ -73,6 +74,10 @@ func (s *Server) createComponents() {
 		PeerHost:     s.peerHost,
 		FindPrograms: s.upgrader.FindPrograms,
 	}, s.dir, s.programs, s.client, s.log)
+	s.indicators = indicators.New(indicators.Config{
+		Now:                       cfg.Now,
+		UnverifiedChecksumFailure: s.unverifiedChecksumFailure,
+	}, s.programs, s.client)
 	s.createDataComponents()
 
 	s.observer.init()

@@ -50,6 +50,10 @@ func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, e
 	if err != nil {
 		return inspection, err
 	}
-	err = json.Unmarshal([]byte(text), &inspection)
+	if err := json.Unmarshal([]byte(text), &inspection); err != nil {
+		return inspection, err
+	}
+	pgsql.Close(conn) // The sample needs a session, and the server may have only one left.
+	inspection.Indicators, err = s.indicators.Sample(ctx)
 	return inspection, err
 }

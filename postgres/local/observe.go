@@ -108,6 +108,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	}
 	s.certificates.FillStatus(&st, time.Now())
 	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
+	st.Indicators = s.indicators.Latest()
 	st.Upgrade = s.upgrader.State()
 	st.Replacement = s.copier.Replacement()
 	return st
@@ -224,6 +225,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
+	s.indicators.Poll(l.lifetimeCtx, *st, row.ActiveSubscriptions)
 	problems := append(row.durabilityProblems(), l.writeBlockingProblems(ctx, s, row)...)
 	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.hasStaleSyncExemption(ctx, row) {
 		l.closeConnections()

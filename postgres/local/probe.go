@@ -2,10 +2,8 @@ package local
 
 import (
 	"context"
-	"time"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/probe"
 )
 
@@ -16,11 +14,7 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	}
 	conf := s.conf.LastApplied()
 	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
-	history := probe.ChecksumHistory{VerifiedAt: s.verifier.VerifiedAt()}
-	brief, cancel := context.WithTimeout(ctx, time.Second) // A hung log disk must leave time for the probes.
-	defer cancel()
-	history.LoggedAt, _ = op.RunOrAbandon(brief, s.serverLog.ChecksumFailedAt)
-	results := probe.Run(ctx, s.client, s.dir, s.conf.DryRunAppliedConfig, history, options)
+	results := probe.Run(ctx, s.client, s.dir, s.conf.DryRunAppliedConfig, options)
 	// A lock on a system catalog can block logins although the status query works, because a login reads more catalogs.
 	// If no session could be opened, look for such a lock.
 	first := results[0]

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/copies"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/indicators"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
@@ -64,6 +65,7 @@ type Server struct {
 	upgrader     *upgrade.Upgrader
 	verifier     *verify.Verifier
 	copier       *copies.Copier
+	indicators   *indicators.Sampler
 
 	// The state of observations.
 	observer             sqlObserver     // persistent connections and cached state

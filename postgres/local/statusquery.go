@@ -47,6 +47,7 @@ const statusSQL = `SELECT json_build_object(
 		'Role', CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END,
 		'Database', (SELECT datname FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole) FROM pg_db_role_setting
 		WHERE lower(setconfig::text)::text[] && '{synchronous_commit=off,synchronous_commit=local,synchronous_commit=false,synchronous_commit=no,synchronous_commit=0}') END,
+	'active_subscriptions', (SELECT count(DISTINCT subid) FROM pg_stat_get_subscription(NULL)),
 	'recovery', r.rec,
 	'start', (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
 	'replayed_at', CASE WHEN r.rec THEN (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint END,
@@ -77,6 +78,10 @@ type statusRow struct {
 	Segment uint64 `json:"segment"` // WAL segment size; set only on a primary that archives
 
 	ReadOnly bool `json:"read_only"` // default_transaction_read_only
+
+	// ActiveSubscriptions counts the subscriptions that have a worker. The query must not read pg_subscription, which DROP
+	// SUBSCRIPTION can lock for as long as the publisher does not respond.
+	ActiveSubscriptions int `json:"active_subscriptions"`
 
 	Fsync          string                `json:"fsync"`
 	FullPageWrites string                `json:"full_page_writes"`

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -79,6 +80,28 @@ func TestAlerts(t *testing.T) {
 			}
 			c.advance(10 * time.Minute)
 		}, map[string]int{critical: 1, "PgregentNoSynchronousStandby": 1, "PgregentReplicationLagHigh": 2}},
+		{"the same trouble on all members", map[string]any{"synchronous_mode": true}, func(c *testCluster) {
+			c.sampleTrouble()
+			c.advance(8 * time.Minute)
+		}, map[string]int{critical: 1, "PgregentWraparoundApproaching": 1, "PgregentAutovacuumOff": 1, "PgregentCollationStale": 1,
+			"PgregentSequenceNearEnd": 1, "PgregentSubscriptionAsynchronous": 1}},
+		{"acknowledged trouble", map[string]any{"acknowledged_findings": []any{"autovacuum_off"}}, func(c *testCluster) {
+			c.sampleTrouble()
+			c.advance(8 * time.Minute)
+		}, map[string]int{critical: 1, "PgregentWraparoundApproaching": 1, "PgregentCollationStale": 1, "PgregentSequenceNearEnd": 1}},
+		{"trouble on one member", nil, func(c *testCluster) {
+			c.advance(time.Minute)
+			c.replica().fake.UpdateState(func(s *fakepg.FakeState) {
+				s.Indicators = &postgres.Indicators{Connections: 95, ConnectionLimit: 97, ChecksumFailedAt: time.Now()}
+				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Inodes: 1e6, FreeInodes: 1e4}}
+			})
+			c.advance(7 * time.Minute)
+		}, map[string]int{"PgregentConnectionsHigh": 1, "PgregentChecksumFailed": 1, "PgregentInodesLow": 1}},
+		{"a standby crashes and recovers", nil, func(c *testCluster) {
+			c.advance(time.Minute)
+			c.replica().fake.Process().Signal(syscall.SIGKILL)
+			c.advance(3 * time.Minute)
+		}, map[string]int{"PgregentPostgresCrashed": 1}},
 		{"fencing is not guaranteed", nil, func(c *testCluster) {
 			c.replica().guard.unbounded.Store(true)
 			c.advance(10 * time.Minute)

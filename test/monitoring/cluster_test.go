@@ -77,6 +77,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			fake.UpdateState(func(s *fakepg.FakeState) {
 				s.StartupDelay = time.Second
 				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Need: 32e6}}
+				s.Indicators = &postgres.Indicators{ConnectionLimit: 97}
 			})
 			n := &node{fake: fake, guard: &guard{Guard: fencetest.New(fake, clock, "guard of "+name)},
 				store: server.Open("/service/orders"), done: make(chan error, 1)}
@@ -185,6 +186,17 @@ func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
 	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
+}
+
+// sampleTrouble makes every server report the conditions that replication copies to all members.
+func (c *testCluster) sampleTrouble() {
+	for _, n := range c.nodes {
+		n.fake.UpdateState(func(s *fakepg.FakeState) {
+			s.Indicators = &postgres.Indicators{ConnectionLimit: 97, XIDAge: postgres.FreezeAge{Age: 2e9}, AutovacuumDisabledBy: "autovacuum",
+				StaleCollations: []postgres.StaleCollation{{Database: "shop"}}, Sequences: []postgres.SequenceUsage{{Used: 0.9}},
+				Subscriptions: []postgres.Subscription{{Name: "orders", SynchronousCommit: "off"}}}
+		})
+	}
 }
 
 // publishBackups turns archiving on, and writes the state of tested backups to the DCS.

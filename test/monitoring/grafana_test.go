@@ -105,10 +105,11 @@ func requireResults(t *testing.T, seen series, queries []string) {
 // fire.
 func TestAlertsUseExistingMetrics(t *testing.T) {
 	t.Parallel()
-	seen := run(t, nil, func(c *testCluster) {
+	seen := run(t, map[string]any{"synchronous_mode": true}, func(c *testCluster) {
 		c.advance(time.Minute)
 		c.publishBackups()
-		c.advance(time.Minute)
+		c.sampleTrouble()
+		c.advance(2 * time.Minute)
 		c.lose(c.requireLeader())
 		c.lose(c.replica()) // A healthy cluster exports no findings.
 		c.advance(2 * time.Minute)

@@ -151,16 +151,16 @@ func forecastTable(forecasts []health.Forecast, format string) table {
 	return t
 }
 
-// describeDataLoss describes which commits may be lost, for clients or for the consumers of logical slots.
+// describeDataLoss describes which commits may be lost, for clients, for the consumers of logical slots or for subscriptions.
 func describeDataLoss(f health.Forecast) string {
 	commits := fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
-	switch slots := f.DescribeUnreadySlots(); {
+	switch logical := f.DescribeLogicalLoss(); {
 	case f.Leader == "":
 		return ""
 	case !f.Loses:
-		return cmp.Or(slots, "none")
-	case slots != "":
-		return commits + "; " + slots
+		return cmp.Or(logical, "none")
+	case logical != "":
+		return commits + "; " + logical
 	}
 	return commits
 }

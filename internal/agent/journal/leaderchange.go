@@ -76,6 +76,8 @@ func describeDataLoss(last events.PreviousLeader) string {
 		return "any commits after the recovery target (" + last.RestoredTo + ")"
 	case last.RolledBack != "":
 		return "possible: the data directory of " + last.RolledBack + " was rolled back"
+	case last.Lossless && !last.Complete && len(last.Subscriptions) > 0:
+		return "possible: the latest rows of subscriptions"
 	case last.Complete, last.Lossless:
 		return "none"
 	case last.MissingBytes > 0:

@@ -67,6 +67,8 @@ type CycleSnapshot struct {
 	CommitsWait bool
 	// UnreadySlots names the logical slots whose consumers would miss changes if this node were promoted now.
 	UnreadySlots []string
+	// Subscriptions names the enabled subscriptions.
+	Subscriptions []string
 
 	// Log.RecordCycle fills in the remaining fields.
 	wallTime            time.Time // the wall-clock time of View.Now
@@ -270,6 +272,7 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 			if last.Member != r.memberName {
 				// A leader that is promoted again has its own slots, not copies that could be unready.
 				last.UnreadySlots = m.UnreadySlots
+				last.Subscriptions = m.Subscriptions
 			}
 		}
 	case policy.Demote:

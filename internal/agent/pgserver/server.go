@@ -54,12 +54,13 @@ type Server struct {
 	exitExpected     bool            // the postmaster is expected to exit
 	stoppingPID      int             // PID of the postmaster that a restart is stopping
 	RecentCrashTimes []time.Duration // times of the unexpected exits in the last five minutes
-	LastCrashSignal  int             // the signal that caused the last crash, or 0
-	lastPrimary      policy.Crash    // what was last observed of the primary, in case it crashes
-	recovery         *crashRecovery  // see TrackCrashRecovery; nil if none is tracked
-	noProcessSince   time.Duration   // since when no server process is left; 0 while one may be running
-	leaderSince      time.Duration   // when this node last acquired the lease
-	downSince        time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
+	crashes          crashHistory
+	LastCrashSignal  int            // the signal that caused the last crash, or 0
+	lastPrimary      policy.Crash   // what was last observed of the primary, in case it crashes
+	recovery         *crashRecovery // see TrackCrashRecovery; nil if none is tracked
+	noProcessSince   time.Duration  // since when no server process is left; 0 while one may be running
+	leaderSince      time.Duration  // when this node last acquired the lease
+	downSince        time.Duration  // since when the leader's PostgreSQL is unavailable, or 0
 
 	PromotionCheckpointDone, checkpointing bool // state of the checkpoint after a promotion
 
@@ -107,6 +108,7 @@ func (s *Server) RecordExit(e fence.Event) bool {
 		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
 	}
 	s.LastCrashSignal = e.Signal
+	s.recordCrash(e)
 	return true
 }
 
@@ -119,6 +121,14 @@ func (s *Server) ExitCause() string {
 		return "killed by signal 9, possibly by the OOM killer (check the kernel log)"
 	}
 	return fmt.Sprintf("terminated by signal %d", s.LastCrashSignal)
+}
+
+// Subscriptions returns the enabled subscriptions according to the last sample of the indicators.
+func (s *Server) Subscriptions() []postgres.Subscription {
+	if s.Indicators == nil {
+		return nil
+	}
+	return s.Indicators.Subscriptions
 }
 
 // IsDownAfterCrash reports whether PostgreSQL is down after a crash.
@@ -303,6 +313,7 @@ func (s *Server) Run(ctx context.Context) {
 		}
 		s.writeTracker.RecordObservation(begun, seen)
 		s.rememberPrimaryState(seen)
+		s.crashes.recordObservation(seen)
 		s.receiveRate.recordObservation(begun, seen)
 		s.loopStall.recordObservation(s.host.Now(), seen)
 		s.reportRecoveryProgress(seen)

@@ -27,7 +27,7 @@ func diskOf(name, path string) (postgres.Disk, bool) {
 	block := uint64(cmp.Or(st.Frsize, st.Bsize))
 	limited := st.Files > 0 // Some file systems have no inode limit.
 	return postgres.Disk{
-		Name: name, Path: path, Free: st.Bavail * block, Size: st.Blocks * block,
+		Name: name, Path: path, Free: st.Bavail * block, Size: st.Blocks * block, Inodes: st.Files, FreeInodes: min(st.Ffree, st.Files),
 		ReadOnly:  st.Flags&unix.ST_RDONLY != 0,
 		NoFiles:   limited && st.Ffree < minFreeInodes,
 		FewFiles:  limited && st.Ffree < 2*minFreeInodes,

@@ -3,7 +3,6 @@ package probe
 import (
 	"context"
 	"encoding/json"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -26,8 +25,6 @@ type catalogFacts struct {
 	ConfigFile string  // config_file
 	SocketDirs string  // unix_socket_directories
 	LogDir     string  // log_directory, if logging_collector is on
-
-	ChecksumFailedAt time.Time
 }
 
 type database struct {
@@ -57,7 +54,6 @@ const catalogSQL = `WITH sessions AS (
 			WHERE application_name = $1 AND usename = session_user AND backend_xid IS NOT NULL),
 		'inRecovery', pg_is_in_recovery(),
 		'walEnd', CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
-		'checksumFailedAt', (SELECT max(checksum_last_failure) FROM pg_stat_database),
 		'configFile', current_setting('config_file'),
 		'socketDirs', current_setting('unix_socket_directories'),
 		'logDir', CASE WHEN current_setting('logging_collector')::bool THEN current_setting('log_directory') END,

@@ -39,8 +39,7 @@ type prober struct {
 }
 
 // Run implements postgres.Prober.
-func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRunFunc, history ChecksumHistory,
-	options postgres.ProbeOptions) []postgres.ProbeResult {
+func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRunFunc, options postgres.ProbeOptions) []postgres.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -82,8 +81,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.probeAllDatabases(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
-	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFileErrors(before),
-		reportChecksumFailures(before, history))
+	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFileErrors(before))
 }
 
 // connect retries briefly while the server has no free connection, because other probes may be holding the last ones.

@@ -1,0 +1,16 @@
+package api
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// SubscriptionNames returns the sorted names of the subscriptions.
+func SubscriptionNames(subscriptions []postgres.Subscription) (names []string) {
+	for _, s := range subscriptions {
+		names = append(names, s.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,23 @@
+package local
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/op"
+)
+
+// unverifiedChecksumFailure returns when the server last read a damaged page, or zero if all files have been verified
+// since. counted is the time in pg_stat_database, which misses some of the pages that a base backup reads.
+func (s *Server) unverifiedChecksumFailure(ctx context.Context, counted time.Time) time.Time {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // A hung log disk must leave time for the rest of the sample.
+	defer cancel()
+	failedAt, _ := op.RunOrAbandon(ctx, s.serverLog.ChecksumFailedAt)
+	if counted.After(failedAt) {
+		failedAt = counted
+	}
+	if !failedAt.After(s.verifier.VerifiedAt()) {
+		return time.Time{}
+	}
+	return failedAt
+}
