@@ -30,6 +30,7 @@ type proxiedCluster struct {
 func newProxiedCluster(t *testing.T) proxiedCluster {
 	t.Helper()
 	c := proxiedCluster{initrig.New(t), map[*initrig.Member]int{}, map[*initrig.Member]int{}}
+	c.NeedsCertificate = true
 	for i, name := range []string{"pg1", "pg2", "pg3"} {
 		add := c.Join
 		if i == 0 {

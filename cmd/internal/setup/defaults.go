@@ -3,12 +3,15 @@ package setup
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/pyvalue"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -43,14 +46,24 @@ func addDefaultParameters(dynamic map[string]any, walCompression string) {
 
 // defaultHBA returns the rules of pg_hba.conf for a new cluster.
 func defaultHBA(superuser, replicator string) []string {
-	return []string{
-		"local all all peer",
-		"hostssl all " + superuser + " 127.0.0.0/8 scram-sha-256",
-		"hostssl all " + superuser + " ::1/128 scram-sha-256",
+	return slices.Concat([]string{"local all all peer"}, loopbackSuperuserRules(superuser), []string{
 		remoteSuperuserRule(superuser),
 		"hostssl all all all scram-sha-256",
 		"hostssl replication " + replicator + " all scram-sha-256",
+	})
+}
+
+func loopbackSuperuserRules(superuser string) []string {
+	return []string{"hostssl all " + superuser + " 127.0.0.0/8 scram-sha-256", "hostssl all " + superuser + " ::1/128 scram-sha-256"}
+}
+
+// adaptHBAToProxy removes the rules for loopback addresses if the member's proxy serves other machines. It may forward their
+// clients from such an address, and would have to refuse them all.
+func adaptHBAToProxy(hba []string, self join.Candidate) []string {
+	if len(self.ProxyServices()) == 0 || net.ParseIP(self.Listen).IsLoopback() {
+		return hba
 	}
+	return slices.DeleteFunc(hba, func(rule string) bool { return slices.Contains(loopbackSuperuserRules(defaultSuperuser), rule) })
 }
 
 // remoteSuperuserRule returns the rule that admits the superuser over the network only from members. It recognizes them by their

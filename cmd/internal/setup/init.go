@@ -123,6 +123,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 	file.Bootstrap = defaultDynamicConfig()
 	file.Protected = defaultProtectedSettings()
+	file.Protected.HBA = adaptHBAToProxy(file.Protected.HBA, self)
 	services := append(self.Services(cl.HasEmbeddedDCS()), self.ProxyServices()...)
 	if server == nil {
 		addDefaultParameters(file.Bootstrap, m.walCompression(ctx, pg))

@@ -35,6 +35,8 @@ type Cluster struct {
 	Token string
 	// Superuser is the role with which Connect connects.
 	Superuser string
+	// NeedsCertificate makes Connect present a member's certificate on loopback too. It always does to another machine.
+	NeedsCertificate bool
 	// Members holds every member that NewMember returned, whether or not it has joined.
 	Members []*Member
 }

@@ -272,7 +272,7 @@ func (m *Member) Password(account string) string {
 func (m *Member) connInfo(hosts, ports string) string {
 	info := fmt.Sprintf("host=%s port=%s dbname=postgres user=%s password=%s sslmode=verify-full sslrootcert=%s "+
 		"connect_timeout=5", hosts, ports, m.Cluster.Superuser, m.Password("superuser"), m.PKIFile("ca.crt"))
-	if m.Namespace != nil { // Another machine admits the superuser only with a member's certificate.
+	if m.Namespace != nil || m.Cluster.NeedsCertificate {
 		info += fmt.Sprintf(" sslcert=%s sslkey=%s", m.PKIFile("member.crt"), m.PKIFile("member.key"))
 	}
 	return info
