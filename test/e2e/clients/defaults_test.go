@@ -132,9 +132,8 @@ func TestPrivilegedStandbyFeedback(t *testing.T) {
 	c := initrig.New(t)
 	machines := rig.NewSwitch(t, 2)
 	leader, standby := newMemberOn(c, machines[0]), newMemberOn(c, machines[1])
-	// A conflict cancels a query at once, and the feedback is sent every second.
-	leader.Init("--set", "postgresql.parameters.max_standby_streaming_delay=0",
-		"--set", "postgresql.parameters.wal_receiver_status_interval=1s", "--set", "member_slots_ttl=5s")
+	// A conflict would cancel a query at once.
+	leader.Init("--set", "postgresql.parameters.max_standby_streaming_delay=0", "--set", "member_slots_ttl=5s")
 	standby.StartJoin()
 	c.AwaitHealthy()
 	awaitSlot := func(condition string) {
