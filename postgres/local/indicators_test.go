@@ -177,3 +177,22 @@ func TestIndicatorsShowRefusedPlugin(t *testing.T) {
 	r.must(consume())
 	require.Empty(t, r.sample().RefusedPlugins)
 }
+
+// TestIndicatorsShowChecksumFailure damages a page, which a query then reads.
+func TestIndicatorsShowChecksumFailure(t *testing.T) {
+	r := newRig(t, "15", func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "data-checksums") }).primary()
+	r.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+	path := r.dir.Join(r.sql("SELECT pg_relation_filepath('public.t')"))
+	require.Zero(t, r.sample().ChecksumFailedAt)
+	r.stopLikeGuard()
+	page, err := os.ReadFile(path)
+	r.must(err)
+	page[len(page)-1]++
+	r.must(os.WriteFile(path, page, 0o600))
+	r.start(postgres.RolePrimary, r.settings(), postgres.Upstream{})
+
+	conn := r.session("", nil)
+	require.Error(t, pgsql.Exec(t.Context(), conn, "TABLE public.t"))
+	pgsql.Close(conn)
+	r.eventually("the failure is counted", func() bool { return !r.sample().ChecksumFailedAt.IsZero() })
+}

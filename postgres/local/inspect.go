@@ -53,7 +53,6 @@ func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, e
 	if err := json.Unmarshal([]byte(text), &inspection); err != nil {
 		return inspection, err
 	}
-	pgsql.Close(conn) // The sample needs a session, and the server may have only one left.
-	inspection.Indicators, err = s.indicators.Sample(ctx)
+	inspection.Indicators, err = s.indicators.Sample(ctx, conn)
 	return inspection, err
 }

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -30,6 +32,8 @@ const (
 	// Each scan needs a session, so a regular sample scans only a few databases.
 	scanInterval      = 5 * time.Minute
 	maxScansPerSample = 4
+	// minFreeConnections is the number of free connections below which no database is scanned. They are left to applications.
+	minFreeConnections = 3
 	// requestedScansTimeout limits the time that a requested sample spends on the databases.
 	requestedScansTimeout = time.Second
 )
@@ -97,7 +101,11 @@ func (s *Sampler) Poll(ctx context.Context, st postgres.Status, activeSubscripti
 func (s *Sampler) sampleRegularly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	_, err := s.sample(ctx, false)
+	conn, err := s.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
+	if err == nil {
+		_, err = s.sample(ctx, conn, false)
+		pgsql.Close(conn)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = false
@@ -113,21 +121,16 @@ func (s *Sampler) sampleRegularly(ctx context.Context) {
 	}
 }
 
-// Sample takes a sample now, and makes it the latest. The databases that it has no time to scan keep their last results.
-func (s *Sampler) Sample(ctx context.Context) (*postgres.Indicators, error) {
-	return s.sample(ctx, true)
+// Sample takes a sample now over a session with the local server, and makes it the latest. The databases that it has no time
+// to scan keep their last results.
+func (s *Sampler) Sample(ctx context.Context, conn *pgconn.PgConn) (*postgres.Indicators, error) {
+	return s.sample(ctx, conn, true)
 }
 
-func (s *Sampler) sample(ctx context.Context, requested bool) (*postgres.Indicators, error) {
+func (s *Sampler) sample(ctx context.Context, conn *pgconn.PgConn, requested bool) (*postgres.Indicators, error) {
 	began := s.cfg.Now()
-	conn, err := s.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
-	if err != nil {
-		return nil, err
-	}
 	var server serverSample
-	err = queryJSON(ctx, conn, &server, serverSQL(s.programs.Major()))
-	pgsql.Close(conn)
-	if err != nil {
+	if err := queryJSON(ctx, conn, &server, serverSQL(s.programs.Major())); err != nil {
 		return nil, err
 	}
 	found := &server.Indicators
@@ -164,6 +167,9 @@ func (s *Sampler) scanDatabases(ctx context.Context, server serverSample, reques
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, requestedScansTimeout)
 		defer cancel()
+	}
+	if server.ConnectionLimit-server.Connections < minFreeConnections {
+		remaining = 0
 	}
 	scans := map[string]databaseScan{}
 	byLastAttempt := func(a, b string) int { return cmp.Compare(last[a].attemptedAt, last[b].attemptedAt) }
