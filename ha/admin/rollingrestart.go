@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // RollingRestartOptions configures a rolling restart. The zero value restarts all members now.
@@ -136,6 +138,7 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 	if status.Warning != "" {
 		plan.Warnings = []string{status.Warning}
 	}
+	plan.Warnings = append(plan.Warnings, c.describeRejections(ctx, s)...)
 	plan.Restarts = newRollingRestart(status).Remaining
 	interruptions := map[string]interruptionKind{}
 	for _, step := range plan.Restarts {
@@ -149,6 +152,24 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 	}
 	plan.Warnings = append(plan.Warnings, c.impactWarnings(ctx, s, interruptions)...)
 	return plan, nil
+}
+
+// describeRejections returns a clause for each set of members that have rejected the same settings. Such a member keeps its last
+// working values and has no pending restart, so a rolling restart passes over it or restarts it in vain.
+func (c *Client) describeRejections(ctx context.Context, s ops.State) (clauses []string) {
+	members := map[string][]string{} // by problem
+	for i, polled := range c.rest.Poll(ctx, s.Cluster.Members) {
+		if agent := polled.Status.Pgregent; agent != nil {
+			if p := problem.Find(agent.ProblemDetails, problem.SettingsRejected); p.Code != "" {
+				members[p.String()] = append(members[p.String()], s.Cluster.Members[i].Name)
+			}
+		}
+	}
+	for text, names := range members {
+		clauses = append(clauses, "settings are not applied on "+strings.Join(names, ", ")+": "+text)
+	}
+	slices.Sort(clauses)
+	return clauses
 }
 
 func describeRestartStep(s ops.State, step RestartStep) string {
@@ -223,7 +244,7 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 
 // WaitForRollingRestart waits until the rolling restart that [Client.StartRollingRestart] has returned ends, and returns
 // its outcome. It reports each member's restart to progress, afterwards if it has not seen the step in progress. The error
-// wraps [ErrFailed] if the rolling restart failed or was canceled.
+// wraps [ErrFailed] if the rolling restart failed or was canceled, or if a member has rejected a setting, which no restart applies.
 //
 // After a failover the new leader continues. If a member stays down, the rolling restart fails when the timeout of its step
 // has passed. WaitForRollingRestart outlasts a DCS outage, and gives up with
@@ -256,6 +277,12 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 				if !reportedMembers[name] {
 					reportedMembers[name] = true
 					progress.report(Progress{Member: name, Message: "restarted " + name})
+				}
+			}
+			if r.State == RollingRestartDone {
+				if rejections := c.describeRejections(ctx, s); len(rejections) > 0 {
+					return r, newError(ErrFailed, "the rolling restart has ended (%s), but %s", r.DescribeRestarted(),
+						strings.Join(rejections, "; "))
 				}
 			}
 			if !record.Active() {

@@ -153,3 +153,20 @@ func TestRollingMinorUpgrade(t *testing.T) {
 	require.NotEqual(t, untouched[1], second.PostmasterPID())
 	require.NotEqual(t, leader.Name, c.AwaitReady().Name)
 }
+
+// TestRollingRestartWithRejectedSetting requires a rolling restart to fail if it could not apply a setting.
+func TestRollingRestartWithRejectedSetting(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
+	c.StartAll()
+	leader := c.AwaitReady()
+	// No machine has such pages.
+	runPgregent(t, leader, "edit-config", "--force", "-p", "huge_pages=on", "-p", "huge_page_size=3MB")
+	_, errOut, err := tool("", rig.ProgramPath("pgregent"), "restart", "--rolling", "--pending", "--force", "-c", leader.ConfigFile)
+	require.Error(t, err)
+	for _, d := range c.Nodes {
+		require.Regexp(t, "not applied on [^:]*"+d.Name+"[^:]*: .*huge_page", unwrap(errOut))
+	}
+
+	runPgregent(t, leader, "edit-config", "--force", "-p", "huge_pages=null", "-p", "huge_page_size=null")
+	runPgregent(t, leader, "restart", "--rolling", "--pending", "--force")
+}
