@@ -65,6 +65,7 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 		Tool:     c.Backups,
 		Copier:   c.Postgres.Capabilities().Copies,
 		Users:    c.DatabaseUsers,
+		TempDir:  a.StateDir(),
 		Post:     peers.Post,
 		ListCopies: func(ctx context.Context, m cluster.Member) (api.Copies, error) {
 			if m.Name == c.Name && s.rest.Copies != nil { // The member may be unable to reach the address that it advertises.

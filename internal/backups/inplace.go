@@ -228,7 +228,7 @@ func (p *InPlace) Flush(ctx context.Context) error {
 		return err
 	}
 	return p.withRepository(ctx, p.Request().ID, func(repo backup.Repository, s protected.Settings) error {
-		inv, err := m.readInventory(ctx, &surveyor{repo: repo, scanner: m.Copier}, *s.Backups)
+		inv, err := m.readInventory(ctx, &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}, *s.Backups)
 		if err != nil {
 			return err
 		}

@@ -55,6 +55,8 @@ type Config struct {
 	Tool     backup.Tool
 	Copier   backup.Copier
 	Users    map[string]string // see Manifest.Users
+	// TempDir is the directory for temporary files; optional, by default [os.TempDir].
+	TempDir string
 	// Post sends a request to another member's REST API.
 	Post func(ctx context.Context, url string, body []byte) (text string, code int, err error)
 	// ListCopies returns the copies that `pgregent restore` has requested from a member, which may be this one.
@@ -204,7 +206,7 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 		return backup.Recovery{}, err
 	}
 	defer func() { _ = repo.Close() }()
-	s := &surveyor{repo: repo, scanner: m.Copier}
+	s := &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}
 	plan := func() (backup.Recovery, error) {
 		inv, err := m.readInventory(ctx, s, *settings.Backups)
 		if err != nil {

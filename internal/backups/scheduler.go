@@ -327,7 +327,7 @@ func (s *scheduler) readRepository(ctx context.Context, settings protected.Setti
 		if err != nil {
 			return nil, err
 		}
-		s.surveyor = &surveyor{repo: repo, scanner: s.Copier}
+		s.surveyor = &surveyor{repo: repo, scanner: s.Copier, tempDir: s.TempDir}
 	}
 	repo := s.surveyor.repo
 	if s.term.readOnly {

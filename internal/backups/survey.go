@@ -25,6 +25,7 @@ type WALScanner interface {
 type surveyor struct {
 	repo    backup.Repository
 	scanner WALScanner
+	tempDir string // see Config.TempDir
 
 	mu           sync.Mutex
 	searches     []commitSearch
@@ -133,7 +134,7 @@ func (s *surveyor) fetchHistoryFiles(ctx context.Context, inv *inventory) error 
 }
 
 func (s *surveyor) fetchHistoryFile(ctx context.Context, systemID string, tl wal.Timeline) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "pgregent-history")
+	dir, err := os.MkdirTemp(s.tempDir, "pgregent-history")
 	if err != nil {
 		return nil, err
 	}
