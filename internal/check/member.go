@@ -167,7 +167,8 @@ func (e *evaluation) checkPendingRestart(m Member) {
 	key, _ := e.clusterState.Member(m.Name)
 	remedy := e.restartRemedy()
 	if key.NewBinaries.Pending() {
-		e.addFinding(Warning, codeNewBinaries, m.Name, key.NewBinaries.String(), remedy)
+		e.addFinding(Warning, codeNewBinaries, m.Name, key.NewBinaries.String()+
+			"; a restart is urgent, because new sessions may fail to load PL/pgSQL and extensions", remedy)
 	}
 	if !key.PendingRestart {
 		return

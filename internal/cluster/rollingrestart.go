@@ -91,8 +91,11 @@ type VersionChange struct {
 	Installed int `json:"installed"`
 }
 
-// Pending reports whether the installed binaries are newer than the running server.
-func (c VersionChange) Pending() bool { return c.Running != 0 && c.Installed > c.Running }
+// Pending reports whether the installed binaries are newer than the running server, or are an older minor release.
+func (c VersionChange) Pending() bool {
+	isOlderMajor := c.Installed/10000 < c.Running/10000 // A restart could not use them.
+	return c.Running != 0 && c.Installed != c.Running && !isOlderMajor
+}
 
 // String describes the change in a clause.
 func (c VersionChange) String() string {

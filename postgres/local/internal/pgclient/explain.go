@@ -95,3 +95,10 @@ func LacksPrivilege(err error) bool {
 	return errors.As(err, &server) && server.Code == "42501" &&
 		slices.Contains([]string{"aclchk.c", "guc.c", "guc_funcs.c", "postinit.c"}, server.File)
 }
+
+// IsLibraryOfOtherRelease reports whether err says that a library needs a function that the running server lacks. That happens
+// when the files of another minor release are installed, because every session loads its libraries from their files.
+func IsLibraryOfOtherRelease(err error) bool {
+	var server *pgconn.PgError
+	return errors.As(err, &server) && server.File == "dfmgr.c" && strings.Contains(server.Message, "undefined symbol")
+}

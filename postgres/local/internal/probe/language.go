@@ -6,14 +6,21 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // checkPLpgSQL returns a failure if PL/pgSQL is missing or cannot be loaded. A standby needs it to disconnect from a failed
 // leader. Other errors concern the whole server, and the logins report them.
-func checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalogFacts) []postgres.ProbeResult {
+func (p prober) checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalogFacts) []postgres.ProbeResult {
 	const undefinedFile = "58P01"
-	r := newResult(postgres.ProbeLanguage, "", pgsql.Exec(ctx, conn, "DO 'BEGIN END'"), "reinstall PostgreSQL's package on this member")
+	err := pgsql.Exec(ctx, conn, "DO 'BEGIN END'")
+	r := newResult(postgres.ProbeLanguage, "", err, "reinstall PostgreSQL's package on this member")
+	if pgclient.IsLibraryOfOtherRelease(err) {
+		r.Remedy = "a restart is urgent, because another release was installed under the running server: run " +
+			p.client.FormatMemberCommand("restart")
+		return []postgres.ProbeResult{r}
+	}
 	switch r.SQLState {
 	case undefinedObject:
 		r.Remedy = adviseSQLInDatabase(database{Name: c.Current}, "CREATE EXTENSION IF NOT EXISTS plpgsql")

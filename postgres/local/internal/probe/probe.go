@@ -78,7 +78,7 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 		})
 	}
 	if options.Login {
-		logins = slices.Concat(checkPLpgSQL(ctx, conn, before), p.probeAllDatabases(ctx, conn, before, options.Commit))
+		logins = slices.Concat(p.checkPLpgSQL(ctx, conn, before), p.probeAllDatabases(ctx, conn, before, options.Commit))
 	}
 	wg.Wait()
 	return append(slices.Concat(commits, logins, slices.Concat(peers...), nextStart), p.checkConfigFileErrors(before))
