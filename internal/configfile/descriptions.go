@@ -192,7 +192,7 @@ watchdog.mode | anything | a | automatic | Whether to use a watchdog device as a
 watchdog.device | a string | a | /dev/watchdog | The path of the watchdog device.
 watchdog.safety_margin | an integer | a | 5 | Seconds by which the watchdog timeout is shorter than ttl. -1 means half of ttl.
 watchdog.driver | a string | a | default | default, or testing to use a FIFO instead of a device.
-pki.dir | a string | ao | - | The directory with the cluster's certificate authority, the member's certificate and the generated passwords, as created by pgregent init or join. If it is set, the agent renews member.crt in it, starts only on the machine and with the data directory that binding.json names, and lets only a PostgreSQL that it has started stream. If it contains ca.key, the member also admits new members.
+pki.dir | a string | ao | - | The directory with the cluster's certificate authority, the member's certificate and the generated passwords, as created by pgregent init or join. If it is set, the agent renews member.crt in it, starts only on the machine and with the data directory that binding.json names, lets only a PostgreSQL that it has started stream, connects through the Unix socket, and repairs the members' roles. If it contains ca.key, the member also admits new members.
 pki.certificate_lifetime | an integer | ao | 7776000 (90 days) | The lifetime, in seconds, of the certificates that this member issues. A certificate is renewed when less than half of this time remains. Use the same value on all members.
 pgregent.state_dir | a string | ao | data_dir + .pgregent | The directory for the agent's state and the guard's socket.
 pgregent.guard | a string | ao | pgregent-guard in the directory of pgregent | The path of the guard executable.

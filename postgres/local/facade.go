@@ -35,6 +35,7 @@ func (s *Server) CheckWALAvailable(ctx context.Context, from postgres.Source, at
 // The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.
 // Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	s.isUnprepared.Store(false)
 	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
 		return err
 	}
@@ -84,6 +85,7 @@ func (s *Server) Identify(ctx context.Context, from postgres.Source) (info postg
 // the data directory never holds a partial cluster. It appends BootstrapHBA to pg_hba.conf and creates standby.signal,
 // which every stopped data directory has so that it cannot start as a primary by accident.
 func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
+	s.isUnprepared.Store(true)
 	return s.bootstrapper.Initdb(ctx, progress)
 }
 
@@ -102,6 +104,7 @@ func (s *Server) CheckClone(ctx context.Context, from postgres.Source) error {
 // PostBootstrap, creates the replication user, and creates the rewind user with access to the four functions that
 // pg_rewind calls. Each step can be repeated. It returns when everything is committed.
 func (s *Server) PrepareCluster(ctx context.Context) error {
+	defer s.isUnprepared.Store(false)
 	return s.bootstrapper.PrepareCluster(ctx)
 }
 

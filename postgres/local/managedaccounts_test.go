@@ -5,11 +5,13 @@ package local
 import (
 	"os"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // newManagedPrimary bootstraps a cluster with managed accounts. Its superuser is not named like the operating system user.
@@ -55,4 +57,49 @@ func TestManagedAccountsNeedNoSuperuserPassword(t *testing.T) {
 
 	t.Log("the socket cannot be turned off")
 	require.Len(t, configure(with(settings, "unix_socket_directories", "")).Rejected, 1)
+}
+
+// TestManagedRolesAreRepaired damages the roles while synchronous commits cannot complete.
+//
+//make:ci
+func TestManagedRolesAreRepaired(t *testing.T) {
+	r, settings := newManagedPrimary(t)
+	clock := r.cfg.Now()
+	r.cfg.Now = func() time.Duration { return clock }
+	r.createComponents()
+	settings.UseRewind = true
+	_, err := r.Configure(t.Context(), settings, postgres.RolePrimary, postgres.Upstream{})
+	r.must(err)
+	admin := r.session("", nil)
+	defer pgsql.Close(admin)
+	r.must(pgsql.Exec(t.Context(), admin, "ALTER SYSTEM SET synchronous_standby_names = absent"))
+	r.must(pgsql.Exec(t.Context(), admin, "ALTER SYSTEM SET log_statement = 'all'"))
+	r.must(r.Reload(t.Context()))
+	const roles = `SELECT string_agg(xmin::text, ',' ORDER BY rolname) FROM pg_authid`
+	intact := r.sql(roles)
+	require.True(t, r.Observe(t.Context()).Responding)
+	require.Equal(t, intact, r.sql(roles), "intact roles were changed")
+
+	replicator := pgsql.QuoteIdent(r.cfg.Replication.Username)
+	for _, damage := range []string{
+		"ALTER ROLE " + replicator + " NOLOGIN NOREPLICATION CONNECTION LIMIT 0 VALID UNTIL 'yesterday' PASSWORD 'imported'",
+		"ALTER ROLE rewinder NOLOGIN PASSWORD NULL",
+		"REVOKE ALL ON FUNCTION pg_read_binary_file(text) FROM rewinder",
+		"REVOKE CONNECT ON DATABASE postgres FROM PUBLIC, rewinder",
+		"DROP OWNED BY rewinder; DROP ROLE rewinder, " + replicator,
+		"ALTER ROLE CURRENT_USER NOLOGIN PASSWORD NULL",
+	} {
+		r.must(pgsql.Exec(t.Context(), admin, damage))
+		clock += time.Minute
+		require.True(t, r.Observe(t.Context()).Responding, damage)
+		results := r.Probe(t.Context(), postgres.ProbeOptions{Peers: []postgres.Source{r.source()}, Rewind: true})
+		var kinds []postgres.ProbeKind
+		for _, result := range results {
+			require.Equal(t, postgres.ProbePassed, result.Outcome, "%s: %+v", damage, result)
+			kinds = append(kinds, result.Kind)
+		}
+		require.Contains(t, kinds, postgres.ProbeRewind, damage)
+	}
+	require.Equal(t, "t", r.sql("SELECT rolpassword IS NULL FROM pg_authid WHERE rolname = current_user"))
+	require.NotContains(t, r.proc.Log(), "SCRAM-SHA-256$")
 }

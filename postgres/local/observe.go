@@ -167,6 +167,9 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 		s.dataDirCache.Store(&cachedDataDirState{seen, serverRunID{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Responding = true
+	if st.Role == postgres.RolePrimary && !s.isUnprepared.Load() {
+		s.observer.repairRoles(ctx, s, st.Current)
+	}
 	s.trackLockout(ctx, &st, true)
 	s.trackStreamingFailure(ctx, st)
 	if st.Role == postgres.RoleReplica {
@@ -243,6 +246,17 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 		st.PendingRestart = pgconf.AddRaisedToPendingRestart(st.PendingRestart, row.Standby, conf.Parameters)
 	}
 	return row.Standby, nil
+}
+
+// repairRoles repairs the roles of managed accounts on the persistent connection.
+func (l *sqlObserver) repairRoles(ctx context.Context, s *Server, at wal.LSN) {
+	if !s.cfg.ManageAccounts || l.acquireConnections(ctx) != nil {
+		return
+	}
+	defer func() { <-l.sem }()
+	if l.conn != nil {
+		s.client.RepairRoles(ctx, l.conn, at)
+	}
 }
 
 // acquireConnections acquires the semaphore. The caller must release it.

@@ -67,6 +67,9 @@ type Server struct {
 	copier       *copies.Copier
 	indicators   *indicators.Sampler
 
+	// isUnprepared reports that the data is from Initdb, and that PrepareCluster has yet to create its roles.
+	isUnprepared atomic.Bool
+
 	// The state of observations.
 	observer             sqlObserver     // persistent connections and cached state
 	dataDirObserver      dataDirObserver // reads pg_control and markers concurrently with the status query

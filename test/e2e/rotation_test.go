@@ -81,7 +81,7 @@ func TestRotation(t *testing.T) {
 	require.Zero(t, w.Failures())
 	w.Stop()
 
-	// The agent cannot log in at all, but the primary must keep running.
+	// The agent can log in only through the Unix socket. It reports the password, and the primary must keep running.
 	postmaster := l.PostmasterPID()
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")

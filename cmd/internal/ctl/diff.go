@@ -48,7 +48,7 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 	}
 	a.showDiff(FormatYAML(have.Values), FormatYAML(after))
 	plan, err := s.admin.PlanConfigChange(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version},
-		admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings(), Query: s.queryAsSuperuser})
+		admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings(), Query: s.queryParameters})
 	if err != nil {
 		return err
 	}
@@ -93,17 +93,6 @@ func orUnset(s string) string {
 		return "(unset)"
 	}
 	return strings.ReplaceAll(s, "\n", "; ")
-}
-
-// queryAsSuperuser runs a query on a member's PostgreSQL server and returns the rows as text.
-func (s *session) queryAsSuperuser(ctx context.Context, m admin.Member, sql string) ([][]string, error) {
-	superuser := s.config.PostgreSQL.Superuser
-	conn, err := s.connectPostgres(ctx, m, superuser.Username, superuser.Password, "")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	return queryStrings(ctx, conn, sql)
 }
 
 // showDiff prints a unified diff of two texts, in color on a terminal.

@@ -10,8 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -136,6 +134,10 @@ func (s *session) loadTables(ctx context.Context, file, database string) error {
 		return err
 	}
 	if err := psql.Run(); err != nil {
+		const connectionFailed = 2 // psql's exit status
+		if psql.ProcessState.ExitCode() == connectionFailed && leader.Name != s.config.Name {
+			return fmt.Errorf("cannot load %s: psql could not connect; run this command on the leader, %s", file, leader.Name)
+		}
 		return fmt.Errorf("cannot load %s: psql: %w", file, err)
 	}
 	a.printAndRecordOutcome("Loaded %s into database %s on %s.", file, database, leader.Name)
@@ -153,27 +155,6 @@ func checkDumpIsComplete(script *os.File) error {
 		return fmt.Errorf("%s is not a complete file of pgregent restore --table: it does not end with %q", script.Name(), admin.DumpEnd)
 	}
 	return nil
-}
-
-// superuserEnvironment returns the environment in which a libpq program connects to a member. It keeps the password off the
-// command line.
-func (s *session) superuserEnvironment(m admin.Member, database string) []string {
-	// A service or an address would take precedence over the host.
-	env := slices.DeleteFunc(slices.Clone(s.app.Environ), func(variable string) bool {
-		return strings.HasPrefix(variable, "PGSERVICE=") || strings.HasPrefix(variable, "PGHOSTADDR=")
-	})
-	c := s.config.PostgreSQL.Superuser
-	for name, value := range map[string]string{
-		"PGHOST": m.Host, "PGPORT": strconv.Itoa(m.Port), "PGDATABASE": database, "PGCONNECT_TIMEOUT": "10",
-		"PGUSER": c.Username, "PGPASSWORD": c.Password, "PGCHANNELBINDING": c.ChannelBinding, "PGGSSENCMODE": c.GSSEncMode,
-		"PGSSLMODE": c.SSLMode, "PGSSLCERT": c.SSLCert, "PGSSLKEY": c.SSLKey, "PGSSLROOTCERT": c.SSLRootCert,
-		"PGSSLCRL": c.SSLCRL, "PGSSLCRLDIR": c.SSLCRLDir, "PGSSLNEGOTIATION": c.SSLNegotiation,
-	} {
-		if value != "" {
-			env = append(env, name+"="+value)
-		}
-	}
-	return env
 }
 
 // attributesOfOwner makes root run a program as the owner of the configuration file, who can choose the program through bin_dir.

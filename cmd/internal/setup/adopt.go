@@ -23,8 +23,10 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/pgenv"
 	"github.com/pgregent/pgregent/internal/pki"
 	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/scram"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -108,10 +110,17 @@ func (s *standaloneServer) connect(ctx context.Context, osUser string) error {
 	if osUser != "" && os.Getenv("PGUSER") == "" {
 		info += fmt.Sprintf(" user='%s'", quote(osUser))
 	}
+	config, err := pgenv.ParseConfig(info)
+	if err != nil {
+		return err
+	}
+	if withEnvironment, err := pgconn.ParseConfig(info); err == nil {
+		config.Password = withEnvironment.Password
+	}
 	// These settings override the defaults of the server, the database and the role, which are meant for clients.
-	info += " search_path=pg_catalog synchronous_commit=local role=none default_transaction_read_only=off statement_timeout=0"
-	var err error
-	if s.conn, err = pgconn.Connect(ctx, info); err != nil {
+	config.RuntimeParams = map[string]string{"search_path": "pg_catalog", "synchronous_commit": "local", "role": "none",
+		"default_transaction_read_only": "off", "statement_timeout": "0"}
+	if s.conn, err = pgconn.ConnectConfig(ctx, config); err != nil {
 		return fmt.Errorf("%w; start the server if it is stopped, and set PGUSER and PGPASSWORD if a superuser needs them", err)
 	}
 	return nil
@@ -340,11 +349,13 @@ func (s *standaloneServer) prepareForAdoption(ctx context.Context, secrets pki.S
 		{adoptedSuperuser, "SUPERUSER", pki.Superuser},
 		{adoptedReplicator, "REPLICATION", pki.Replication},
 	} {
-		verifier, err := scramVerifier(secrets.Passwords[role.account])
+		verifier, err := scram.NewVerifier(secrets.Passwords[role.account])
 		if err != nil {
 			return err
 		}
+		// The privilege makes DROP ROLE fail, as in the output of pg_dumpall --clean. The agent could not re-create its own role.
 		sql := fmt.Sprintf(`DO $$BEGIN CREATE ROLE %[1]s; EXCEPTION WHEN duplicate_object THEN END$$;
+			GRANT CONNECT ON DATABASE postgres TO %[1]s;
 			ALTER ROLE %[1]s LOGIN %s PASSWORD '%s'; COMMENT ON ROLE %[1]s IS '%[4]s'`,
 			role.name, role.attribute, verifier, roleComment)
 		if err := s.conn.Exec(ctx, sql).Close(); err != nil {

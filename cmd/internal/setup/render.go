@@ -58,7 +58,7 @@ ctl:
 		w.write(`
 # Used only when the cluster is created. Afterward, change the dcs settings with "pgregent edit-config".
 bootstrap:
-  initdb: [encoding: UTF8, data-checksums, auth-local: peer, auth-host: scram-sha-256]
+  initdb: [encoding: UTF8, lc-messages: C, data-checksums, auth-local: peer, auth-host: scram-sha-256]
   dcs:
 `)
 		w.block(4, f.Bootstrap)

@@ -73,9 +73,7 @@ func (m *machine) configureRestoredMember(ctx context.Context, o InitOptions, se
 	if err != nil {
 		return err
 	}
-	if len(plan.Manifest.Users) > 0 {
-		cl.Users = plan.Manifest.Users
-	}
+	cl.Users = restoredUsers(plan.Manifest.Users, cl.Users)
 	file, err := m.newConfigFile(self, cl, installation{plan.BinDir, plan.Recovery.Backup.Major})
 	if err != nil {
 		return err

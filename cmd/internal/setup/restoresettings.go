@@ -20,6 +20,14 @@ func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
 	file.Protected = protected.Settings{Generation: m.Settings.Generation + 1, Author: "pgregent init --restore",
 		ChangedAt: time.Now().UTC(), HBA: m.Settings.HBA, Ident: m.Settings.Ident, Parameters: m.Settings.Parameters,
 		CertificateNames: m.Settings.CertificateNames}
+	for account, database := range map[string]string{pki.Replication: "replication", pki.Rewind: "postgres"} {
+		// The original's rules do not know a role that restoredUsers has introduced.
+		role := file.Cluster.Users[account]
+		isNew := len(m.Users) > 0 && role != m.Users[account]
+		if isNew && m.Settings.HBA != nil {
+			file.Protected.HBA = slices.Concat([]string{"hostssl " + database + " " + role + " all scram-sha-256"}, file.Protected.HBA)
+		}
+	}
 	notes = admitFirstMember(&file.Protected, file.Cluster.Users)
 
 	file.Bootstrap = m.Config
@@ -42,6 +50,21 @@ func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
 			" in the settings with pgregent edit-config, with and without --protected.")
 	}
 	return notes
+}
+
+// restoredUsers returns the roles of a restored cluster by account. They are those of the original, except that members do not
+// connect to each other as its superuser, whose password belongs to the administrator.
+func restoredUsers(original, defaults map[string]string) map[string]string {
+	if original[pki.Superuser] == adoptedSuperuser { // That role belongs to pgregent.
+		return original
+	}
+	users := maps.Clone(defaults)
+	for account, role := range original {
+		if account == pki.Superuser || role != original[pki.Superuser] {
+			users[account] = role
+		}
+	}
+	return users
 }
 
 // admitFirstMember makes sure that pg_hba lets the agent connect to its server, whose address the original cluster did not know.

@@ -1,6 +1,8 @@
 package lifecycle
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -31,11 +33,17 @@ func TestFailedProbesOutsideCheck(t *testing.T) {
 	}
 
 	t.Log("no failover is promised while the agents cannot open a session")
+	for _, m := range standbys {
+		require.NoError(t, os.Rename(socketPath(m), socketPath(m)+".hidden"))
+	}
 	admin := execAndKeepSession(t, leader, "ALTER ROLE postgres PASSWORD 'changed by hand'")
 	awaitCommandOutput(t, leader, "is expected to fail", "whatif")
 	requireFailure("failover_impossible", "check")
 	_, err := admin.Exec(t.Context(), "ALTER ROLE postgres PASSWORD '"+leader.Password("superuser")+"'")
 	require.NoError(t, err)
+	for _, m := range standbys {
+		require.NoError(t, os.Rename(socketPath(m)+".hidden", socketPath(m)))
+	}
 	awaitCheckOK(leader)
 
 	t.Log("a finding clears without another check")
@@ -59,19 +67,23 @@ func TestFailedProbesOutsideCheck(t *testing.T) {
 	awaitFinding("commit_failed", false)
 
 	t.Log("nobody could follow the candidate")
-	c.Exec("ALTER ROLE replicator NOLOGIN")
+	// The lock on the role's row keeps the leader from repairing it.
+	const lockOut = "ALTER ROLE replicator NOLOGIN; COMMIT; BEGIN; SELECT FROM pg_authid WHERE rolname = 'replicator' FOR UPDATE"
+	locker := execAndKeepSession(t, leader, lockOut)
 	const canLogIn = "SELECT rolcanlogin::text FROM pg_roles WHERE rolname = 'replicator'"
 	standbys[0].AwaitValue(canLogIn, "false")
 	const refusal = "cannot open a replication connection to pg2"
 	require.Contains(t, leader.Run("switchover", "--candidate", "pg2", "--dry-run"), refusal)
 	require.Contains(t, leader.Run("switchover", "--candidate", "pg2", "--dry-run", "--allow-degraded"), "promote pg2")
 	requireFailure(refusal, "switchover", "--candidate", "pg2", "--force")
-	c.Exec("ALTER ROLE replicator LOGIN")
+	require.NoError(t, locker.Close(t.Context()))
 	standbys[0].AwaitValue(canLogIn, "true")
 	leader.Run("switchover", "--candidate", "pg2", "--force")
 	require.Equal(t, "pg2", c.AwaitHealthy().Name)
 
-	c.Exec("ALTER ROLE replicator NOLOGIN")
+	execAndKeepSession(t, standbys[0], lockOut)
 	leader.AwaitValue(canLogIn, "false")
 	leader.Run("switchover", "--candidate", "pg1", "--force", "--allow-degraded")
 }
+
+func socketPath(m *initrig.Member) string { return fmt.Sprintf("%s/.s.PGSQL.%d", m.Dir, m.PGPort) }

@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -59,11 +57,6 @@ func TestLatentFaults(t *testing.T) {
 	require.NotContains(t, checkResult(pg1).Text(), "lock_held", "the locks are recent")
 	remedy("'orphan'")
 	remedy("public.other")
-	awaitCheckOK(pg1)
-
-	t.Log("the superuser's password expires as time passes")
-	c.Exec(fmt.Sprintf("ALTER ROLE %s VALID UNTIL '%s'", c.Superuser, time.Now().Add(3*time.Second).Format(time.RFC3339)))
-	remedy("expired at")
 	awaitCheckOK(pg1)
 
 	t.Log("a standby that cannot be promoted passes on a commit that only it has")

@@ -81,8 +81,6 @@ func TestCheckProbes(t *testing.T) {
 		{"ALTER DATABASE shop SET default_transaction_read_only = on", "in a read-only transaction", check.Critical},
 		{"ALTER DATABASE shop ALLOW_CONNECTIONS false", "not currently accepting connections", check.Critical},
 		{"ALTER DATABASE shop CONNECTION LIMIT 0", "connection limit of 0", check.Critical},
-		{"ALTER ROLE replicator VALID UNTIL 'yesterday'", "expired", check.Warning},
-		{"ALTER ROLE replicator NOLOGIN", "not permitted to log in", check.Warning},
 	} {
 		replicate(test.sql)
 		replicate(strings.Split(expect(test.severity, test.evidence).Remedy, "`")[1])

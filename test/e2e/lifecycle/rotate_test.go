@@ -117,8 +117,7 @@ func (g *guide) replacePasswords(leader *initrig.Member, members ...*initrig.Mem
 		}
 	}
 	g.follow("Replace the passwords")
-	_, err = conn.Exec(g.t.Context(), `ALTER ROLE postgres PASSWORD 'new/superuser';
-		ALTER ROLE replicator PASSWORD 'new/replication'; ALTER ROLE rewinder PASSWORD 'new/rewind'`)
+	_, err = conn.Exec(g.t.Context(), "ALTER ROLE postgres PASSWORD 'new/superuser'")
 	require.NoError(g.t, err)
 }
 

@@ -136,6 +136,11 @@ func awaitSetting(on target, name, value string) step {
 	return awaitTrue(on, fmt.Sprintf("current_setting('%s') = '%s'", name, value))
 }
 
+// awaitRepair waits until the leader has made a role satisfy a condition on pg_authid.
+func awaitRepair(condition string) step {
+	return awaitTrue(leader, "EXISTS (SELECT FROM pg_authid WHERE "+condition+")")
+}
+
 func restorePassword(role, account string) step {
 	return func(b *testbed) error {
 		return sql(leader, fmt.Sprintf("ALTER ROLE %s PASSWORD '%s'", role, b.leader.Password(account)))(b)

@@ -31,6 +31,8 @@ type Cluster struct {
 	BinDir  string // PostgreSQL's programs
 	// ProgramDir holds pgregent and its helper programs. If it is empty, the cluster runs the build under test.
 	ProgramDir string
+	// Env is added to the environment of the members and their commands.
+	Env []string
 	// Token is the token that init printed.
 	Token string
 	// Superuser is the role with which Connect connects.

@@ -105,6 +105,7 @@ func (m *Member) Launch(args ...string) {
 	defer func() { _ = log.Close() }()
 	cmd, done := exec.Command(m.Cluster.program(), args...), make(chan struct{})
 	cmd.Stdout, cmd.Stderr = out, log
+	cmd.Env = append(os.Environ(), m.Cluster.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, m.start(cmd))
 	m.cmd, m.done = cmd, done
@@ -241,7 +242,7 @@ func (m *Member) Command(args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	cmd := exec.CommandContext(ctx, m.Cluster.program(), args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
-	cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+m.Config)
+	cmd.Env = slices.Concat(os.Environ(), m.Cluster.Env, []string{"PATRONICTL_CONFIG_FILE=" + m.Config})
 	cmd.WaitDelay = time.Second // its descendants may hold the pipes
 	err := m.start(cmd)
 	if err == nil {

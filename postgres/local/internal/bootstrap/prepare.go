@@ -16,7 +16,7 @@ import (
 // PrepareCluster implements local.Server.PrepareCluster, which documents it.
 func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "prepare cluster")
-	conn, err := b.client.ConnectLocal(ctx, passwordHidingSettings())
+	conn, err := b.client.ConnectLocal(ctx, pgclient.PasswordHidingSettings())
 	if err != nil {
 		return err
 	}
@@ -40,17 +40,6 @@ func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
 	return b.dir.SaveSystemID()
 }
 
-// passwordHidingSettings returns session settings that keep the passwords in CREATE ROLE and ALTER ROLE out of the server
-// log and pg_stat_activity (hazard E2). They require a superuser and are passed at session start.
-func passwordHidingSettings() map[string]string {
-	return map[string]string{
-		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
-		"log_transaction_sample_rate": "0",
-		"log_duration":                "off", "log_min_error_statement": "panic", "track_activities": "off",
-		"statement_timeout": "0",
-	}
-}
-
 // ensureRole creates a role or sets its password and attributes.
 func (b *Bootstrapper) ensureRole(ctx context.Context, conn *pgconn.PgConn, a pgclient.Credentials, attributes string) error {
 	found, err := pgsql.QueryText(ctx, conn, "SELECT 1 FROM pg_roles WHERE rolname = $1", a.Username)
@@ -65,8 +54,7 @@ func (b *Bootstrapper) ensureRole(ctx context.Context, conn *pgconn.PgConn, a pg
 	if a.Password != "" {
 		statement += " PASSWORD " + pgsql.QuoteLiteral(a.Password)
 	}
-	// Extensions that log statements have their own settings. Setting them is harmless if they are not loaded.
-	return pgsql.Exec(ctx, conn, `BEGIN; SET LOCAL "pg_stat_statements.track_utility" = off; SET LOCAL "pgaudit.log" = 'none'; `+statement+`; COMMIT`)
+	return pgsql.Exec(ctx, conn, statement)
 }
 
 // prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the

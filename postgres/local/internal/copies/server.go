@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/pgenv"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -193,7 +194,7 @@ func (s *server) connectWithUserPath(ctx context.Context, database string) (*pgc
 }
 
 func (s *server) connectWith(ctx context.Context, database string, settings map[string]string) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d sslmode=disable target_session_attrs=any", s.socketDir(), s.port))
+	config, err := pgenv.ParseConfig(fmt.Sprintf("host=%s port=%d", s.socketDir(), s.port))
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/pgenv"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -60,6 +61,7 @@ type Client struct {
 	log      *slog.Logger
 
 	accounts   accountSet
+	roleChecks roleChecks
 	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
 
 	terminatedLogins atomic.Int64 // by terminateDeadlockedLogins
@@ -76,6 +78,8 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, log *slog.Logger
 		dir:      dir,
 		programs: runner,
 		log:      log,
+
+		roleChecks: roleChecks{matching: map[string]string{}},
 	}
 	cl.accounts.replaceCredentials(cfg.Accounts)
 	return cl
@@ -125,11 +129,13 @@ func (cl *Client) Connect(ctx context.Context, t Target) (*pgconn.PgConn, error)
 	return nil, err
 }
 
-// connectAs opens a connection with the given credentials. The password is passed in memory. Of libpq's environment,
-// only the default socket directory applies.
+// connectAs opens a connection with the given credentials. The password is passed in memory.
 func (cl *Client) connectAs(ctx context.Context, t Target, a Credentials) (*pgconn.PgConn, error) {
-	info := append(cl.ConnInfo(a, t.Host, t.Port, "/dev/null"), connParam{"target_session_attrs", "any"})
-	cfg, err := pgconn.ParseConfig(info.String())
+	info := cl.ConnInfo(a, t.Host, t.Port, "").With("target_session_attrs", "any")
+	if cl.cfg.ManageAccounts && a.SSLCert == "" { // Unlike libpq, pgconn does not ignore noFile.
+		info = info.With("sslcertmode", "disable")
+	}
+	cfg, err := pgenv.ParseConfig(info.String())
 	if err != nil {
 		return nil, fmt.Errorf("invalid connection settings of %s: %w", a, err)
 	}

@@ -35,11 +35,20 @@ func (c ConnInfo) String() string {
 	return strings.Join(pairs, " ")
 }
 
+// noFile is a path that does not exist. libpq ignores such a certificate or revocation list, but replaces an empty path with its default.
+const noFile = "/nonexistent"
+
 // ConnInfo returns the connection string for an account at host and port, without the password. passfile may be empty.
 func (cl *Client) ConnInfo(a Credentials, host string, port int, passfile string) ConnInfo {
 	if filepath.IsAbs(host) { // These cannot be required on a Unix socket, which PostgreSQL does not encrypt.
 		a.ChannelBinding = ""
 		a.GSSEncMode = ""
+	}
+	if cl.cfg.ManageAccounts { // libpq would use the files in ~/.postgresql, or those that its environment names.
+		a.SSLCert = cmp.Or(a.SSLCert, noFile)
+		if a.SSLCRLDir == "" {
+			a.SSLCRL = cmp.Or(a.SSLCRL, noFile)
+		}
 	}
 	c := ConnInfo{
 		{"dbname", cl.cfg.Database}, {"user", a.Username}, {"passfile", passfile},
@@ -84,7 +93,7 @@ func (cl *Client) SuperuserConnParams() map[string]string {
 // ScriptConnInfo returns the connection string for a user script. As in Patroni, it omits defaults.
 func (cl *Client) ScriptConnInfo(a Credentials, host string, port int) string {
 	given := map[string]string{"sslmode": a.SSLMode, "gssencmode": a.GSSEncMode, "channel_binding": a.ChannelBinding,
-		"sslnegotiation": a.SSLNegotiation, "application_name": ""}
+		"sslnegotiation": a.SSLNegotiation, "application_name": "", "sslcert": a.SSLCert, "sslcrl": a.SSLCRL}
 	return slices.DeleteFunc(cl.ConnInfo(a, host, port, ""), func(k connParam) bool {
 		value, ours := given[k.name]
 		return ours && value == ""

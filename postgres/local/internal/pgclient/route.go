@@ -3,6 +3,7 @@ package pgclient
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -52,7 +53,11 @@ func (cl *Client) connectSuperuser(ctx context.Context, database string, params 
 	if other.Host == preferred.Host || !isSlow && !cl.mayOtherRouteHelp(err) {
 		return nil, err
 	}
-	conn, otherErr := cl.ConnectWithoutRecordingLogin(ctx, other)
+	connect := cl.ConnectWithoutRecordingLogin
+	if cl.cfg.ManageAccounts && errors.Is(err, fs.ErrNotExist) { // Until the next restart, the password does matter.
+		connect = cl.Connect
+	}
+	conn, otherErr := connect(ctx, other)
 	if isSlow && otherErr != nil { // pg_hba.conf may lack a line for the socket.
 		return cl.Connect(ctx, preferred)
 	}

@@ -66,6 +66,18 @@ func (cl *Client) SessionSettingsFor(t Target) map[string]string {
 	return session
 }
 
+// PasswordHidingSettings returns session settings that keep the passwords in CREATE ROLE and ALTER ROLE out of the server
+// log and pg_stat_activity (hazard E2). They require a superuser.
+func PasswordHidingSettings() map[string]string {
+	return map[string]string{
+		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
+		"log_transaction_sample_rate": "0",
+		"log_duration":                "off", "log_min_error_statement": "panic", "track_activities": "off",
+		// Extensions that log statements have their own settings. Setting them is harmless if they are not loaded.
+		"pg_stat_statements.track_utility": "off", "pgaudit.log": "none",
+	}
+}
+
 // PGOptionsEnv returns the environment entry that gives the settings to the sessions of a program that uses libpq.
 func PGOptionsEnv(settings map[string]string) string {
 	escape := strings.NewReplacer(`\`, `\\`, ` `, `\ `)

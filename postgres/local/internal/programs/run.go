@@ -155,14 +155,18 @@ func runOnLockedThread(cmd *exec.Cmd, started func()) error {
 	return <-done
 }
 
-// toolEnv returns a tool's environment, without pgregent and libpq variables. Unless locale is set, it selects the C
-// locale, because the tool's messages are parsed.
+// tlsFileVariables name the TLS files of an account whose configuration omits them, as in Patroni.
+var tlsFileVariables = []string{"PGSSLCERT", "PGSSLKEY", "PGSSLROOTCERT", "PGSSLCRL", "PGSSLCRLDIR"}
+
+// toolEnv returns a tool's environment, without pgregent's variables and without libpq's other than tlsFileVariables. Unless
+// locale is set, it selects the C locale, because the tool's messages are parsed.
 func toolEnv(environ []string, locale bool) []string {
 	env := ServerEnv(environ)
 	env = slices.DeleteFunc(env, func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
-		isLocale := strings.HasPrefix(name, "LC_") || name == "LANG" || name == "LANGUAGE"
-		return strings.HasPrefix(name, "PG") || isLocale && !locale
+		isLocale := strings.HasPrefix(name, "LC_") || name == "LANG"
+		isLibpq := strings.HasPrefix(name, "PG") && !slices.Contains(tlsFileVariables, name)
+		return isLibpq || isLocale && !locale
 	})
 	if locale {
 		return env
@@ -170,12 +174,24 @@ func toolEnv(environ []string, locale bool) []string {
 	return append(env, "LANG=C", "LC_ALL=C")
 }
 
-// ServerEnv returns the postmaster's environment, without the agent's settings, which can contain secrets, and without
-// its systemd notification socket. It also removes PGPASSWORD, which would override the password file and break
-// replication, and PGOPTIONS, which could override forced parameters in the upstream's WAL sender.
+// ServerEnv returns the postmaster's environment. It keeps the libpq variables that primary_conninfo overrides, such as PGHOST
+// and PGUSER, because archive commands and foreign servers may rely on them.
 func ServerEnv(environ []string) []string {
-	without := []string{"PATRONI_", "KUBERNETES_", "PGREGENT_", "NOTIFY_SOCKET=", "PG_GRANDPARENT_PID=", "PGPASSWORD=",
-		"PGOPTIONS="}
+	without := []string{
+		// The agent's settings can contain secrets.
+		"PATRONI_", "KUBERNETES_", "PGREGENT_", "NOTIFY_SOCKET=", "PG_GRANDPARENT_PID=",
+		// These would redirect the WAL receiver, make its login fail, or override forced parameters in the upstream's WAL sender.
+		"PGPASSWORD=", "PGOPTIONS=", "PGHOSTADDR=", "PGSERVICE=", "PGTARGETSESSIONATTRS=", "PGLOADBALANCEHOSTS=", "PGREQUIREAUTH=",
+		"PGSSLCERTMODE=", "PGSSLMAXPROTOCOLVERSION=", "PGMINPROTOCOLVERSION=", "PGMAXPROTOCOLVERSION=", "PGCONNECT_TIMEOUT=",
+		"PGTZ=", "PGGEQO=",
+		// The server also takes these as the defaults of all sessions.
+		"PGDATESTYLE=", "PGCLIENTENCODING=",
+		// It would override lc_messages, and the agent reads the server's log.
+		"LANGUAGE=",
+	}
+	if _, err := os.Stat(os.Getenv("PGSERVICEFILE")); err != nil { // libpq would not go on to the WAL receiver's service file.
+		without = append(without, "PGSERVICEFILE=")
+	}
 	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		return slices.ContainsFunc(without, func(prefix string) bool { return strings.HasPrefix(kv, prefix) })
 	})

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/pgenv"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -134,7 +135,7 @@ func (s *sandbox) serverOptions(c cluster) []string {
 
 // connect connects to the temporary server that runs on the cluster c.
 func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig("host=" + s.dir + " port=" + sandboxPort + " sslmode=disable target_session_attrs=any")
+	config, err := pgenv.ParseConfig("host=" + s.dir + " port=" + sandboxPort)
 	if err != nil {
 		return nil, err
 	}
