@@ -204,6 +204,9 @@ func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions
 	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, status, err
 	}
+	if o.At.IsZero() && !s.Cluster.Config.Pause {
+		c.awaitConfigOnMembers(ctx, s)
+	}
 	text, err := c.callRollingRestart(ctx, s, http.MethodPost, o.body(), o.DryRun, o.Progress)
 	if err != nil {
 		return s, status, err
@@ -212,6 +215,26 @@ func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions
 		return s, status, newError(ErrOutcomeUnknown, "cannot parse the response to POST %s: %w", rest.RollingRestartPath, err)
 	}
 	return s, status, nil
+}
+
+// awaitConfigOnMembers waits until the members that respond have applied the dynamic configuration in s. Right after a change,
+// they have reported neither a pending restart nor a rejection, so a rolling restart would end without having done anything.
+// It gives up silently, because a restart may be what a stalled member needs.
+func (c *Client) awaitConfigOnMembers(ctx context.Context, s ops.State) {
+	const timeout = 20 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	isBehind := func(r api.PollResult) bool {
+		agent := r.Status.Pgregent
+		return agent != nil && agent.ConfigVersion != 0 && agent.ConfigVersion != uint64(s.Cluster.Config.Version)
+	}
+	for slices.ContainsFunc(c.rest.Poll(ctx, s.Cluster.Members), isBehind) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(outcomePollInterval):
+		}
+	}
 }
 
 // callRollingRestart sends a request to the first pgregent member that responds, and returns the body of a successful

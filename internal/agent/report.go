@@ -131,7 +131,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
 	}
 	r.Undetermined, r.BootstrappedAt = !n.server.HasObservation(), n.report.Load().BootstrappedAt
-	r.ProtectedGeneration = n.appliedProtectedGeneration()
+	r.ConfigVersion, r.ProtectedGeneration = n.appliedSettingsVersions()
 	r.CertificateExpiry = n.config.CertificateExpiry()
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)

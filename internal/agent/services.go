@@ -47,12 +47,14 @@ func (n *Node) ReportProblems(service string, found []problem.Problem) {
 	})
 }
 
-// appliedProtectedGeneration returns the generation of the protected settings to publish. It advances once a running
-// server has been observed after reloading them, so that whoever waits for it then sees the restarts that are pending.
-func (n *Node) appliedProtectedGeneration() uint64 {
+// appliedSettingsVersions returns the version of the dynamic configuration and the generation of the protected settings to
+// publish. They advance once a running server has been observed after reloading them, so that whoever waits for them then
+// sees the restarts that are pending.
+func (n *Node) appliedSettingsVersions() (config, protected uint64) {
 	observedAt := n.host.Now() - n.server.StatusAge()
 	if n.server.Responding && !n.postgres.HadAppliedSettings(observedAt) {
-		return n.report.Load().ProtectedGeneration
+		last := n.report.Load()
+		return last.ConfigVersion, last.ProtectedGeneration
 	}
-	return n.config.ProtectedGeneration()
+	return uint64(n.store.Config.Version), n.config.ProtectedGeneration()
 }

@@ -82,6 +82,8 @@ type PgregentStatus struct {
 	Planned PlannedOperation `json:"planned,omitzero"`
 	// Superseded reports whether the member's data is from before the cluster's major upgrade.
 	Superseded bool `json:"superseded,omitempty"`
+	// ConfigVersion is the version in the DCS of the dynamic configuration that the member has applied; 0 if it has none.
+	ConfigVersion uint64 `json:"config_version,omitempty"`
 	// ProtectedGeneration is the generation of the protected settings that are in effect on the member; 0 if it has none.
 	ProtectedGeneration uint64 `json:"protected_generation,omitempty"`
 	// LeaseRevision identifies the newest lease record that the member has read.
