@@ -132,10 +132,10 @@ func (s *Server) explainServerError(ctx context.Context, err error, server *pgco
 		r.RestartCures = true
 		r.Remedy = "run " + s.client.FormatMemberCommand("restart") + "; if systemd has removed PostgreSQL's files in /dev/shm, " +
 			"set RemoveIPC=no in logind.conf"
-	case server.File == "dfmgr.c" && s.hasOtherVersionInstalled(ctx):
+	case pgclient.IsLibraryOfOtherRelease(err), server.File == "dfmgr.c" && s.hasOtherVersionInstalled(ctx):
 		r.RestartCures = true
 		r.Cause = "another minor release was installed under the running server, which cannot load its libraries"
-		r.Remedy = "run " + s.client.FormatMemberCommand("restart")
+		r.Remedy = "a restart is urgent: run " + s.client.FormatMemberCommand("restart")
 	case !isSystemError && !isFileUnreadable:
 		r.Outcome = postgres.SessionRejected
 	}
