@@ -26,7 +26,7 @@ func addDefaultParameters(dynamic map[string]any, walCompression string) {
 			"checkpoint_timeout": "15min",
 			"wal_compression":    walCompression,
 
-			"wal_receiver_status_interval": "1s",
+			"wal_receiver_status_interval": "2s",
 
 			"tcp_keepalives_idle":              "30s",
 			"tcp_keepalives_interval":          "10s",
