@@ -159,6 +159,9 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 			p.Cause = cause
 			p.Remedy = remedy
 		}
+		if cl.cfg.ManageAccounts && Account(w) != Superuser { // The primary would undo an ALTER ROLE.
+			p.Remedy = "the leader repairs the role within loop_wait; if this persists, copy its password file to this member and reload"
+		}
 		out = append(out, p)
 	}
 	return out
