@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -46,6 +47,9 @@ func (p prober) probeCommit(ctx context.Context, c catalogFacts) postgres.ProbeR
 	if connected {
 		err = pgsql.Exec(ctx, conn, commitSQL)
 		pgsql.Close(conn)
+	}
+	if pgclient.IsLibraryOfOtherRelease(err) {
+		remedy = p.adviseUrgentRestart()
 	}
 	r := newResult(postgres.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
 	if !connected || r.SQLState == undefinedObject { // The DO block needs PL/pgSQL, which may have been dropped.

@@ -17,8 +17,7 @@ func (p prober) checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalog
 	err := pgsql.Exec(ctx, conn, "DO 'BEGIN END'")
 	r := newResult(postgres.ProbeLanguage, "", err, "reinstall PostgreSQL's package on this member")
 	if pgclient.IsLibraryOfOtherRelease(err) {
-		r.Remedy = "a restart is urgent, because another release was installed under the running server: run " +
-			p.client.FormatMemberCommand("restart")
+		r.Remedy = p.adviseUrgentRestart()
 		return []postgres.ProbeResult{r}
 	}
 	switch r.SQLState {
@@ -29,4 +28,9 @@ func (p prober) checkPLpgSQL(ctx context.Context, conn *pgconn.PgConn, c catalog
 		return nil
 	}
 	return []postgres.ProbeResult{r}
+}
+
+func (p prober) adviseUrgentRestart() string {
+	return "a restart is urgent, because another release was installed under the running server: run " +
+		p.client.FormatMemberCommand("restart")
 }
