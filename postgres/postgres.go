@@ -184,6 +184,7 @@ type Status struct {
 	UpstreamMoved bool
 
 	ApplyDelay time.Duration // replica: recovery_min_apply_delay
+	NearlyFull bool          // replica: fewer than three connections are free for ordinary users
 
 	MaxWALSize     uint64 // max_wal_size in bytes
 	MaxRetainedWAL uint64 // max_slot_wal_keep_size in bytes; 0: slots have no limit, or retain nothing

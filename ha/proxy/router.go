@@ -126,9 +126,11 @@ func (r *router) reconcile() {
 		primary = append(primary, r.list(r.topology.Primary, true))
 	}
 
-	targets := r.prefer(reachable(standbys), reachable(primary))
+	candidates := reachable(standbys)
+	targets := r.prefer(preferUnimpaired(candidates), reachable(primary))
 	// A failed dial alone ends no session: its cause may be local, such as a lack of file descriptors.
-	qualified := slices.Concat(targets, r.prefer(standbys, primary))
+	// An impaired standby keeps its sessions too.
+	qualified := slices.Concat(targets, r.prefer(candidates, nil), r.prefer(standbys, primary))
 	for key, b := range r.backends {
 		switch {
 		case b.primary && r.superseded(b.server):
@@ -189,6 +191,15 @@ func (r *router) prefer(standbys, primary []*backend) []*backend {
 		return standbys
 	}
 	return primary
+}
+
+// preferUnimpaired returns the standbys that are not impaired, or else all of them.
+func preferUnimpaired(standbys []*backend) []*backend {
+	unimpaired := slices.DeleteFunc(slices.Clone(standbys), func(b *backend) bool { return b.server.Impaired })
+	if len(unimpaired) > 0 {
+		return unimpaired
+	}
+	return standbys
 }
 
 // superseded reports whether server, which has been the primary, is known to be a former leader. A leader that merely
@@ -291,10 +302,12 @@ func (r *router) await(ctx context.Context, req request) (*session, error) {
 // choose returns the server for req. There must be a target.
 func (r *router) choose(req request) *backend {
 	// The server with the client's encrypted sessions comes first, even while it drains, since req may cancel a query.
+	// An impaired server is the exception, because a lost cancel request does less harm than sessions that fail.
 	var pinned *backend
 	most := 0
 	for _, b := range r.backends {
-		usable := b.listed && !b.unreachable()
+		isAvoided := b.server.Impaired && !slices.Contains(r.targets, b)
+		usable := b.listed && !b.unreachable() && !isAvoided
 		if count := b.encrypted[req.client]; usable && count > most {
 			pinned = b
 			most = count

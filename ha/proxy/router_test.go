@@ -80,6 +80,29 @@ func TestReadSessionsLeaveAServerThatKeepsLagging(t *testing.T) {
 	})
 }
 
+func TestImpairedStandbyKeepsItsSessionsButGetsNoNewOnes(t *testing.T) {
+	for _, site := range []string{"", "east"} {
+		synctest.Test(t, func(t *testing.T) {
+			pg1, pg2, pg3 := serverAt("pg1", "", 0), serverAt("pg2", "east", 0), serverAt("pg3", "west", 0)
+			client := netip.MustParseAddr("10.0.0.9")
+			r := newReadRouter(t, Config{Site: site, ReadFallback: true}, ledBy(pg1, pg2))
+			s := establishSession(t, r, client)
+
+			pg2.Impaired = true
+			r.setTopology(ledBy(pg1, pg2, pg3))
+			for _, from := range []netip.Addr{client, {}, {}} {
+				assert.Equal(t, "pg3", establishSession(t, r, from).server.Name)
+			}
+			<-time.After(2 * drainTimeout)
+			require.NoError(t, s.ctx.Err())
+
+			pg3.Impaired = true
+			r.setTopology(ledBy(pg1, pg2, pg3))
+			assert.Equal(t, "pg2", establishSession(t, r, netip.Addr{}).server.Name, "all standbys are impaired")
+		})
+	}
+}
+
 func TestFallbackSessionsLeaveAFormerLeaderAtOnce(t *testing.T) {
 	pg1, pg2 := serverAt("pg1", "", 0), serverAt("pg2", "", 0)
 	for _, next := range []Topology{{Term: "2", Leader: "pg2"}, ledBy(pg2, pg1)} {

@@ -23,6 +23,9 @@ type Server struct {
 	// Lag is how many bytes of the primary's WAL a standby has not yet replayed. It is 0 for the primary, and
 	// math.MaxInt64 for a standby that can reach neither the primary nor the DCS.
 	Lag int64
+	// Impaired marks a standby that gets new connections only if no other standby qualifies, for example because it is
+	// almost full. It keeps its sessions.
+	Impaired bool
 }
 
 // Source provides the topology of a cluster. Its method may be called concurrently.

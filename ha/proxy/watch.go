@@ -239,7 +239,7 @@ func (w *Watcher) update(ctx context.Context) {
 
 func (w *Watcher) publish(routes topology.Routes) {
 	server := func(m topology.Member) Server {
-		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag}
+		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag, Impaired: m.Impaired}
 	}
 	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader}
 	for _, m := range routes.Standbys {

@@ -42,3 +42,25 @@ func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
 		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
 	})
 }
+
+func TestReplayStallIsMeasuredAtOnePosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		standby := b.replica()
+		stall := func() time.Duration { return standby.node.Report().ReplayStall }
+		<-time.After(time.Minute) // fake time
+		require.Zero(t, stall(), "an idle standby is not stalled")
+
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ReplayLag = 100 })
+		b.until("the stall is measured", 20*time.Second, func() bool { return stall() >= 10*time.Second })
+		require.Less(t, stall(), time.Minute, "the idle time does not count")
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ReplayLag = 50 })
+		b.until("progress ends the stall", 10*time.Second, func() bool { return stall() == 0 })
+
+		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ApplyDelay = time.Hour })
+		<-time.After(time.Minute)
+		require.Zero(t, stall(), "a delayed standby waits on purpose")
+	})
+}

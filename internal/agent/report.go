@@ -150,6 +150,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.Subscriptions = n.server.Subscriptions()
 	r.Warmth = n.pageLoader.LatestResidency()
 	r.ConsumerDelays = n.slots.UpdateConsumerBacklogAges()
+	r.ReplayStall = n.replay.UpdateStall()
 	r.LeaseRevision = n.store.Tracker.Lease.Revision()
 	r.Lease = n.store.Tracker.Lease
 	if record, _, ok, _ := n.lease.Record(); ok {

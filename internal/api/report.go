@@ -105,6 +105,8 @@ type Report struct {
 	Histograms map[string]Histogram
 	// ConsumerDelays maps each logical slot of a primary that has unconfirmed WAL to how long it has not advanced.
 	ConsumerDelays map[string]time.Duration
+	// ReplayStall is how long a standby's replay has not advanced although it has WAL to replay. It is 0 on a delayed standby.
+	ReplayStall time.Duration
 	// LastCrash is the last crash of PostgreSQL during this run of the agent, or zero.
 	LastCrash Crash
 	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.

@@ -363,6 +363,15 @@ var evaluateTests = []evaluateTest{
 	{"tagged nostream", func(f *fixture) {
 		f.pg3.Status.ReplicationState, f.pg3.Status.Tags = cluster.ReplicationFromArchive, cluster.Tags{"nostream": true}
 	}, OK, ""},
+	{"only a lasting stall with a blocking session counts", func(f *fixture) {
+		for m, seconds := range map[*Member]float64{f.pg2: 12, f.pg3: 2} {
+			m.Diagnostics.Inspection.ReplayBlockers = []postgres.ReplayBlocker{{PID: 4711}}
+			m.Diagnostics.ReplayStallSeconds = seconds
+		}
+	}, Warning, "replay_blocked:pg2"},
+	{"replay waits for the rest of a record", func(f *fixture) {
+		f.pg2.Diagnostics.ReplayStallSeconds = 60
+	}, OK, ""},
 	{"lag", func(f *fixture) {
 		f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2", FlushBytes: 1 << 30}}
 		f.pg2.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg3", ReplayBytes: 1 << 30}}

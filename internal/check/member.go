@@ -111,6 +111,10 @@ func (e *evaluation) checkReplication(m Member) {
 	case e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming:
 		e.addFinding(Warning, problem.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
 			"wait if the leader has just failed or changed; otherwise look for the WAL receiver's error in its PostgreSQL log")
+	case m.hasLastingRecoveryConflict():
+		cause, remedy := m.withReplayBlockers(
+			fmt.Sprintf("WAL replay has not advanced for %.0f s, so queries return stale data", m.Diagnostics.ReplayStallSeconds), "")
+		e.addFinding(Warning, problem.ReplayBlocked, m.Name, cause, remedy)
 	default:
 		e.checkLag(m)
 	}
@@ -144,6 +148,16 @@ func (e *evaluation) checkLag(m Member) {
 			e.addFinding(Warning, codeReplicaLagging, m.Name, cause, remedy)
 		}
 	}
+}
+
+// maxRecoveryConflictSeconds is how long sessions may block replay. Shorter conflicts are normal on a standby that serves reads.
+const maxRecoveryConflictSeconds = 10
+
+// hasLastingRecoveryConflict reports whether the member's replay is stalled and waits for a session.
+func (m Member) hasLastingRecoveryConflict() bool {
+	inspection := m.Diagnostics.Inspection
+	hasBlockers := inspection != nil && len(inspection.ReplayBlockers) > 0
+	return hasBlockers && m.Diagnostics.ReplayStallSeconds >= maxRecoveryConflictSeconds
 }
 
 // withReplayBlockers adds the sessions that block the member's replay to a cause, and returns the remedy for them. If none

@@ -60,8 +60,9 @@ type FakeState struct {
 	SegmentSize     uint64   // reported as Control.WALSegmentSize
 	MissingWALFiles []string // the files that ArchiveInheritedWAL reports as missing
 
-	ReplayPaused     bool    // only reported; replay continues
-	ReplayLag        wal.LSN // subtracted from the reported replay position
+	ReplayPaused     bool          // only reported; replay continues
+	ReplayLag        wal.LSN       // subtracted from the reported replay position
+	ApplyDelay       time.Duration // only reported
 	CancelledWaits   uint64
 	SyncStandbyNames string
 	SyncCommit       string // empty: as the settings have it

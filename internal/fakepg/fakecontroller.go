@@ -118,6 +118,7 @@ func (f *Fake) fillQueryStatus(st *postgres.Status, streaming bool) {
 		st.Received, st.Written, st.Replayed, st.LatestEnd = s.LSN, s.LSN, s.LSN, s.LSN
 		st.Replayed -= s.ReplayLag
 		st.ReplayPaused = s.ReplayPaused
+		st.ApplyDelay = s.ApplyDelay
 		if s.Upstream.Name != "" {
 			st.FollowsHost, st.FollowsPort = s.Upstream.Host, s.Upstream.Port
 		}

@@ -34,6 +34,9 @@ type Diagnostics struct {
 	MaxRetainedWAL uint64 `json:"max_retained_wal,omitempty"`
 	// WALSegmentSize is in bytes. It is 0 if the member has no usable data directory.
 	WALSegmentSize uint64 `json:"wal_segment_size,omitempty"`
+	// ReplayStallSeconds is how long a standby's replay has not advanced although it has WAL to replay. It is 0 on a delayed
+	// standby.
+	ReplayStallSeconds float64 `json:"replay_stall_seconds,omitempty"`
 	// Backups is the state of the backups. It is nil unless the member is the leader and has a backup tool.
 	Backups *backup.Status `json:"backups,omitempty"`
 	// Proxies lists the proxies that are connected to this member.
@@ -123,6 +126,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	d.MaxRetainedWAL = server.MaxRetainedWAL
 	d.Indicators = server.Indicators
 	d.LastCrash = r.LastCrash
+	d.ReplayStallSeconds = r.ReplayStall.Seconds()
 	if r.Backups != nil {
 		d.Backups = new(r.Backups())
 		d.Backups.Policy.TestQuery = backup.Query{} // Only administrators may read it.

@@ -17,11 +17,14 @@ import (
 	"github.com/pgregent/pgregent/internal/redact"
 	"github.com/pgregent/pgregent/internal/topology"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
 	maxTopologyStreams  = 2000
 	maxProxyFieldLength = 128 // of what a proxy says about itself
+	// maxReplayStall is how long replay may be stalled before proxies prefer other standbys.
+	maxReplayStall = 3 * time.Second
 )
 
 // getTopology handles GET /topology.
@@ -162,6 +165,7 @@ func newTopologySnapshot(r *Report, now time.Time) topology.Snapshot {
 		s.Term.Leader = r.Lease.Holder
 	}
 	if s.Self.Role = ownTopologyRole(r, now); s.Self.Role == topology.RoleStandby {
+		s.Self.Impaired = isImpairedStandby(r)
 		s.Self.Lag = topology.UnknownLag
 		if r.ClusterFresh || r.Server.Streaming {
 			s.Self.Lag = max(bytesBehind(leaderLSN(r), r.Server.Replayed), 0)
@@ -202,6 +206,13 @@ func ownTopologyRole(r *Report, now time.Time) topology.Role {
 		return topology.RoleStandby
 	}
 	return topology.RoleNone
+}
+
+// isImpairedStandby reports whether a new session would probably be refused, wait, or read stale data. The lag does not reveal
+// stalled replay while the primary writes little.
+func isImpairedStandby(r *Report) bool {
+	blocksSessions := problem.Find(r.ProblemDetails, problem.NewSessionsBlocked).Code != ""
+	return r.Server.NearlyFull || blocksSessions || r.ReplayStall >= maxReplayStall
 }
 
 // isPromotedInTerm reports whether the member key of the lease's holder shows a primary in the lease's epoch. The role alone

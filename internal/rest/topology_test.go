@@ -6,10 +6,14 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/topology"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func TestProxyDescriptionIsPrintable(t *testing.T) {
@@ -19,5 +23,24 @@ func TestProxyDescriptionIsPrintable(t *testing.T) {
 		x := &exchange{req: httptest.NewRequestWithContext(t.Context(), http.MethodGet, topology.Path+"?"+query.Encode(), nil)}
 		got := x.callingProxy()
 		require.Equal(t, []string{want, want, want}, []string{got.ID, got.Name, got.Primary})
+	}
+}
+
+func TestStandbyReportsThatItIsImpaired(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Report)
+		want   bool
+	}{
+		"brief stall": {func(r *Report) { r.ReplayStall = time.Second }, false},
+		"stalled":     {func(r *Report) { r.ReplayStall = maxReplayStall }, true},
+		"full":        {func(r *Report) { r.Server.NearlyFull = true }, true},
+		"blocked":     {func(r *Report) { r.ProblemDetails = []problem.Problem{{Code: problem.NewSessionsBlocked}} }, true},
+	} {
+		r := &Report{Name: "pg2", State: cluster.StateRunning, Role: cluster.RoleReplica,
+			Server: postgres.Status{Responding: true, Role: postgres.RoleReplica, Streaming: true}}
+		c.change(r)
+		self := newTopologySnapshot(r, time.Now()).Self
+		require.Equal(t, topology.RoleStandby, self.Role, name)
+		require.Equal(t, c.want, self.Impaired, name)
 	}
 }

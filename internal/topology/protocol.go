@@ -47,7 +47,7 @@ const (
 
 // Event returns s as a server-sent event.
 func (s Snapshot) Event() []byte {
-	data, _ := json.Marshal(s) // A Snapshot holds only strings and integers.
+	data, _ := json.Marshal(s) // A Snapshot holds only strings, integers and booleans.
 	return fmt.Appendf(nil, "%s%s\n\n", dataPrefix, data)
 }
 

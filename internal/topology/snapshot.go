@@ -40,6 +40,9 @@ type Member struct {
 	Role Role `json:"role,omitempty"`
 	// Lag is how many bytes of the primary's WAL a standby has not replayed. It is the largest int64 if that is unknown.
 	Lag int64 `json:"lag,omitempty"`
+	// Impaired reports that new sessions should go to another standby if there is one, because this one has almost no free
+	// connections, blocks new sessions, or has stalled replay. Only the standby itself reports it.
+	Impaired bool `json:"impaired,omitempty"`
 }
 
 // UnknownLag is the lag of a standby that cannot know the primary's position. It exceeds every limit.

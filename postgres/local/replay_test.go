@@ -70,6 +70,13 @@ func TestBlockedReplay(t *testing.T) {
 				return b.sql("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event LIKE "+
 					pgsql.QuoteLiteral(c.waitEvent)) == "1"
 			})
+			if c.waitEvent == "relation" {
+				inspection, err := b.Inspect(t.Context())
+				b.must(err)
+				require.Len(t, inspection.ReplayBlockers, 1)
+				require.EqualValues(t, report.PID(), inspection.ReplayBlockers[0].PID)
+				require.True(t, b.Observe(t.Context()).HasReplayBacklog())
+			}
 			if c.frozen {
 				b.must(syscall.Kill(int(report.PID()), syscall.SIGSTOP))
 			}

@@ -24,6 +24,9 @@ const statusSQL = `SELECT json_build_object(
 	'Reading', CASE WHEN r.rec AND pg_last_wal_receive_lsn() IS NULL THEN NOT EXISTS (SELECT FROM pg_stat_activity
 		WHERE backend_type = 'startup' AND wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) ELSE false END,
 	'ApplyDelay', CASE WHEN r.rec THEN (extract(epoch FROM current_setting('recovery_min_apply_delay')::interval) * 1e9)::bigint END,
+	'NearlyFull', CASE WHEN r.rec THEN (SELECT count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend') + 3
+		> current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+			- coalesce(current_setting('reserved_connections', true)::int, 0) END,
 	'MaxWALSize', pg_size_bytes(current_setting('max_wal_size')),
 	'MaxRetainedWAL', greatest(pg_size_bytes(current_setting('max_slot_wal_keep_size')), 0),
 	'RestoreCommand', current_setting('restore_command') <> '',

@@ -47,6 +47,9 @@ type ReplayMonitor struct {
 	wasPaused      bool          // replay was paused in the previous HA cycle
 	pausedSince    time.Duration
 	dispensableAt  time.Duration // the last time that replay was not blocked, or another standby could be synchronous
+
+	backlogLSN   wal.LSN       // the replay position while there is WAL to replay without delay; otherwise 0
+	backlogSince time.Duration // when backlogLSN was first observed
 }
 
 // NewReplayMonitor returns a ReplayMonitor that has not observed the server yet.
@@ -85,6 +88,24 @@ func (r *ReplayMonitor) ReportPausedReplay() {
 // the agent's own brief pause during a failover must not count.
 func (r *ReplayMonitor) IsPausedByOperator() bool {
 	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxAgentReplayPause
+}
+
+// UpdateStall returns how long replay has been observed at one position although the standby has WAL to replay. It returns 0
+// for a delayed standby, which waits on purpose. Call it once in every HA cycle.
+//
+// A stall alone is not reported as a problem, because the remaining WAL may be an incomplete record.
+func (r *ReplayMonitor) UpdateStall() time.Duration {
+	s := r.server
+	if !s.HasReplayBacklog() || s.ApplyDelay > 0 {
+		r.backlogLSN = 0
+		return 0
+	}
+	observedAt := r.host.Now() - s.StatusAge()
+	if r.backlogLSN != s.Replayed {
+		r.backlogLSN = s.Replayed
+		r.backlogSince = observedAt
+	}
+	return observedAt - r.backlogSince
 }
 
 // UnblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for
