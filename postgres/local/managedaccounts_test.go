@@ -4,6 +4,7 @@ package local
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // newManagedPrimary bootstraps a cluster with managed accounts. Its superuser is not named like the operating system user.
@@ -102,4 +104,38 @@ func TestManagedRolesAreRepaired(t *testing.T) {
 	}
 	require.Equal(t, "t", r.sql("SELECT rolpassword IS NULL FROM pg_authid WHERE rolname = current_user"))
 	require.NotContains(t, r.proc.Log(), "SCRAM-SHA-256$")
+}
+
+// TestAgentDatabaseIsRestored applies the printed remedies. The clock stands still, so no periodic retry helps the agent.
+//
+//make:ci
+func TestAgentDatabaseIsRestored(t *testing.T) {
+	r, settings := newManagedPrimary(t)
+	clock := r.cfg.Now()
+	r.cfg.Now = func() time.Duration { return clock }
+	r.createComponents()
+	settings.UseRewind = true
+	_, err := r.Configure(t.Context(), settings, postgres.RolePrimary, postgres.Upstream{})
+	r.must(err)
+	r.sql("CREATE DATABASE app")
+	admin := r.session("app", nil)
+	defer pgsql.Close(admin)
+	const sessionsIn = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND datname = "
+	for _, damage := range []string{"DROP DATABASE postgres WITH (FORCE)", "ALTER DATABASE postgres ALLOW_CONNECTIONS false"} {
+		r.must(pgsql.Exec(t.Context(), admin, damage))
+		r.must(pgsql.Exec(t.Context(), admin, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'postgres'"))
+		st := r.awaitStatus("the agent uses template1", func(st postgres.Status) bool {
+			return st.Responding && problem.Find(st.Problems, problem.SessionRejected).Cause != ""
+		})
+		remedy := strings.Split(problem.Find(st.Problems, problem.SessionRejected).Remedy, "`")
+		require.Len(t, remedy, 3, damage)
+		r.must(pgsql.Exec(t.Context(), admin, remedy[1]))
+
+		require.Equal(t, postgres.SessionPassed, r.ProbeSession(t.Context()).Outcome, damage)
+		r.awaitStatus("the agent has left template1", func(st postgres.Status) bool {
+			return st.Responding && r.sql(sessionsIn+"'template1'") == "0"
+		})
+		require.Empty(t, r.Observe(t.Context()).Problems, damage)
+		require.Equal(t, "t", r.sql("SELECT has_function_privilege('rewinder', 'pg_read_binary_file(text)', 'EXECUTE')"), damage)
+	}
 }

@@ -283,9 +283,19 @@ func sqlStateOf(err error) string {
 	return ""
 }
 
+// shouldTryRegularSession reports whether the open connection should be replaced, because a regular session was rejected.
+// A fallback session must not outlast its cause: in template1 it blocks CREATE DATABASE, and cannot repair the privileges
+// of the rewind user.
+func (l *sqlObserver) shouldTryRegularSession(s *Server) bool {
+	if _, isRejected := s.client.SessionProblem(); isRejected {
+		return s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval
+	}
+	return pgclient.IsFallback(l.conn)
+}
+
 // queryStatusRow connects if necessary and runs the status query.
 func (l *sqlObserver) queryStatusRow(ctx context.Context, s *Server) (statusRow, error) {
-	if l.conn == nil || l.conn.IsClosed() || s.client.SessionProblem() != "" && s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval {
+	if l.conn == nil || l.conn.IsClosed() || l.shouldTryRegularSession(s) {
 		l.closeConnections()
 		l.connectedAt = s.cfg.Now()
 		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000", "lock_timeout": "1800",

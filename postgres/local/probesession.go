@@ -55,7 +55,7 @@ func (s *Server) trySession(ctx context.Context) error {
 		return err
 	}
 	defer pgsql.Close(conn)
-	if s.client.SessionProblem() != "" {
+	if pgclient.IsFallback(conn) {
 		// A setting of the agent's role or database does not concern applications, and is reported as session_rejected.
 		isServerWide, err := pgsql.QueryText(ctx, conn, `SELECT current_database() = $1 AND NOT EXISTS (
 			SELECT FROM pg_db_role_setting WHERE setconfig::text LIKE '%preload_libraries=%')`, s.cfg.Database)

@@ -158,12 +158,8 @@ func (s *Server) loginAndSettingProblems() []problem.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all = append(all, s.settingProblems...)
-	if cause := s.client.SessionProblem(); cause != "" {
-		all = append(all, problem.Problem{
-			Code:   problem.SessionRejected,
-			Cause:  cause,
-			Remedy: "correct the ALTER ROLE or ALTER DATABASE setting or the login trigger that causes this",
-		})
+	if p, isRejected := s.client.SessionProblem(); isRejected {
+		all = append(all, p)
 	}
 	return all
 }

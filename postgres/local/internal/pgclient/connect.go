@@ -28,6 +28,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Config holds the options of a Client. Unless noted, local.Config documents them.
@@ -68,7 +69,7 @@ type Client struct {
 	usesOtherRoute   atomic.Bool  // the superuser's preferred route has failed, and the other one works; see route.go
 
 	mu             sync.Mutex
-	sessionProblem string // why the agent's regular session is rejected
+	sessionProblem problem.Problem // why the agent's regular session is rejected
 }
 
 // New returns a Client. It does no I/O.

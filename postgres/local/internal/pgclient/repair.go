@@ -30,6 +30,7 @@ type roleChecks struct {
 	checkedAt       time.Duration
 	lsn             wal.LSN
 	accountsVersion int
+	backendPID      uint32 // of the last check; a new session may be in another database, which has its own privileges
 	lastError       string
 	// matching holds the last verifier that matched each password. Checking one takes milliseconds of CPU time.
 	matching map[string]string
@@ -58,12 +59,14 @@ func (cl *Client) RepairRoles(ctx context.Context, conn *pgconn.PgConn, at wal.L
 	now := cl.cfg.Now()
 	version := cl.AccountsVersion()
 	isDue := at != c.lsn && now-c.checkedAt >= minRoleCheckInterval || now-c.checkedAt >= maxRoleCheckInterval
-	if !isDue && version == c.accountsVersion {
+	isUnchanged := version == c.accountsVersion && conn.PID() == c.backendPID
+	if !isDue && isUnchanged {
 		return
 	}
 	c.checkedAt = now
 	c.lsn = at
 	c.accountsVersion = version
+	c.backendPID = conn.PID()
 	for account := range accountCount {
 		if err := cl.repairRole(ctx, conn, account); err != nil {
 			if text := err.Error(); text != c.lastError {

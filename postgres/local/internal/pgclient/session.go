@@ -12,10 +12,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // SessionRetryInterval is the interval at which a regular session is retried while the fallback is in use.
 const SessionRetryInterval = 30 * time.Second
+
+// fallbackKey is the entry of a connection's CustomData that marks a fallback session.
+const fallbackKey = "pgregent.fallback"
 
 // ConnectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do
 // not wait for standbys.
@@ -26,7 +30,7 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 	conn, err := cl.ConnectLocalWithoutFallback(ctx, cl.cfg.Database, params)
 	var why *pgconn.PgError
 	if err == nil || !errors.As(err, &why) || !isSessionSetupError(why.Code) {
-		cl.setSessionProblem("")
+		cl.setSessionProblem(problem.Problem{})
 		return conn, err
 	}
 	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
@@ -38,12 +42,32 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 			if database != cl.cfg.Database {
 				text += ", so the agent connects to " + database + ", which can make CREATE DATABASE fail"
 			}
-			cl.setSessionProblem(text)
+			cl.setSessionProblem(problem.Problem{Code: problem.SessionRejected, Cause: text, Remedy: cl.sessionRemedy(ctx, conn)})
+			conn.CustomData()[fallbackKey] = true
 			return conn, nil
 		}
 	}
-	cl.setSessionProblem("") // Nothing suggests that a setting of the role or the database is the cause.
+	cl.setSessionProblem(problem.Problem{}) // Nothing suggests that a setting of the role or the database is the cause.
 	return nil, err
+}
+
+// IsFallback reports whether ConnectLocal opened conn in place of a regular session.
+func IsFallback(conn *pgconn.PgConn) bool { return conn.CustomData()[fallbackKey] != nil }
+
+// sessionRemedy returns the remedy for a rejected session. It asks the catalog through the fallback session conn, because the
+// SQLSTATE of a missing database is also that of a missing directory.
+func (cl *Client) sessionRemedy(ctx context.Context, conn *pgconn.PgConn) string {
+	const onPrimary = "connect to another database on the primary, and run "
+	name := pgsql.QuoteIdent(cl.cfg.Database)
+	allowsConnections, err := pgsql.QueryText(ctx, conn, "SELECT datallowconn FROM pg_catalog.pg_database WHERE datname = $1", cl.cfg.Database)
+	switch {
+	case err != nil, allowsConnections == "t":
+		return "correct the ALTER ROLE or ALTER DATABASE setting or the login trigger that causes this"
+	case allowsConnections == "f":
+		return onPrimary + "`ALTER DATABASE " + name + " ALLOW_CONNECTIONS true`"
+	}
+	// The default template cannot be copied while the agent is connected to it.
+	return onPrimary + "`CREATE DATABASE " + name + " TEMPLATE template0`"
 }
 
 // isSessionSetupError reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the
@@ -56,17 +80,17 @@ func isSessionSetupError(code string) bool {
 	return true
 }
 
-func (cl *Client) setSessionProblem(text string) {
+func (cl *Client) setSessionProblem(p problem.Problem) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	cl.sessionProblem = text
+	cl.sessionProblem = p
 }
 
-// SessionProblem returns why the agent's regular session is rejected, or "".
-func (cl *Client) SessionProblem() string {
+// SessionProblem returns why the agent's regular session is rejected. isRejected is false if the last one was not.
+func (cl *Client) SessionProblem() (_ problem.Problem, isRejected bool) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	return cl.sessionProblem
+	return cl.sessionProblem, cl.sessionProblem.Cause != ""
 }
 
 // ConnectLocalWithoutFallback is ConnectLocal without the fallbacks.
