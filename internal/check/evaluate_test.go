@@ -584,6 +584,27 @@ func TestFailoverNamesUnreadySlots(t *testing.T) {
 	require.Contains(t, f.evaluate().Text(), "may miss changes, because pg2 has no ready copy of orders\n")
 }
 
+// The agent creates a dropped permanent slot again, so only edit-config resolves these findings for a retired consumer.
+func TestIdlePermanentSlotRemedies(t *testing.T) {
+	for code, slot := range map[problem.Code]rest.SlotUsage{
+		codeConsumerStalled: {Name: "orders", DelaySeconds: 100},
+		codeSlotRetainsWAL:  {Name: "orders", RetainedBytes: 1 << 40},
+		codeSlotNearLimit:   {Name: "orders", RetainedBytes: 1 << 29},
+		codeSlotInvalidated: {Name: "orders", WALStatus: "lost"},
+	} {
+		for _, slot.Active = range []bool{false, true} {
+			f := healthy()
+			f.configure(`,"slots":{"orders":{"type":"logical","database":"shop","plugin":"pgoutput"}}`)
+			f.pg1.Diagnostics.MaxRetainedWAL = 1 << 30
+			f.pg1.Diagnostics.Slots = []rest.SlotUsage{slot}
+			findings := f.evaluate().Findings
+			i := slices.IndexFunc(findings, func(found Finding) bool { return found.Code == code })
+			require.NotEqual(t, -1, i, code)
+			require.Equal(t, !slot.Active, strings.Contains(findings[i].Remedy, "`pgregent edit-config -s slots.orders=null`"), code)
+		}
+	}
+}
+
 // A forecast that finds no leader must not run the policy at every step. Allocations stand in for CPU time.
 func TestForecastWithoutLeaderIsCheap(t *testing.T) {
 	for _, settings := range []string{`,"failover":"manual"`, `,"pause":true`} {

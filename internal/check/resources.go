@@ -60,7 +60,7 @@ func (e *evaluation) checkSlots(m Member) {
 		case slot.WALStatus == "lost":
 			e.addFinding(Warning, codeSlotInvalidated, m.Name,
 				fmt.Sprintf("replication slot %q is invalidated, so its consumer cannot resume", slot.Name),
-				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size")
+				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size"+e.idleSlotAdvice(m, slot))
 		case slot.RetainedBytes <= e.options.MaxRetainedWAL:
 		case isCopy && !leader.Status.HasPosition:
 		case isCopy:
@@ -80,9 +80,20 @@ func (e *evaluation) checkSlots(m Member) {
 	}
 }
 
+// idleSlotAdvice returns the end of a remedy for a permanent slot to which no consumer is connected, and "" for other slots.
+// Only the leader's slot shows that, because the copies on replicas are always inactive.
+func (e *evaluation) idleSlotAdvice(m Member, slot rest.SlotUsage) string {
+	_, permanent := e.clusterState.Config.Slots[slot.Name]
+	isIdle := m.Name == e.clusterState.Leader.Name && !slot.Active
+	if !permanent || !isIdle {
+		return ""
+	}
+	return "; if the slot is no longer needed, remove it with " + slotname.RemovalCommand(slot.Name)
+}
+
 func (e *evaluation) inactiveSlotRemedy(slot string) string {
 	if _, permanent := e.clusterState.Config.Slots[slot]; permanent {
-		return fmt.Sprintf("start its consumer, or remove the slot with `pgregent edit-config -s slots.%s=null`", slot)
+		return "start its consumer, or remove the slot with " + slotname.RemovalCommand(slot)
 	}
 	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot })
 	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {

@@ -18,7 +18,7 @@ func (e *evaluation) checkSlotLimit(m Member) {
 			e.addFinding(Warning, codeSlotNearLimit, m.Name,
 				fmt.Sprintf("replication slot %q retains %s of WAL, and is invalidated for good at %s", slot.Name,
 					humanize.Bytes(slot.RetainedBytes), humanize.Bytes(limit)),
-				"let its consumer catch up, or add disk space; if you have set max_slot_wal_keep_size, raise it")
+				"let its consumer catch up, or add disk space; if you have set max_slot_wal_keep_size, raise it"+e.idleSlotAdvice(m, slot))
 		}
 	}
 }

@@ -374,9 +374,17 @@ func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 	if s.failures++; s.failures < 2 {
 		return err
 	}
-	s.problems.Set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(),
-		"check max_replication_slots and the slots in the dynamic configuration; pgregent keeps retrying")
+	s.problems.Set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(), syncRemedy(err))
 	return nil
+}
+
+// syncRemedy returns the remedy for an error of SyncSlots. It prefers one that the error itself provides.
+func syncRemedy(err error) string {
+	var specific interface{ Remedy() string }
+	if errors.As(err, &specific) {
+		return specific.Remedy()
+	}
+	return "check max_replication_slots and the slots in the dynamic configuration; pgregent keeps retrying"
 }
 
 // leaderPollInterval reports whether a replica polls the leader directly for slot positions, and how often. It does so
@@ -507,7 +515,8 @@ func (s *Slots) reportUnreadySlots() {
 	if text != "" {
 		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
 	}
-	s.problems.Set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover")
+	s.problems.Set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
+		"remove a slot that is no longer needed with "+slotname.RemovalCommand("NAME"))
 }
 
 // LogUnreadySlots logs the slots whose consumers will lose changes. It never prevents the promotion.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -254,6 +255,9 @@ const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slotStep) error {
 	desired := v.Wanted[step.name]
 	conn, err := m.client.ConnectLocalWithoutFallback(ctx, desired.Database, pgsql.StatementTimeoutFor(ctx))
+	if isMissingDatabase(err) && step.action != slotAdvance {
+		return missingDatabaseError{error: err, slot: step.name}
+	}
 	if err != nil {
 		return err
 	}
@@ -274,7 +278,31 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 	}
 	_, err = pgsql.QueryText(ctx, conn, "SELECT pg_create_logical_replication_slot($1, $2"+failover+")", step.name,
 		desired.Plugin)
+	if err == nil {
+		m.log.InfoContext(ctx, "created permanent logical slot", "slot", step.name, "database", desired.Database,
+			"remedy", "if it was dropped on purpose, run "+slotname.RemovalCommand(step.name))
+	}
 	return err
+}
+
+// isMissingDatabase reports whether a login failed because its database does not exist.
+func isMissingDatabase(err error) bool {
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && pgErr.Code == "3D000"
+}
+
+// missingDatabaseError reports that a logical slot cannot be created because its database does not exist. DROP DATABASE
+// drops the slots, but leaves them in the configuration.
+type missingDatabaseError struct {
+	error
+	slot string
+}
+
+func (e missingDatabaseError) Unwrap() error { return e.error }
+
+// Remedy returns the advice that the agent reports with the error.
+func (e missingDatabaseError) Remedy() string {
+	return "create the database, or remove the slot with " + slotname.RemovalCommand(e.slot)
 }
 
 // splitAdvanceIntoSteps splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a
