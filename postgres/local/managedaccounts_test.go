@@ -124,7 +124,7 @@ func TestAgentDatabaseIsRestored(t *testing.T) {
 	for _, damage := range []string{"DROP DATABASE postgres WITH (FORCE)", "ALTER DATABASE postgres ALLOW_CONNECTIONS false"} {
 		r.must(pgsql.Exec(t.Context(), admin, damage))
 		r.must(pgsql.Exec(t.Context(), admin, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'postgres'"))
-		st := r.awaitStatus("the agent uses template1", func(st postgres.Status) bool {
+		st := r.until("the agent uses template1", func(st postgres.Status) bool {
 			return st.Responding && problem.Find(st.Problems, problem.SessionRejected).Cause != ""
 		})
 		remedy := strings.Split(problem.Find(st.Problems, problem.SessionRejected).Remedy, "`")
@@ -132,7 +132,7 @@ func TestAgentDatabaseIsRestored(t *testing.T) {
 		r.must(pgsql.Exec(t.Context(), admin, remedy[1]))
 
 		require.Equal(t, postgres.SessionPassed, r.ProbeSession(t.Context()).Outcome, damage)
-		r.awaitStatus("the agent has left template1", func(st postgres.Status) bool {
+		r.until("the agent has left template1", func(st postgres.Status) bool {
 			return st.Responding && r.sql(sessionsIn+"'template1'") == "0"
 		})
 		require.Empty(t, r.Observe(t.Context()).Problems, damage)
