@@ -5,6 +5,7 @@ package local
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -14,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -129,6 +132,39 @@ func TestRejectedManualEdit(t *testing.T) {
 	r.must(err)
 	if string(kept) != edited {
 		t.Errorf("preserved content:\n%s", kept)
+	}
+}
+
+// TestEditOfGeneratedFile checks that an edit of a generated file is logged and preserved when it is overwritten, and that
+// pgregent's own changes are not.
+func TestEditOfGeneratedFile(t *testing.T) {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+	defer log.Close()
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(log, nil)) }).primary()
+	s := r.settings()
+	for _, user := range []string{"app", "report"} {
+		s.HBA = []string{"host all all 127.0.0.1/32 scram-sha-256", "host app " + user + " 10.0.0.0/8 scram-sha-256"}
+		s.Ident = []string{"people alice " + user}
+		s.Parameters["application_name"] = user
+		r.refused(r.configure(s))
+	}
+	for name, line := range map[string]string{
+		"pg_hba.conf": "host app bi 10.0.0.9/32 scram-sha-256", "pg_ident.conf": "people bob bi", "postgresql.conf": "log_statement = ddl",
+	} {
+		path := r.dir.Join(name)
+		require.NoFileExists(t, path+".edited")
+		generated, err := os.ReadFile(path)
+		r.must(err)
+		edited := string(generated) + line + "\n"
+		r.must(os.WriteFile(path, []byte(edited), 0o600))
+		r.refused(r.configure(s))
+		r.refused(r.configure(s))
+		r.checkFile(path, string(generated), 0o600)
+		r.checkFile(path+".edited", edited, 0o600)
+		logged, err := os.ReadFile(log.Name())
+		r.must(err)
+		require.Equal(t, 1, strings.Count(string(logged), path+".edited"), "%s", logged)
 	}
 }
 

@@ -66,12 +66,13 @@ func (d *Dir) ResolveConfigPath(path string) string {
 	return filepath.Join(d.ConfigDir, path)
 }
 
-// Suffixes under which a manually edited access file is preserved before pgregent overwrites it.
+// Suffixes under which a manually edited file is preserved before pgregent overwrites it.
 const (
 	// OriginalSuffix marks the operator's own file, saved before the settings replaced it. That file applies again,
 	// also on clones, when the settings no longer define lines.
 	OriginalSuffix = ".original"
 	RefusedSuffix  = ".refused" // an edit that was rejected
+	EditedSuffix   = ".edited"  // an edit of a generated file
 )
 
 // ConfigFile returns the path of postgresql.conf.

@@ -72,6 +72,8 @@ type Manager struct {
 	passedStartupDigest    string          // digest of the startup items that last passed a dry run
 	installedModTimes      [4]int64        // the result of modTimes after the files were last installed
 	restartParameters      map[string]bool // parameters that require a restart
+
+	installed map[string]string // by path, what installFile last wrote
 }
 
 // New returns a Manager. It does no I/O.
@@ -86,6 +88,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 		log:           log,
 		DryRunTimeout: dryRunTimeout,
 		needsReload:   true,
+		installed:     map[string]string{},
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -152,7 +153,7 @@ func (m *Manager) installFiles(c *configureCall, p configItems) (changed bool, e
 	if err := m.installHistoryAndArchiveFilter(c, f); err != nil {
 		return changed, err
 	}
-	note(atomicfile.WriteIfChanged(m.dir.ConfigFile(), []byte(m.renderConf(f)), m.dir.FileMode()))
+	note(m.installFile(m.dir.ConfigFile(), m.renderConf(f), "set the parameters with `pgregent edit-config`"))
 	return changed, err
 }
 
@@ -178,6 +179,7 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 		return path
 	}
 	if same {
+		m.installed[own] = content
 		return path
 	}
 	losesUserLines := withoutAgentLine(string(now)) != withoutAgentLine(content)
@@ -191,8 +193,28 @@ func (m *Manager) installAccessFile(p configItems, part, path string, note func(
 			return own
 		}
 	}
-	note(atomicfile.WriteIfChanged(own, []byte(content), m.dir.FileMode()))
+	remedy := "change postgresql." + m.itemDisplayName(part) + " with `pgregent edit-config --protected`, or wherever else it is set"
+	note(m.installFile(own, content, remedy))
 	return own
+}
+
+// installFile writes a configuration file. If that undoes a manual edit of a generated file, it keeps a copy of the edit and logs
+// the remedy. It recognizes an edit only while the server runs, because a clone or a rewind also replaces the files.
+func (m *Manager) installFile(path, content, remedy string) (changed bool, err error) {
+	now, err := os.ReadFile(path)
+	isEdited := err == nil && pgconf.HasGeneratedHeader(m.installed[path]) && string(now) != m.installed[path]
+	undoesEdit := isEdited && withoutAgentLine(string(now)) != withoutAgentLine(content)
+	if undoesEdit && m.dir.MayBeRunning() {
+		saved := slog.String("copy", path+datadir.EditedSuffix)
+		if _, err := atomicfile.WriteIfChanged(path+datadir.EditedSuffix, now, m.dir.FileMode()); err != nil {
+			saved = slog.Any("error", err) // A failover may be waiting for the new content, so the write goes ahead.
+		}
+		m.log.Warn("overwriting a manual edit of a generated file", "file", path, saved, "remedy", remedy)
+	}
+	if changed, err = atomicfile.WriteIfChanged(path, []byte(content), m.dir.FileMode()); changed || err == nil {
+		m.installed[path] = content
+	}
+	return changed, err
 }
 
 // itemsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
