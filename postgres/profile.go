@@ -70,6 +70,8 @@ type EffectiveSetting struct {
 	// PerMachine marks a parameter that is commonly tuned for each machine, such as a memory size or a log setting.
 	PerMachine     bool `json:"per_machine,omitempty"`
 	PendingRestart bool `json:"pending_restart,omitempty"`
+	// Altered reports that ALTER SYSTEM has set the parameter. Unlike Source, it covers a value that is not in effect.
+	Altered bool `json:"altered,omitempty"`
 	// Conflict reports that ALTER SYSTEM and the member's configuration ask for different values. Source shows which won.
 	Conflict bool `json:"conflict,omitempty"`
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/compare"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -147,11 +148,27 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 		if step.Method == RestartBySwitchover {
 			interruptions[step.Member] = demoted
 			_, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, cluster.Failover{Leader: step.Member})
-			plan.Warnings = append(plan.Warnings, warnings...)
+			plan.Warnings = slices.Concat(plan.Warnings, warnings, c.describePendingAlterSystem(ctx, s, step.Member))
 		}
 	}
 	plan.Warnings = append(plan.Warnings, c.impactWarnings(ctx, s, interruptions)...)
 	return plan, nil
+}
+
+// describePendingAlterSystem returns a warning if the switchover would leave the leader's pending changes behind.
+func (c *Client) describePendingAlterSystem(ctx context.Context, s ops.State, leader string) []string {
+	key, _ := s.Cluster.Member(leader)
+	if !key.PendingRestart {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectionTimeout)
+	defer cancel()
+	comparison, _ := c.rest.Comparison(ctx, key.APIURL) // Without a profile, there is no warning.
+	cause, remedy := compare.PendingAlterSystem(key, comparison.Profile)
+	if cause == "" {
+		return nil
+	}
+	return []string{cause + ", and " + leader + " will no longer be the leader; " + remedy}
 }
 
 // describeRejections returns a clause for each set of members that have rejected the same settings. Such a member keeps its last

@@ -618,3 +618,14 @@ func TestForecastWithoutLeaderIsCheap(t *testing.T) {
 		require.Less(t, testing.AllocsPerRun(1, func() { Evaluate(f.Facts, f.options) }), 20000.0, settings)
 	}
 }
+
+// A rolling restart would move the leader away from a value that only it has.
+func TestPendingAlterSystemNamesEditConfig(t *testing.T) {
+	f := healthy()
+	f.keys["members/pg1"] = strings.Replace(f.keys["members/pg1"], "{",
+		`{"pending_restart":true,"pending_restart_reason":{"shared_buffers":{"old_value":"32MB","new_value":"48MB"}},`, 1)
+	require.NotContains(t, f.evaluate().Text(), "edit-config")
+	f.pg1.Comparison = &api.Comparison{Member: "pg1"}
+	f.pg1.Comparison.Profile.Settings = map[string]postgres.EffectiveSetting{"shared_buffers": {Altered: true}}
+	require.Regexp(t, "edit-config -p shared_buffers=48MB.*RESET shared_buffers.*--rolling --pending", f.evaluate().Text())
+}

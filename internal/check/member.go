@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/compare"
 	"github.com/pgregent/pgregent/internal/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
@@ -190,6 +191,11 @@ func (e *evaluation) checkPendingRestart(m Member) {
 	cause := "changed parameters take effect only after a restart"
 	if len(key.PendingRestartReason) > 0 {
 		cause += ": " + abbreviateList(slices.Sorted(maps.Keys(key.PendingRestartReason)))
+	}
+	if m.Name == e.clusterState.Leader.Name && m.Comparison != nil {
+		if altered, share := compare.PendingAlterSystem(key, m.Comparison.Profile); altered != "" {
+			cause, remedy = cause+"; "+altered, share+"; then "+remedy
+		}
 	}
 	e.addFinding(Warning, codeRestartPending, m.Name, cause, remedy+", or revert the change")
 }

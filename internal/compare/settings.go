@@ -10,27 +10,6 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// AlterSystemConflicts returns the parameters on which ALTER SYSTEM and the member's configuration disagree.
-func AlterSystemConflicts(m Member) (found []problem.Problem) {
-	for _, name := range m.settingNames() {
-		s := m.Settings[name]
-		if !s.Conflict {
-			continue
-		}
-		cause := "ALTER SYSTEM overrides the value of " + name + " in postgresql.parameters"
-		if s.Source == postgres.SettingFromCommandLine {
-			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"
-		}
-		found = append(found, problem.Problem{Code: problem.AlterSystemConflict, Subject: name, Cause: cause,
-			Remedy: alterSystemResetRemedy(m.Name, name)})
-	}
-	return found
-}
-
-func alterSystemResetRemedy(member, parameter string) string {
-	return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and `SELECT pg_reload_conf()`", member, parameter)
-}
-
 // checkArchiving degrades a standby whose promotion would stop WAL archiving.
 func (c *comparison) checkArchiving() {
 	isUnknown := slices.ContainsFunc([]string{"archive_mode", "archive_command", "archive_library"},

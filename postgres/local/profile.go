@@ -32,6 +32,7 @@ const effectiveSettingsSQL = `(WITH files AS (SELECT lower(name) AS key, setting
 		'per_machine', s.category ~ 'Resource Usage|Logging|Process Title|Cost Constants|Checkpoints|Standby Servers|File Locations'
 			OR key ~ '^(unix_socket_|ssl_|lc_messages$|wal_buffers$|max_slot_wal_keep_size$|autovacuum_(max_workers|worker_slots)$)',
 		'pending_restart', s.pending_restart,
+		'altered', f.sourcefile LIKE '%/postgresql.auto.conf',
 		'conflict', f.sourcefile LIKE '%/postgresql.auto.conf' AND EXISTS (SELECT FROM files own
 			WHERE own.key = f.key AND own.sourcefile = current_setting('config_file') AND own.setting <> f.setting)))
 	FROM (SELECT lower(name) AS key, source !~ '^(client|session|global|user|database)' AS serverwide, * FROM pg_settings) s

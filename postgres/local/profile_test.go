@@ -48,7 +48,7 @@ func TestProfile(t *testing.T) {
 			require.Empty(t, standby.BrokenCommands)
 			require.NotContains(t, fmt.Sprint(standby), "swordfish")
 			require.Equal(t, "(hidden)", standby.Settings["ssl_passphrase_command"].Value)
-			require.Equal(t, postgres.EffectiveSetting{Value: "1h", Source: postgres.SettingFromAlterSystem},
+			require.Equal(t, postgres.EffectiveSetting{Value: "1h", Source: postgres.SettingFromAlterSystem, Altered: true},
 				standby.Settings["statement_timeout"], "the agent's session overrides it")
 
 			primary, err := a.Profile(t.Context())
