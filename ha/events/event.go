@@ -31,8 +31,9 @@ const (
 
 // Reasons for a stop that no decision caused.
 const (
-	ReasonCrashed = "crashed" // PostgreSQL exited unexpectedly
-	ReasonLost    = "lost"    // the agent was down too: the host or all of its processes failed
+	ReasonCrashed  = "crashed"   // PostgreSQL exited unexpectedly
+	ReasonShutDown = "shut-down" // another program, such as pg_ctl, shut PostgreSQL down
+	ReasonLost     = "lost"      // the agent was down too: the host or all of its processes failed
 )
 
 // ReasonRestoring is the reason for the outage of a restore in place, whether it was committed or abandoned.

@@ -2,6 +2,8 @@ package agent_test
 
 import (
 	"errors"
+	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,4 +113,21 @@ func TestPromotionWithoutLogicalSlot(t *testing.T) {
 		require.Contains(t, o.Outages[0].Loss.Text, next.name+" had no ready copy of l")
 		require.NotContains(t, o.Outages[0].Advice, "No action")
 	})
+}
+
+// A shutdown that the agent has not requested, as by pg_ctl, is recorded as such and not as a crash.
+func TestEventOfUnrequestedExit(t *testing.T) {
+	for signal, want := range map[syscall.Signal]string{syscall.SIGINT: events.ReasonShutDown, syscall.SIGKILL: events.ReasonCrashed} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBubble(t, "a", "b")
+			defer b.stop()
+			b.until("healthy", 20*time.Second, b.healthy)
+			b.leader().fake.Process().Signal(signal)
+			b.until("the stop is recorded as "+want, 10*time.Second, func() bool {
+				return slices.ContainsFunc(b.remembered(), func(e events.Event) bool {
+					return e.Kind == events.StoppedWrites && e.Reason == want
+				})
+			})
+		})
+	}
 }

@@ -74,7 +74,9 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 			text += " With failsafe_mode, the leader keeps running during a DCS outage if it can reach the other members."
 		}
 		return text
-	case policy.ReasonIneligibleLeader, policy.ReasonDataLost, policy.ReasonForeignServer:
+	case events.ReasonShutDown, policy.ReasonForeignServer:
+		return "Use `pgregent restart` instead of pg_ctl, or run `pgregent pause` before you stop or start PostgreSQL yourself."
+	case policy.ReasonIneligibleLeader, policy.ReasonDataLost:
 		return fmt.Sprintf("Fix the cause on %s, or the outage can recur.", o.From)
 	case events.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
 		return server

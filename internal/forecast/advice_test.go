@@ -42,3 +42,8 @@ func TestDelayed(t *testing.T) {
 	o.Phases[0].Name = events.PhasePaused
 	require.Contains(t, (&clusterView{}).outageAdvice(o), "pgregent resume")
 }
+
+func TestAdviceAfterPgCtl(t *testing.T) {
+	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonShutDown}
+	require.Contains(t, (&clusterView{}).outageAdvice(o), "`pgregent restart`")
+}

@@ -93,6 +93,10 @@ func (g *Guard) attach(runCtx context.Context, client fence.Client, onEvent func
 			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
 				g.writeTracker.RecordWritesStopped(g.host.Now())
 			}
+			hasStatus := e.Kind == fence.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
+			if hasStatus && e.Code == 0 && e.Signal == 0 && !e.Fenced {
+				g.writeTracker.RecordCleanExit()
+			}
 			if e.Kind == fence.EventGuardLost {
 				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
 			}

@@ -232,6 +232,8 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 			Detail: "the guard fenced PostgreSQL because the lease was not renewed in time or the agent was down"}
 	case m.ExitReason != "":
 		e.Detail += ": " + m.ExitReason
+	case c.exitedCleanly && !c.stopWasRequested:
+		e = events.Event{Reason: events.ReasonShutDown, Detail: "PostgreSQL was stopped or restarted outside pgregent, for example with pg_ctl"}
 	}
 	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {

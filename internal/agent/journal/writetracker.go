@@ -25,6 +25,7 @@ type writeTransition struct {
 	acceptsWrites        bool
 	earliestAt, latestAt time.Duration
 	stopWasRequested     bool // the server was asked to stop
+	exitedCleanly        bool // the postmaster exited with status 0, as it does after a shutdown request
 	hasObservationGap    bool // a gap in the observations may hide further transitions
 }
 
@@ -96,6 +97,13 @@ func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
 	}
 	s.addTransition(c)
 	s.confirmedAt, s.stopRequestedAt = max(s.confirmedAt, now), 0
+}
+
+// RecordCleanExit records that the postmaster has exited with status 0. Call it after RecordWritesStopped.
+func (s *WriteTracker) RecordCleanExit() {
+	if n := len(s.pendingTransitions); n > 0 {
+		s.pendingTransitions[n-1].exitedCleanly = true
+	}
 }
 
 // RecordWritesStarted records that the server has started to accept writes.
