@@ -46,7 +46,7 @@ const staleDatabaseCollationsSQL = `(SELECT json_agg(json_build_object('database
 // serverSQL returns the query for a serverSample.
 //
 // A datconnlimit of -2 marks a database that is being dropped, which PostgreSQL ignores for wraparound too. A login that waits
-// for a lock ignores timeouts and the loss of its client, so a database is not scanned while one is waiting there.
+// for a lock ignores timeouts and the loss of its client, so a database is not scanned while it is locked or a login waits there.
 func serverSQL(major int) string {
 	staleCollations := "NULL"
 	if major >= 15 {
@@ -72,7 +72,8 @@ func serverSQL(major int) string {
 		'refused_plugins', ` + refusedPluginsSQL + `,
 		'walEnd', CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_insert_lsn() END,
 		'databases', (SELECT json_object_agg(datname, oid IN (SELECT CASE WHEN classid = 'pg_database'::regclass THEN objid ELSE database END
-				FROM pg_locks LEFT JOIN pg_stat_activity USING (pid) WHERE NOT granted AND datid IS NULL))
+				FROM pg_locks LEFT JOIN pg_stat_activity USING (pid)
+				WHERE NOT granted AND datid IS NULL OR classid = 'pg_database'::regclass AND mode = 'AccessExclusiveLock'))
 			FROM databases WHERE datallowconn AND NOT datistemplate AND NOT pg_is_in_recovery()))`
 }
 
