@@ -25,10 +25,12 @@ func (m Member) agentStatus() rest.PgregentStatus {
 
 func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.InRecovery }
 
-// describeState returns the member's state and, if known, its agent's last decision.
+// describeState returns the member's state and its agent's last decision, if that is known and does not just repeat a problem.
 func (m Member) describeState() string {
-	if detail := m.agentStatus().Detail; detail != "" {
-		return fmt.Sprintf("its state is %q (%s)", m.Status.State, detail)
+	agent := m.agentStatus()
+	isLockedOut := problem.Find(agent.ProblemDetails, problem.LoginFailed).Code != ""
+	if agent.Detail != "" && !isLockedOut {
+		return fmt.Sprintf("its state is %q (%s)", m.Status.State, agent.Detail)
 	}
 	return fmt.Sprintf("its state is %q", m.Status.State)
 }
