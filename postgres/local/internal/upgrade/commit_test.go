@@ -71,7 +71,7 @@ func TestInstallResumesAfterEveryStep(t *testing.T) {
 func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	l, root := linkedStandby(t)
 	log := slog.New(slog.DiscardHandler)
-	u := New(&datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs.New(log), nil, nil, false, log)
+	u := New(&datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs.New(log), nil, nil, log)
 	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: postgres.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
 	require.NoError(t, u.enterPhase(record, postgres.UpgradeLinking))
 	require.NoError(t, moveAndDisableOldCluster(l))
