@@ -72,9 +72,13 @@ func (a *automaticParameters) updateRetainedWALLimit(st postgres.Status) {
 	// The server keeps up to max_wal_size anyway, so invalidating a slot that retains less would free nothing.
 	limit := max(room-min(room, reserve), st.MaxWALSize)
 
-	// Each change costs a reload, and the free space changes all the time.
-	change := max(limit, a.maxRetainedWAL) - min(limit, a.maxRetainedWAL)
-	if change > reserve/4 {
+	// Each change costs a reload, and the free space changes all the time, by gigabytes in a bulk load. The limit has to be
+	// exact only when a slot approaches it.
+	tolerance := reserve / 4
+	if quarter := a.maxRetainedWAL / 4; retained < quarter {
+		tolerance = max(tolerance, quarter)
+	}
+	if change := max(limit, a.maxRetainedWAL) - min(limit, a.maxRetainedWAL); change > tolerance {
 		a.maxRetainedWAL = limit
 	}
 }

@@ -21,6 +21,8 @@ func TestRetainedWALLimit(t *testing.T) {
 	require.Equal(t, "40960MB", limit(0, 43))
 	require.Equal(t, "40960MB", limit(41, 2), "a slot that falls behind does not move the limit")
 	require.Equal(t, "40960MB", a.update(postgres.Status{}, time.Hour)["max_slot_wal_keep_size"], "the server is down")
+	require.Equal(t, "40960MB", limit(0, 38), "no slot is near the limit")
+	require.Equal(t, "35840MB", limit(15, 23), "a slot approaches the limit")
 	require.Equal(t, "10240MB", limit(0, 13), "the data has grown")
 	require.Equal(t, "2048MB", limit(0, 1), "slots are not the cause of a full disk")
 }
