@@ -25,7 +25,7 @@ const (
 // Sessions is the result of the regular attempts to open a new session on the local server.
 type Sessions struct {
 	Probed bool // the last attempt had a result
-	// Fault is why the attempts fail. It is empty if the server is only busy, or another member would have the same fault.
+	// Fault is why the attempts fail. It is empty if the cause lies in the workload, which would follow the leadership.
 	Fault      Cause
 	FailingFor time.Duration // how long Fault has applied
 	AgentOnly  bool          // the server rejects the agent's account, and may still admit applications
