@@ -5,10 +5,20 @@ import (
 	"os"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return postgrestest.Main(m) }))
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int {
+		if os.Geteuid() == 0 {
+			asInSystemdUnit := postgrestest.Privileges{Network: true, Caps: []uintptr{unix.CAP_SYS_NICE}}
+			if code := postgrestest.MainPrivileged(m, asInSystemdUnit); code != 0 {
+				return code
+			}
+		}
+		return postgrestest.Main(m)
+	}))
 }

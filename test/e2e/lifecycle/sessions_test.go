@@ -107,9 +107,11 @@ func TestServersThatStartNoSessions(t *testing.T) {
 	awaitCheckOK(leader)
 }
 
-// TestOverloadStopsNothing checks that the agents do not take a busy server for a broken one. OVERLOAD is the duration of all
-// four kinds of load together. Each must last longer than the leader waits before it hands over.
-func TestOverloadStopsNothing(t *testing.T) {
+// TestPrivilegedOverloadStopsNothing checks that the agents do not take a busy server for a broken one. OVERLOAD is the duration
+// of all four kinds of load together. Each must last longer than the leader waits before it hands over.
+//
+// The members have CAP_SYS_NICE, as in the systemd unit. Without it, the CPU-bound load delays the renewals until the lease expires.
+func TestPrivilegedOverloadStopsNothing(t *testing.T) {
 	total, err := time.ParseDuration(cmp.Or(os.Getenv("OVERLOAD"), "4m"))
 	require.NoError(t, err)
 	g := newGuide(t, 3, "--set", "postgresql.parameters.max_connections=60")

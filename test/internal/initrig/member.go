@@ -106,7 +106,7 @@ func (m *Member) Launch(args ...string) {
 	cmd, done := exec.Command(m.Cluster.program(), args...), make(chan struct{})
 	cmd.Stdout, cmd.Stderr = out, log
 	cmd.Env = append(os.Environ(), m.Cluster.Env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // The kernel may schedule by session, and a service has its own.
 	require.NoError(t, m.start(cmd))
 	m.cmd, m.done = cmd, done
 	go func() {
